@@ -1,8 +1,11 @@
-//! The allocator with glibc: mimalloc for small blocks, where it is faster, and glibc's for large ones.
+//! The global allocator on systems with glibc: mimalloc for small blocks, where it is faster, and glibc for large ones.
 //!
 //! mimalloc rounds a large block up by as much as a quarter, and reuses free memory only for blocks of the same size.
 //! Batches, their copies and merges have different sizes, so each would keep its own peak of memory. glibc joins free
 //! blocks and reuses them for any size.
+//!
+//! glibc keeps freed memory. A background thread *trims* its heap, which returns that memory to the system, when most
+//! of the heap is free.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::OnceLock;
@@ -13,11 +16,11 @@ use std::time::Duration;
 use mimalloc::MiMalloc;
 
 const MAX_SMALL_BYTES: usize = 8 << 10;
-/// Smaller blocks are reused instead of being mapped for each request. This is the largest value that glibc accepts.
+/// glibc takes blocks below this size from its heap, instead of calling `mmap` for each. It accepts no larger value.
 const MMAP_THRESHOLD_BYTES: i32 = 32 << 20;
 /// Free memory at the end of the heap that is kept between bursts.
 const TRIM_THRESHOLD_BYTES: i32 = 256 << 20;
-/// Each of glibc's arenas has its own lock, but also keeps its own free memory.
+/// Limits the number of glibc's arenas. More arenas mean less lock contention, but each keeps its own free memory.
 const CORES_PER_ARENA: usize = 4;
 /// The time between the freeing of a large block and the check whether memory can go back to the system.
 const TRIM_DELAY: Duration = Duration::from_secs(10);
@@ -64,12 +67,12 @@ unsafe impl GlobalAlloc for Allocator {
             // The block moves to the other allocator.
             // SAFETY: the caller guarantees that the new size is valid with this alignment.
             (true, false) | (false, true) => unsafe {
-                let moved = self.alloc(Layout::from_size_align_unchecked(new_size, layout.align()));
-                if !moved.is_null() {
-                    moved.copy_from_nonoverlapping(block, new_size.min(layout.size()));
+                let new_block = self.alloc(Layout::from_size_align_unchecked(new_size, layout.align()));
+                if !new_block.is_null() {
+                    new_block.copy_from_nonoverlapping(block, new_size.min(layout.size()));
                     self.dealloc(block, layout);
                 }
-                moved
+                new_block
             },
         }
     }
@@ -78,15 +81,15 @@ unsafe impl GlobalAlloc for Allocator {
 /// Sets glibc's options for a broker, and starts the thread that returns free memory. Call it before other threads start.
 pub(crate) fn start() {
     let arenas = thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(CORES_PER_ARENA));
-    // SAFETY: it takes only numbers. A refused option costs only memory or time.
+    // SAFETY: `mallopt` takes only numbers. Its result is ignored, since a refused option costs only memory or time.
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, arenas as i32);
         libc::mallopt(libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
         libc::mallopt(libc::M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES);
     }
 
-    if let Ok(started) = thread::Builder::new().name("trim".to_owned()).spawn(trim_after_frees) {
-        _ = TRIM_THREAD.set(started.thread().clone());
+    if let Ok(handle) = thread::Builder::new().name("trim".to_owned()).spawn(trim_after_frees) {
+        _ = TRIM_THREAD.set(handle.thread().clone());
     }
 }
 
@@ -99,7 +102,7 @@ fn trim_after_frees() {
     }
 }
 
-/// A busy broker keeps its free memory: it would need it again at once.
+/// Trims the heap if more than half of it is free. Otherwise the broker is busy, and would soon need the memory again.
 fn trim_if_mostly_free() {
     // SAFETY: both functions take glibc's locks, and touch no block that is in use.
     unsafe {

@@ -8,6 +8,8 @@ use std::process::ExitCode;
 
 /// Disables transparent huge pages, before the allocator is initialized. They would take 10 MiB that an idle broker
 /// never uses. A failure only costs that memory.
+///
+/// Functions in `.init_array` run before `main`, and 101 is the earliest priority that a program may use.
 #[cfg(target_os = "linux")]
 #[used]
 #[unsafe(link_section = ".init_array.00101")]
@@ -25,6 +27,9 @@ fn main() -> ExitCode {
 /// Terraform starts a provider by the name of its file, and without arguments.
 fn is_started_as_provider() -> bool {
     let mut args = std::env::args_os();
-    let name = args.next().map(PathBuf::from).and_then(|path| path.file_name().map(ToOwned::to_owned));
-    name.is_some_and(|name| name.as_encoded_bytes().starts_with(b"terraform-provider-")) && args.next().is_none()
+    let Some(program_path) = args.next().map(PathBuf::from) else { return false };
+    let Some(file_name) = program_path.file_name() else { return false };
+
+    let has_arguments = args.next().is_some();
+    file_name.as_encoded_bytes().starts_with(b"terraform-provider-") && !has_arguments
 }

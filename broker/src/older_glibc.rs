@@ -1,7 +1,8 @@
 //! Keeps a program that is linked against glibc 2.39 or later usable with 2.34.
 //!
-//! Rust's standard library refers to two functions that are new in 2.39, and the linker then demands that version of every machine.
-//! The library calls them only for a child process with a pidfd, which we never ask for. So the program has its own, which fail.
+//! Rust's standard library refers to two functions that are new in 2.39, so the program would need that version on
+//! every machine. Defining them here removes the dependency. These stubs always fail, which does no harm: the library
+//! calls them only for a child process with a pidfd, which Lockgate never asks for.
 
 use std::ffi::{c_char, c_int};
 

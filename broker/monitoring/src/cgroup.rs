@@ -6,7 +6,7 @@ use std::path::Path;
 /// Version 1 shows no limit as a number near 2^63.
 const NO_LIMIT: u64 = 1 << 62;
 
-/// The smallest values of the group and those above it (bytes).
+/// The memory that the process may use (bytes). Each value is the minimum over its group and that group's ancestors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CgroupMemory {
     pub limit: u64,
@@ -20,6 +20,7 @@ impl CgroupMemory {
         Self::read_in(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").ok()?)
     }
 
+    /// `root` is the mount point of the control groups, and `groups` is the text of `/proc/self/cgroup`.
     fn read_in(root: &Path, groups: &str) -> Option<Self> {
         // Version 1 has a hierarchy for each controller. Version 2 has only one, whose line names no controller.
         let (root, path) = match group_path(groups, "memory") {
@@ -28,28 +29,45 @@ impl CgroupMemory {
         };
 
         // A container may have its own group at the root, and no folders for the rest of the path.
-        let limited = path.ancestors().filter_map(|group| Self::of_group(&root.join(group)));
-        limited.reduce(|inner, outer| Self {
+        let limited_groups = path.ancestors().filter_map(|group| Self::of_group(&root.join(group)));
+        limited_groups.reduce(|inner, outer| Self {
             limit: inner.limit.min(outer.limit),
             available: inner.available.min(outer.available),
         })
     }
 
+    /// Reads the memory of one group. Returns `None` if the group has no limit, or its files cannot be read.
     fn of_group(folder: &Path) -> Option<Self> {
-        let number = |file: &str| fs::read_to_string(folder.join(file)).ok()?.trim().parse::<u64>().ok();
         let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
-        let field = |name: &str| stat.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
 
-        let limit = number("memory.max").or_else(|| field("hierarchical_memory_limit"))?;
+        // The first name of each value is that of version 2, and the second that of version 1.
+        let limit = read_number(folder, "memory.max").or_else(|| stat_field(&stat, "hierarchical_memory_limit"))?;
         if limit >= NO_LIMIT {
             return None;
         }
-        let used = number("memory.current").or_else(|| number("memory.usage_in_bytes"))?;
+        let used_bytes =
+            read_number(folder, "memory.current").or_else(|| read_number(folder, "memory.usage_in_bytes"))?;
 
-        let total = |name: &str| field(&format!("total_{name}")).or_else(|| field(name)).unwrap_or(0);
-        let cache = total("active_file") + total("inactive_file");
-        Some(Self { limit, available: limit.saturating_sub(used.saturating_sub(cache)) })
+        let page_cache_bytes = stat_total(&stat, "active_file") + stat_total(&stat, "inactive_file");
+        let unreclaimable_bytes = used_bytes.saturating_sub(page_cache_bytes);
+        Some(Self { limit, available: limit.saturating_sub(unreclaimable_bytes) })
     }
+}
+
+/// Reads a file that contains a single number.
+fn read_number(folder: &Path, file: &str) -> Option<u64> {
+    let text = fs::read_to_string(folder.join(file)).ok()?;
+    text.trim().parse().ok()
+}
+
+/// Finds a value in the text of `memory.stat`, whose lines are `name value`.
+fn stat_field(stat: &str, name: &str) -> Option<u64> {
+    stat.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+}
+
+/// A value of `memory.stat` that includes the group's descendants. Only version 1 needs the prefix `total_` for that.
+fn stat_total(stat: &str, name: &str) -> u64 {
+    stat_field(stat, &format!("total_{name}")).or_else(|| stat_field(stat, name)).unwrap_or(0)
 }
 
 /// Finds the process's group for a controller in `/proc/self/cgroup`, whose lines are `id:controllers:/path`.

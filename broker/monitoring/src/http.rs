@@ -28,6 +28,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -48,13 +49,14 @@ pub struct OperationsSources {
     pub console: Option<ConsoleRoute>,
 }
 
-/// Answers a request from this address.
+/// Answers a request to the console. The second argument is the IP address of the connection's peer.
 pub type ConsoleHandler = Box<dyn Fn(Request<Incoming>, IpAddr) -> BoxFuture<'static, HttpResponse> + Send + Sync>;
 
 /// The paths below `/console`. The console has its own logins.
 pub struct ConsoleRoute {
     pub respond: ConsoleHandler,
-    /// Whether the console also gets all paths that the listener does not know, because a reverse proxy may pass its own.
+    /// Whether a reverse proxy is in front of the console. A proxy may put its own prefix before the console's paths,
+    /// so the console then also gets all paths that the listener does not know.
     pub is_behind_proxy: bool,
 }
 
@@ -98,6 +100,7 @@ impl MetricsToken {
         Ok(Self::File(path.to_owned()))
     }
 
+    /// Whether the request may read metrics. Fails if the token file cannot be read.
     async fn allows(&self, request: &Request<Incoming>) -> io::Result<bool> {
         let token = match self {
             Self::None => return Ok(true),
@@ -109,11 +112,11 @@ impl MetricsToken {
             }
         };
 
-        let token = token.trim().as_bytes();
-        let given = request.headers().get(AUTHORIZATION).map_or(&b""[..], HeaderValue::as_bytes);
-        let given = given.strip_prefix(b"Bearer ").unwrap_or_default();
+        let expected_token = token.trim().as_bytes();
+        let authorization = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
+        let presented_token = authorization.strip_prefix(b"Bearer ").unwrap_or_default();
         // An empty file must not allow requests without a token.
-        Ok(!token.is_empty() && bool::from(token.ct_eq(given)))
+        Ok(!expected_token.is_empty() && bool::from(expected_token.ct_eq(presented_token)))
     }
 }
 
@@ -151,11 +154,12 @@ impl OperationsListener {
         let stop = CancellationToken::new();
         let _stop_on_return = stop.clone().drop_guard();
         tokio::select! {
-            done = work => done,
+            output = work => output,
             never = self.accept(tls, operations, &connections, &stop) => match never {},
         }
     }
 
+    /// Accepts connections forever, and serves each one in a task of `connections`.
     async fn accept(
         &self,
         tls: Option<TlsConfigSource>,
@@ -166,7 +170,7 @@ impl OperationsListener {
         let operations = Arc::new(operations);
         // One token for each connection, oldest first. Cancelling a token closes its connection, and a connection that
         // ends cancels its own.
-        let mut open: VecDeque<CancellationToken> = VecDeque::new();
+        let mut open_connections: VecDeque<CancellationToken> = VecDeque::new();
         loop {
             let stream = match self.0.accept().await {
                 Ok((stream, _)) => stream,
@@ -177,24 +181,17 @@ impl OperationsListener {
                 }
             };
 
-            // The oldest connection is closed when there are too many. Health checks are short, so clients that only
-            // keep connections open cannot block them.
-            open.retain(|connection_stop| !connection_stop.is_cancelled());
-            if open.len() >= limits::HTTP_CONNECTIONS
-                && let Some(oldest) = open.pop_front()
-            {
-                oldest.cancel();
-            }
+            make_room_for_connection(&mut open_connections);
             let connection_stop = CancellationToken::new();
-            open.push_back(connection_stop.clone());
+            open_connections.push_back(connection_stop.clone());
 
             let tls = tls.clone();
             let operations = Arc::clone(&operations);
             let stop = stop.clone();
             connections.spawn(async move {
                 let time_limit = Duration::from_secs(limits::HTTP_CONNECTION_SECONDS);
-                let served = timeout(time_limit, serve_connection(stream, tls, operations, stop));
-                if let Some(Err(_)) = connection_stop.run_until_cancelled(served).await {
+                let serving = timeout(time_limit, serve_connection(stream, tls, operations, stop));
+                if let Some(Err(_timed_out)) = connection_stop.run_until_cancelled(serving).await {
                     tracing::debug!("operations connection timed out");
                 }
                 connection_stop.cancel();
@@ -203,38 +200,60 @@ impl OperationsListener {
     }
 }
 
-/// Takes a header of the PROXY protocol from a connection that otherwise begins with TLS. It is not validated.
-pub async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
-    const LONGEST_LINE: usize = 107;
+/// Forgets the connections that have ended, and closes the oldest one if the limit is still reached. A new connection
+/// thus always gets a place, and clients that keep connections open cannot block health checks.
+fn make_room_for_connection(open_connections: &mut VecDeque<CancellationToken>) {
+    open_connections.retain(|connection_stop| !connection_stop.is_cancelled());
+    if open_connections.len() < limits::HTTP_CONNECTIONS {
+        return;
+    }
 
-    let mut header = vec![0; 16];
+    if let Some(oldest) = open_connections.pop_front() {
+        oldest.cancel();
+    }
+}
+
+/// Reads the header of the PROXY protocol that may precede a TLS handshake, without validating it.
+/// Returns `None`, and consumes no bytes, if the connection has no such header.
+pub async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
+    let mut first_byte = [0];
     // A TCP probe closes without sending anything, which must not count as a missing header.
-    if stream.peek(&mut header[..1]).await? == 0 {
+    if stream.peek(&mut first_byte).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
 
-    // Version 1 is a line of text. What follows it has to stay in the socket.
-    if header[0] == b'P' {
-        header.clear();
-        while !header.ends_with(b"\n") && header.len() < LONGEST_LINE {
-            header.push(stream.read_u8().await?);
-        }
-        return Ok(Some(header));
+    // Version 1 begins with "PROXY", and version 2 with "\r\n". TLS begins with neither.
+    match &first_byte {
+        b"P" => read_proxy_v1_header(stream).await.map(Some),
+        b"\r" => read_proxy_v2_header(stream).await.map(Some),
+        _ => Ok(None),
     }
+}
 
-    // Version 2 begins with 16 bytes, of which the last two are the length of the rest.
-    if header[0] != b'\r' {
-        return Ok(None);
+/// Version 1 is a line of text. It is read byte by byte, so that the TLS handshake after it stays in the socket.
+async fn read_proxy_v1_header(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    /// The limit in the protocol's specification (bytes).
+    const LONGEST_LINE: usize = 107;
+
+    let mut header = Vec::with_capacity(LONGEST_LINE);
+    while !header.ends_with(b"\n") && header.len() < LONGEST_LINE {
+        header.push(stream.read_u8().await?);
     }
+    Ok(header)
+}
 
+/// Version 2 begins with 16 bytes, of which the last two are the length of the rest.
+async fn read_proxy_v2_header(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut header = vec![0; 16];
     stream.read_exact(&mut header).await?;
+
     let length = u16::from_be_bytes([header[14], header[15]]);
     stream.take(length.into()).read_to_end(&mut header).await?;
-    Ok(Some(header))
+    Ok(header)
 }
 
 async fn serve_connection(
-    mut stream: TcpStream,
+    stream: TcpStream,
     tls: Option<TlsConfigSource>,
     operations: Arc<OperationsSources>,
     stop: CancellationToken,
@@ -243,16 +262,18 @@ async fn serve_connection(
     let Some(tls) = tls else { return serve_http(stream, host, operations, stop).await };
 
     let time_limit = Duration::from_secs(limits::HTTP_HEADER_SECONDS);
-    let accepting = async {
-        // Health checks of a load balancer have a PROXY header if its clients' connections do. The addresses in it are not trusted.
-        read_proxy_header(&mut stream).await?;
-        TlsAcceptor::from(tls()).accept(stream).await
-    };
-    match timeout(time_limit, accepting).await {
+    match timeout(time_limit, accept_tls(stream, &tls)).await {
         Ok(Ok(stream)) => serve_http(stream, host, operations, stop).await,
         Ok(Err(error)) => tracing::debug!(%error, "operations connection failed in TLS handshake"),
         Err(_) => tracing::debug!("operations connection timed out in TLS handshake"),
     }
+}
+
+async fn accept_tls(mut stream: TcpStream, tls: &TlsConfigSource) -> io::Result<TlsStream<TcpStream>> {
+    // A load balancer that sends PROXY headers also sends them in its health checks. The addresses in the header are
+    // not trusted, so it is discarded.
+    read_proxy_header(&mut stream).await?;
+    TlsAcceptor::from(tls()).accept(stream).await
 }
 
 async fn serve_http<S: AsyncRead + AsyncWrite + Unpin>(
@@ -292,14 +313,14 @@ pub async fn serve_requests<F: Future<Output = HttpResponse>>(
         .serve_connection(TokioIo::new(stream), service);
 
     let mut connection = std::pin::pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         tracing::debug!(%error, "HTTP connection failed");
     }
 }

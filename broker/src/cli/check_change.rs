@@ -11,7 +11,7 @@ use lockgate_fleet::{BrokerHome, ServiceUse};
 
 use super::check_config::{self, in_time};
 
-/// What the command prints if it is not the installed program.
+/// The line that the command prints if this program's file differs from the installed one.
 const ANOTHER_PROGRAM: &str = "another program";
 
 #[derive(Debug, clap::Subcommand)]
@@ -54,10 +54,10 @@ async fn check_broker(args: &BrokerArgs) -> CliResult {
     let config = check_config::load(Some(&args.config)).await?;
 
     let service = ServiceUse { is_active: args.active, is_enabled: args.enabled };
-    if let Some(present) = args.replaces.as_deref().and_then(read_home)
-        && let Some(wanted) = read_home(&args.config)
+    if let Some(current_home) = args.replaces.as_deref().and_then(read_home)
+        && let Some(new_home) = read_home(&args.config)
     {
-        present.check_move(&wanted, service).map_err(CliError::Text)?;
+        current_home.check_move(&new_home, service).map_err(CliError::Text)?;
     }
 
     if let Some(url) = &config.cluster.url
@@ -69,22 +69,28 @@ async fn check_broker(args: &BrokerArgs) -> CliResult {
         eprintln!("warning: without the variables that the service's own unit files set, {problem}");
     }
 
-    let program = std::fs::read(std::env::current_exe()?)?;
-    if std::fs::read(&args.installed).is_ok_and(|installed| installed != program) {
+    let this_program = std::fs::read(std::env::current_exe()?)?;
+    if std::fs::read(&args.installed).is_ok_and(|installed_program| installed_program != this_program) {
         println!("{ANOTHER_PROGRAM}");
     }
     Ok(())
 }
 
-/// Returns `None` for a file that is missing or damaged, with which no broker can run.
+/// Reads where a broker with this config file keeps its data. Returns `None` if the file is missing or damaged: no
+/// broker can run with such a file, so there is no move to check.
 fn read_home(config: &Path) -> Option<BrokerHome> {
-    Some(BrokerHome::of(&text::read(config).ok()?.parse().ok()?))
+    let text = text::read(config).ok()?;
+    let settings = text.parse().ok()?;
+    Some(BrokerHome::of(&settings))
+}
+
+fn copy_variable(name: &str) -> CliResult<String> {
+    std::env::var(name).map_err(|_| CliError::Usage("COPY_FROM and COPY_TO have to be set".to_owned()))
 }
 
 async fn check_copy() -> CliResult {
-    let (Ok(from), Ok(to)) = (std::env::var("COPY_FROM"), std::env::var("COPY_TO")) else {
-        return Err(CliError::Usage("COPY_FROM and COPY_TO have to be set".to_owned()));
-    };
+    let from = copy_variable("COPY_FROM")?;
+    let to = copy_variable("COPY_TO")?;
 
     let mut problems = Vec::new();
     if let Err(reason) = in_time(&from, read_cluster(&from)).await {

@@ -41,17 +41,18 @@ struct ConfigCheck<'a> {
     problems: &'a [String],
 }
 
-/// As with `serve`, variables override the file.
+/// Checks the config and prints the result. As with `serve`, environment variables override the file.
 pub(super) fn run(args: &CheckConfigArgs, output: Output) -> CliResult {
     let name = args.config.as_ref().map(|path| path.display().to_string());
     match check(args) {
         Ok(()) => {
-            let checked = ConfigCheck { config: name.as_deref(), problems: &[] };
-            let name = name.as_deref().unwrap_or("The configuration");
-            let bucket = if args.bucket { ", and its bucket can be used" } else { "" };
-            output.print_line(&checked, &format!("{name} is valid{bucket}."))
+            let report = ConfigCheck { config: name.as_deref(), problems: &[] };
+            let subject = name.as_deref().unwrap_or("The configuration");
+            let bucket_note = if args.bucket { ", and its bucket can be used" } else { "" };
+            output.print_line(&report, &format!("{subject} is valid{bucket_note}."))
         }
         Err(error) => {
+            // The caller prints the error as text, so only the JSON form is printed here.
             if output.is_json()
                 && let CliError::Config(problems) | CliError::Items(problems) = &error
             {
@@ -80,14 +81,14 @@ fn check(args: &CheckConfigArgs) -> CliResult {
 /// Loads a config and the files that it names, as a broker does at its start.
 pub(super) async fn load(path: Option<&Path>) -> CliResult<Config> {
     let config = config::load(path, std::env::vars_os()).map_err(|error| CliError::Config(error.problems))?;
-    let missing = missing_files(&config);
-    if !missing.is_empty() {
-        return Err(CliError::Config(missing));
+    let missing_file_problems = missing_files(&config);
+    if !missing_file_problems.is_empty() {
+        return Err(CliError::Config(missing_file_problems));
     }
 
-    let unusable = unusable_files(&config).await;
-    if !unusable.is_empty() {
-        return Err(CliError::Config(unusable));
+    let content_problems = unusable_files(&config).await;
+    if !content_problems.is_empty() {
+        return Err(CliError::Config(content_problems));
     }
 
     let keytab_warnings = check_keytab(&config).map_err(|error| CliError::Config(vec![error.to_string()]))?;
@@ -97,7 +98,7 @@ pub(super) async fn load(path: Option<&Path>) -> CliResult<Config> {
     Ok(config)
 }
 
-/// Ends a check of the bucket at `url` that takes too long.
+/// Runs a check of the bucket at `url` with a time limit.
 pub(super) async fn in_time(url: &str, check: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     match tokio::time::timeout(BUCKET_TIMEOUT, check).await {
         Ok(result) => result,
@@ -105,7 +106,8 @@ pub(super) async fn in_time(url: &str, check: impl Future<Output = Result<(), St
     }
 }
 
-/// Why the broker's loaders refuse certificates, keys or tokens. A section is left out if this user cannot open one of its files.
+/// Loads certificates, keys and tokens as the broker does, and returns a message for each problem. A section of the
+/// config is skipped if this user cannot open one of its files, since the broker may have more permissions.
 async fn unusable_files(config: &Config) -> Vec<String> {
     let mut problems = Vec::new();
     for (section, listener) in config.listener_sections() {
@@ -135,7 +137,7 @@ async fn unusable_files(config: &Config) -> Vec<String> {
     problems
 }
 
-/// Whether issuers of tokens have files, and this user can open all of them.
+/// Whether the settings of token issuers name any files, and this user can open all of them.
 fn can_check_issuers(config: &Config) -> bool {
     let mut files = files_of(config, "issuers");
     files.extend(files_of(config, "oauthbearer"));
@@ -179,26 +181,28 @@ pub(super) async fn check_bucket(url: &str) -> Result<(), String> {
     let is_folder = url.to_string().starts_with("file:");
     let bucket = match url.open().await {
         Ok(bucket) => bucket,
-        // The broker makes its folder.
+        // The folder does not exist yet, which is fine: the broker creates it.
         Err(error) if is_folder && error.transient => return Ok(()),
         Err(error) => return Err(error.to_string()),
     };
-    // A probe would leave a subfolder of this user, into which the broker's user may not write.
+
+    // A folder is not probed: that would leave a subfolder of this user, into which the broker's user may not write.
     if is_folder {
         return Ok(());
     }
 
-    let (probed, not_deleted) = probe_and_delete(&bucket).await.map_err(|error| error.to_string())?;
-    if let Some(warning) = not_deleted {
+    let (probe_result, deletion_warning) = probe_and_delete(&bucket).await.map_err(|error| error.to_string())?;
+    if let Some(warning) = deletion_warning {
         eprintln!("warning: {warning}");
     }
-    match clock_problem(SystemClock.now_ms(), probed.store_ms) {
+    match clock_problem(SystemClock.now_ms(), probe_result.store_ms) {
         Some(problem) => Err(format!("{url}: {problem}")),
         None => Ok(()),
     }
 }
 
-/// Brokers whose clock is wrong give up their shards. Times are in milliseconds since 1970.
+/// Returns a message if this machine's clock differs so much from the store's that a broker would give up its shards.
+/// Times are in milliseconds since 1970.
 fn clock_problem(now_ms: i64, store_ms: i64) -> Option<String> {
     let ahead_ms = now_ms.saturating_sub(store_ms);
     let limit_ms = ClusterTiming::default().max_skew_ms;
@@ -214,8 +218,8 @@ fn clock_problem(now_ms: i64, store_ms: i64) -> Option<String> {
     ))
 }
 
-/// Missing files that the config names. Files that this user cannot check are accepted, since the broker may have more
-/// permissions.
+/// Returns a message for each file that the config names and that does not exist. Files that this user cannot check are
+/// accepted, since the broker may have more permissions.
 fn missing_files(config: &Config) -> Vec<String> {
     let missing = config.files().filter(|(_, file)| matches!(file.try_exists(), Ok(false)));
     missing.map(|(name, file)| format!("{name} names {}, which is not there", file.display())).collect()

@@ -13,7 +13,7 @@ pub(super) struct CompletionArgs {
 }
 
 pub(super) fn run(args: &CompletionArgs) -> CliResult {
-    // The generator panics if a write fails, as it does when the reader closes the pipe.
+    // The script goes into a buffer first, because the generator would panic if stdout were a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut super::command(), "lockgate", &mut script);
     Ok(io::stdout().write_all(&script)?)

@@ -41,9 +41,14 @@ struct ConsoleLink<'a> {
     link: &'a str,
 }
 
+/// The user of a browser that has opened the login link. It has no identity of its own, because all requests use the
+/// command's login at the broker.
+#[derive(Clone, PartialEq)]
+struct LocalUser;
+
 struct Proxy {
     admin: Admin,
-    guard: BrowserGuard<()>,
+    guard: BrowserGuard<LocalUser>,
 }
 
 impl Proxy {
@@ -51,7 +56,8 @@ impl Proxy {
         self.admin.query_console(request).await?
     }
 
-    async fn page(&self, request: BrowserRequest, user: Option<()>) -> Result<HttpResponse, PageError> {
+    /// Gets a page from the broker. `user` is `None` if the browser has not logged in with the link.
+    async fn page(&self, request: BrowserRequest, user: Option<LocalUser>) -> Result<HttpResponse, PageError> {
         if user.is_none() {
             return Err(PageError::new(401, "Run lockgate console again, and open the link that it prints."));
         }
@@ -63,17 +69,27 @@ impl Proxy {
 
 pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
     let admin = connection.admin().await?;
-    let cluster = admin.describe_cluster().await.map(|cluster| cluster.cluster_id).unwrap_or_default();
-    let proxy =
-        Arc::new(Proxy { admin, guard: BrowserGuard::new(Site::Own { tls: false, hosts: Vec::new() }, cluster) });
+    let cluster_id = admin.describe_cluster().await.map(|cluster| cluster.cluster_id).unwrap_or_default();
+    let guard = BrowserGuard::new(Site::Own { tls: false, hosts: Vec::new() }, cluster_id);
+    let proxy = Arc::new(Proxy { admin, guard });
 
-    // A cluster without a console is reported here, and not in the browser.
-    let overview = ProxyRequest::Page(PageRequest { is_post: false, path: String::new(), fields: Default::default() });
-    let first = proxy.ask(if args.link { &ProxyRequest::LoginLink } else { &overview }).await;
-    if let PageResponse::Redirect(link) = first.map_err(|error| CliError::Text(error.message))? {
+    let first_request = if args.link {
+        ProxyRequest::LoginLink
+    } else {
+        // The start page is only a test, so that a cluster without a console is reported here, and not in the browser.
+        ProxyRequest::Page(PageRequest { is_post: false, path: String::new(), fields: Default::default() })
+    };
+    let first_response = proxy.ask(&first_request).await.map_err(|error| CliError::Text(error.message))?;
+
+    // The broker answers `LoginLink` with a redirect to its own console, so no proxy is needed.
+    if let PageResponse::Redirect(link) = first_response {
         return output.print_line(&ConsoleLink { link: &link }, &link);
     }
+    run_proxy(&args, proxy, output).await
+}
 
+/// Binds the proxy's address, shows the login link, and serves the browser.
+async fn run_proxy(args: &ConsoleArgs, proxy: Arc<Proxy>, output: Output) -> CliResult {
     let listener = TcpListener::bind(args.bind)
         .await
         .map_err(|error| CliError::Text(format!("{} cannot be bound: {error}.", args.bind)))?;
@@ -84,7 +100,7 @@ pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: 
 
     let host =
         if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() };
-    let link = format!("http://{host}{ROOT}{}", proxy.guard.login_path(()));
+    let link = format!("http://{host}{ROOT}{}", proxy.guard.login_path(LocalUser));
     output.print_line(&ConsoleLink { link: &link }, &link)?;
     eprintln!("The link works once. Ctrl-C closes the console.");
 
@@ -93,7 +109,8 @@ pub(super) async fn run(args: ConsoleArgs, connection: &ConnectionArgs, output: 
     serve(listener, proxy).await
 }
 
-/// Opens the link by way of a private file, because other users can see the arguments of a process.
+/// Opens a private file that redirects to the link. The link is a secret, and as an argument of the browser's process
+/// it would be visible to other users.
 fn open_browser(link: &str) -> std::io::Result<tempfile::NamedTempFile> {
     let page = tempfile::Builder::new().prefix("lockgate-console-").suffix(".html").tempfile()?;
     std::fs::write(&page, format!("<meta http-equiv=\"refresh\" content=\"0; url={link}\">"))?;

@@ -40,9 +40,9 @@ pub(super) fn add_to(command: clap::Command, path: &str) -> clap::Command {
     }
 
     let prefix = format!("{path} ");
-    let own = Vec::from_iter(EXAMPLES.iter().copied().filter(|example| example.starts_with(&prefix)));
-    if own.is_empty() {
+    let examples = Vec::from_iter(EXAMPLES.iter().copied().filter(|example| example.starts_with(&prefix)));
+    if examples.is_empty() {
         return command;
     }
-    command.after_help(format!("Examples:\n  {}", own.join("\n  ")))
+    command.after_help(format!("Examples:\n  {}", examples.join("\n  ")))
 }

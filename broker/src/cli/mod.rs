@@ -1,4 +1,7 @@
 //! The command tree: the commands of [`lockgate_cli`], and those that need the broker's crates.
+//!
+//! A *group* is a command directly below `lockgate`, such as `lockgate topic`. The *connection options* are the global
+//! options that say how to reach a cluster.
 
 mod check_change;
 mod check_config;
@@ -81,7 +84,8 @@ enum ServeCommand {
     Serve(serve::ServeArgs),
 }
 
-/// Parses `serve` with the small tree, and everything else with the whole one. So help and errors always come from the whole tree.
+/// Tries the small tree of [`ServeCli`] first, and the whole tree if that fails. So a broker never builds the whole
+/// tree, while help and errors always come from it.
 fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
     if let Ok(ServeCli { global, command: ServeCommand::Serve(serve) }) = ServeCli::try_parse_from(args) {
         return Ok(Cli { global, command: Command::Serve(serve) });
@@ -90,7 +94,9 @@ fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
     match command().try_get_matches_from(args) {
         Ok(matches) => Cli::from_arg_matches(&matches),
         Err(help) if help.kind() == ErrorKind::DisplayHelp => {
-            Err(help_command().try_get_matches_from(args).err().unwrap_or(help))
+            // clap returns help as an error. Parsing again gives the shorter help, without the connection options.
+            let shorter_help = help_command().try_get_matches_from(args).err();
+            Err(shorter_help.unwrap_or(help))
         }
         Err(error) => Err(error),
     }
@@ -121,10 +127,14 @@ pub fn run() -> ExitCode {
             );
             ExitCode::FAILURE
         }
-        Command::Serve(args) => global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| serve::run(args)),
-        Command::CheckConfig(args) => {
-            global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| report(check_config::run(&args, output)))
-        }
+        Command::Serve(args) => match global.refuse_connection(NO_CLUSTER) {
+            Some(usage_error) => usage_error,
+            None => serve::run(args),
+        },
+        Command::CheckConfig(args) => match global.refuse_connection(NO_CLUSTER) {
+            Some(usage_error) => usage_error,
+            None => report(check_config::run(&args, output)),
+        },
         Command::CheckChange(command) => report(block_on(check_change::run(command))),
         Command::Console(args) => report(block_on(until_interrupted(console::run(args, &global.connection, output)))),
         Command::Completion(args) => report(completion::run(&args)),
@@ -144,7 +154,8 @@ pub fn command() -> clap::Command {
 
 fn list_subcommands_in_about(group: clap::Command) -> clap::Command {
     let Some(about) = group.get_about() else { return group };
-    let names: Vec<_> = group.get_subcommands().filter(|one| !one.is_hide_set()).map(|one| one.get_name()).collect();
+    let names: Vec<_> =
+        group.get_subcommands().filter(|command| !command.is_hide_set()).map(clap::Command::get_name).collect();
     if names.is_empty() {
         return group;
     }
@@ -153,9 +164,11 @@ fn list_subcommands_in_about(group: clap::Command) -> clap::Command {
     group.about(about)
 }
 
-/// The tree for help and man pages. Only its root lists the connection options, which shells still complete everywhere.
+/// The tree for help and man pages, in which only the root lists the connection options. Completion uses [`command`]
+/// instead, so that shells still offer these options after a subcommand.
 pub fn help_command() -> clap::Command {
     command().mut_subcommands(|group| match group.get_name() {
+        // `command` has already hidden the options of these groups.
         name if WITHOUT_CONNECTION.contains(&name) => group,
         "completion" => hide_connection(group),
         _ => add_connection_hint(hide_connection(group)),
@@ -163,7 +176,7 @@ pub fn help_command() -> clap::Command {
 }
 
 fn hide_connection(group: clap::Command) -> clap::Command {
-    // A command's own option takes the place of the global one.
+    // clap cannot hide a global option for one command. So the group gets hidden copies, which replace the global ones.
     let connection = ConnectionArgs::augment_args(clap::Command::default());
     group.args(connection.get_arguments().map(|arg| arg.clone().hide(true)))
 }

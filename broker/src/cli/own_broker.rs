@@ -9,11 +9,13 @@ use lockgate_common::text;
 
 const SETTINGS_FOLDER: &str = "/etc/lockgate";
 const CLUSTER: &str = "LOCKGATE_CLUSTER";
-/// With one of these variables, the user has chosen a cluster or a login. An empty one may be a script's mistake.
+/// With one of these variables, the user has chosen a cluster or a login. Even an empty one counts: it may be a mistake
+/// in a script that was meant for another cluster.
 const CONNECTION_PREFIXES: [&str; 4] =
     ["LOCKGATE_BOOTSTRAP_SERVERS", "LOCKGATE_SASL_", "LOCKGATE_TLS_", "LOCKGATE_SSH"];
 
-/// Sets the variables of the broker's service, and its cluster's URL. Does nothing on other machines.
+/// Copies the environment variables of the broker's service into this process, and sets `LOCKGATE_CLUSTER` to the
+/// broker's cluster. Does nothing if a variable already names a cluster or a login, or if the machine has no broker.
 ///
 /// # Safety
 ///
@@ -48,31 +50,38 @@ fn is_connection_variable(name: &str) -> bool {
     name == CLUSTER || CONNECTION_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
+/// The variables in the service's environment file, and `LOCKGATE_CLUSTER`.
 /// Fails if the folder has no settings of a broker that has run, or if this user may not use them.
 fn service_variables(folder: &Path) -> io::Result<BTreeMap<OsString, OsString>> {
     let environment = match text::read(&folder.join("environment")) {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-        read => read?,
+        result => result?,
     };
     let mut variables = BTreeMap::new();
     for (name, value) in lockgate_fleet::parse_environment(&environment).map_err(|_| ErrorKind::InvalidData)? {
         variables.insert(OsString::from(name), OsString::from(value.expose()));
     }
 
-    // In a container, the broker's variables are those of every process.
+    // The variables of this process count too, because in a container they are the ones that configure the broker.
     let all_variables = std::env::vars_os().chain(variables.clone());
     let config = lockgate_config::load(Some(&folder.join("lockgate.toml")), all_variables).map_err(io::Error::other)?;
     let url = match config.cluster.url {
         Some(url) => url,
         None => {
-            // The package is also installed on machines that only need the command line.
-            std::fs::read_dir(config.data.join("admin"))?;
+            ensure_single_broker_has_run(&config.data)?;
             format!("file://{}", config.data.display())
         }
     };
 
     variables.insert(CLUSTER.into(), url.into());
     Ok(variables)
+}
+
+/// Fails unless this user can read the folder `admin`, which a single broker creates. The settings alone prove nothing,
+/// because the package is also installed on machines that only need the command line.
+fn ensure_single_broker_has_run(data_folder: &Path) -> io::Result<()> {
+    std::fs::read_dir(data_folder.join("admin"))?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -11,11 +11,13 @@ pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time the process exits, even if its threads wait for that task.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns a channel with the error that the broker has to exit with.
+/// Returns a channel that gets an error when an essential task panics. The broker then has to exit with that error.
 pub(super) fn watch() -> UnboundedReceiver<anyhow::Error> {
     let (sender, receiver) = unbounded_channel();
     on_essential_panic(move |task| {
-        if sender.send(anyhow::anyhow!("the essential task {task:?} panicked; restart the broker")).is_ok() {
+        let send_result = sender.send(anyhow::anyhow!("the essential task {task:?} panicked; restart the broker"));
+        // Without a receiver, the broker has stopped already, and needs no time limit.
+        if send_result.is_ok() {
             _ = thread::Builder::new().spawn(move || {
                 thread::sleep(EXIT_TIMEOUT);
                 tracing::error!(task, "exit timed out after an essential task panicked");

@@ -1,10 +1,11 @@
 //! Releases the pages of the program that only the start has used.
 //!
-//! Linux maps 64 KiB of a file around each page that is touched. After the start, that is most of an idle broker's resident memory.
+//! Linux maps 64 KiB of a file around each page that is touched. So after the start, the program's code makes up most
+//! of an idle broker's resident memory.
 
 use rustix::mm::{Advice, madvise};
 
-/// Unmaps the program's code. What runs again is mapped again from the page cache.
+/// Unmaps the pages of the program's code. The kernel maps a page again, from the page cache, when its code next runs.
 pub(super) fn release() {
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     // The program's code is the mapping that contains this function.

@@ -1,4 +1,7 @@
 //! `lockgate serve`: loads the config and runs the broker until a signal.
+//!
+//! [`run`] sets up the log and the runtime, and [`serve`] starts and stops the server. If the broker fails before its
+//! start is complete, the reason is also written to the bucket, by [`start_failure`].
 
 use std::any::Any;
 use std::cell::Cell;
@@ -19,11 +22,12 @@ use lockgate_monitoring::logs::{LogBuffer, LogUploader};
 use lockgate_server::{Components, Server};
 use lockgate_store_disk::fs::RealFs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-use super::{panics, start_failure, systemd};
-use crate::instance;
+use super::start_failure::{self, FailureKind};
+use super::{panics, systemd};
+use crate::instance::{self, CloudInstance};
 use crate::logging;
 
 /// Idle time after which a blocking thread ends. The start needs more of these threads than normal operation, and each
@@ -48,6 +52,14 @@ impl ServeArgs {
     }
 }
 
+/// The parts of a broker's run that are still needed after it has ended, even by a panic.
+struct RunState {
+    /// The uploader of the log, once it has started. It has to upload the last entries.
+    uploader: Option<LogUploader>,
+    /// Whether a failure counts as a failed start. That ends when the server has started, or a signal stops it.
+    is_starting: Cell<bool>,
+}
+
 /// Runs the broker until it gets a signal.
 pub(super) fn run(args: ServeArgs) -> ExitCode {
     let config_file = args.config.clone();
@@ -59,55 +71,75 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     crate::allocator::start();
 
-    let buffer = config.log.bucket.then(|| LogBuffer::new(config.log.bucket_bytes_per_minute, Arc::new(SystemClock)));
-    let (level, log_output) = match logging::start(&config.log, buffer.clone()) {
-        Ok(started) => started,
+    let log_buffer =
+        config.log.bucket.then(|| LogBuffer::new(config.log.bucket_bytes_per_minute, Arc::new(SystemClock)));
+    let (level, log_output) = match logging::start(&config.log, log_buffer.clone()) {
+        Ok(handles) => handles,
         Err(error) => return refuse_settings(config_file.as_deref(), &error.to_string()),
     };
     log_output.print_panics();
 
     let settings = ReloadableSettings { args, running: config.clone(), level };
-    let mut uploader = None;
-    let is_starting = Cell::new(true);
+    let mut state = RunState { uploader: None, is_starting: Cell::new(true) };
     // A panic is caught only to report it and to upload the end of the log. It is resumed below.
-    let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
-        if let Some(buffer) = buffer {
-            uploader = Some(start_uploader(&config, buffer)?);
-        }
-        let runtime = start_runtime(&config)?;
-        runtime.block_on(serve(config, settings, &log_output, uploader.as_ref(), &is_starting))
-    }));
+    let outcome =
+        panic::catch_unwind(AssertUnwindSafe(|| run_broker(config, settings, log_buffer, &log_output, &mut state)));
 
-    let failure = match &outcome {
-        Ok(Ok(())) => None,
-        Ok(Err(error)) => {
-            tracing::error!("{error:#}");
-            Some(format!("{error:#}"))
+    let result = match outcome {
+        Ok(result) => result,
+        Err(payload) => {
+            let reason = format!("the broker panicked: {}", panic_text(&*payload));
+            state.finish_after_failure(config_file.as_deref(), &reason);
+            panic::resume_unwind(payload)
         }
-        Err(payload) => Some(format!("the broker panicked: {}", panic_text(&**payload))),
     };
-    if let Some(reason) = failure
-        && is_starting.get()
-    {
-        let is_bad_setting = false;
-        start_failure::report(config_file.as_deref(), &reason, is_bad_setting);
+    if let Err(error) = result {
+        tracing::error!("{error:#}");
+        state.finish_after_failure(config_file.as_deref(), &format!("{error:#}"));
+        return ExitCode::FAILURE;
     }
 
-    if let Some(uploader) = uploader {
-        uploader.stop();
+    state.finish();
+    ExitCode::SUCCESS
+}
+
+impl RunState {
+    /// Uploads the end of the log.
+    fn finish(self) {
+        if let Some(uploader) = self.uploader {
+            uploader.stop();
+        }
     }
-    match outcome {
-        Ok(Ok(())) => ExitCode::SUCCESS,
-        Ok(Err(_)) => ExitCode::FAILURE,
-        Err(payload) => panic::resume_unwind(payload),
+
+    /// Like [`Self::finish`], but first stores the reason in the bucket if the broker was still starting.
+    fn finish_after_failure(self, config_file: Option<&Path>, reason: &str) {
+        if self.is_starting.get() {
+            start_failure::report(config_file, reason, FailureKind::Other);
+        }
+        self.finish();
     }
+}
+
+/// Starts the log's uploader and the runtime, and blocks until the broker has stopped.
+fn run_broker(
+    config: Config,
+    settings: ReloadableSettings,
+    log_buffer: Option<Arc<LogBuffer>>,
+    log_output: &logging::LogOutputGuard,
+    state: &mut RunState,
+) -> anyhow::Result<()> {
+    if let Some(log_buffer) = log_buffer {
+        state.uploader = Some(start_uploader(&config, log_buffer)?);
+    }
+
+    let runtime = start_runtime(&config)?;
+    runtime.block_on(serve(config, settings, log_output, state))
 }
 
 /// Reports invalid settings, on standard error and in the bucket.
 fn refuse_settings(config_file: Option<&Path>, reason: &str) -> ExitCode {
     eprintln!("{reason}");
-    let is_bad_setting = true;
-    start_failure::report(config_file, reason, is_bad_setting);
+    start_failure::report(config_file, reason, FailureKind::BadSetting);
     ExitCode::from(EXIT_BAD_CONFIG)
 }
 
@@ -121,8 +153,10 @@ fn start_runtime(config: &Config) -> anyhow::Result<tokio::runtime::Runtime> {
 }
 
 fn panic_text(payload: &(dyn Any + Send)) -> &str {
-    let formatted = payload.downcast_ref::<String>().map(String::as_str);
-    formatted.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or_default()
+    match payload.downcast_ref::<String>() {
+        Some(message) => message,
+        None => payload.downcast_ref::<&str>().copied().unwrap_or_default(),
+    }
 }
 
 fn start_uploader(config: &Config, buffer: Arc<LogBuffer>) -> anyhow::Result<LogUploader> {
@@ -142,13 +176,15 @@ fn connect_uploader(uploader: &LogUploader, server: &Server) {
     let membership = Arc::downgrade(&services.cluster.membership);
     uploader.follow_broker_id(move || {
         let id = membership.upgrade()?.id();
+        // The id is negative while the broker is not a member of its cluster.
         if id >= 0 { Some(id) } else { None }
     });
 }
 
-/// The config in use, and what is needed to load it again.
+/// The state for reloading the config on SIGHUP.
 struct ReloadableSettings {
     args: ServeArgs,
+    /// The config that the broker was started with.
     running: Config,
     level: logging::LogLevelHandle,
 }
@@ -165,13 +201,13 @@ impl ReloadableSettings {
             tracing::error!(%error, "log level cannot be changed");
         }
 
-        let mut pending = config::changed_settings(&self.running, &config);
-        pending.retain(|name| name != "log.level");
-        if pending.is_empty() {
+        let mut pending_settings = config::changed_settings(&self.running, &config);
+        pending_settings.retain(|name| name != "log.level");
+        if pending_settings.is_empty() {
             tracing::info!("config reloaded")
         } else {
             tracing::warn!(
-                settings = pending.join(", "),
+                settings = pending_settings.join(", "),
                 "config reloaded: some changed settings apply at the next start"
             )
         }
@@ -188,6 +224,7 @@ fn raise_file_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
+/// Warns if the limit of open files is too low for the partitions and connections of a single broker.
 fn check_file_limit(server: &Server, limit: Option<u64>) {
     let services = server.services();
     // Partitions in a bucket need no open files.
@@ -221,69 +258,73 @@ enum StopCause {
     Refused(Arc<str>),
 }
 
-/// Starts the server, and runs it until it has to stop. Clears `is_starting` when a failure is no longer one of the start.
+struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+    hangup: Signal,
+}
+
+impl Signals {
+    fn listen() -> anyhow::Result<Self> {
+        Ok(Self {
+            terminate: signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?,
+            interrupt: signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?,
+            hangup: signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?,
+        })
+    }
+}
+
+/// Starts the server, and runs it until it has to stop.
 async fn serve(
-    mut config: Config,
+    config: Config,
     settings: ReloadableSettings,
     log_output: &logging::LogOutputGuard,
-    uploader: Option<&LogUploader>,
-    is_starting: &Cell<bool>,
+    state: &RunState,
 ) -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
-    let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
+    let mut signals = Signals::listen()?;
 
-    let (obstacle, obstacles) = watch::channel(None);
-    tokio::spawn(systemd::report_start_obstacles(obstacles));
+    // While the server cannot open its storage, it sends the reason (the obstacle) for systemd's status.
+    let (obstacle, obstacle_receiver) = watch::channel(None);
+    tokio::spawn(systemd::report_start_obstacles(obstacle_receiver));
     let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket: None, obstacle };
+
     let file_limit = raise_file_limit();
     let mut panics = panics::watch();
     systemd::start_watchdog();
 
-    let start = async {
-        let instance = instance::resolve_auto_settings(&mut config).await?;
-        Ok::<_, anyhow::Error>((instance, Server::start(config, components).await?))
-    };
-    let (instance, server) = tokio::select! {
-        started = start => started?,
+    let StartedServer { instance, server } = tokio::select! {
+        result = start_server(config, components) => result?,
         Some(error) = panics.recv() => return Err(error),
-        // A broker in a cluster may wait a long time for its cluster.
-        _ = terminate.recv() => return Ok(()),
-        _ = interrupt.recv() => return Ok(()),
+        // Signals also end the start, because a broker may wait a long time for its cluster.
+        _ = signals.terminate.recv() => return Ok(()),
+        _ = signals.interrupt.recv() => return Ok(()),
     };
 
     log_output.count_dropped_in(server.services().metrics.unwritten_log_lines.clone());
-    if let Some(uploader) = uploader {
+    if let Some(uploader) = &state.uploader {
         connect_uploader(uploader, &server);
     }
     check_file_limit(&server, file_limit);
 
     // These three futures run beside the wait for signals, and never end.
-    let mut started = Box::pin(announce_start(&server, is_starting));
-    let mut lifecycle = Box::pin(async {
-        match &instance {
-            Some(instance) => {
-                instance::run_lifecycle(&**instance, server.ready(), server.hand_over(instance::HANDOVER_TIMEOUT)).await
-            }
-            None => std::future::pending().await,
-        }
-    });
-    let mut status = Box::pin(systemd::report_status(|| server.not_ready()));
+    let mut start_announcement = Box::pin(announce_start(&server, &state.is_starting));
+    let mut cloud_lifecycle = Box::pin(follow_cloud_lifecycle(instance.as_deref(), &server));
+    let mut status_reports = Box::pin(systemd::report_status(|| server.not_ready()));
 
     let stop_cause = loop {
         tokio::select! {
-            _ = terminate.recv() => break StopCause::Signal,
-            _ = interrupt.recv() => break StopCause::Signal,
-            never = &mut lifecycle => match never {},
-            never = &mut started => match never {},
-            never = &mut status => match never {},
-            _ = hangup.recv() => {
+            _ = signals.terminate.recv() => break StopCause::Signal,
+            _ = signals.interrupt.recv() => break StopCause::Signal,
+            never = &mut cloud_lifecycle => match never {},
+            never = &mut start_announcement => match never {},
+            never = &mut status_reports => match never {},
+            _ = signals.hangup.recv() => {
                 systemd::notify_reloading();
                 settings.reload();
                 server.reload();
                 systemd::notify_ready();
             }
-            sentence = server.refused() => break StopCause::Refused(sentence),
+            reason = server.refused() => break StopCause::Refused(reason),
             Some(error) = panics.recv() => {
                 // The store is not closed, so that the next start checks it as after a crash.
                 server.hand_over(panics::HANDOVER_TIMEOUT).await;
@@ -291,17 +332,21 @@ async fn serve(
             }
         }
     };
-    drop((lifecycle, started, status));
 
-    if let StopCause::Refused(sentence) = stop_cause {
+    // These futures borrow the server, which is stopped next.
+    drop((cloud_lifecycle, start_announcement, status_reports));
+
+    if let StopCause::Refused(reason) = stop_cause {
         server.stop().await?;
-        anyhow::bail!("{sentence}");
+        anyhow::bail!("{reason}");
     }
 
-    is_starting.set(false);
+    state.is_starting.set(false);
     tracing::info!("broker stopping");
     systemd::notify_stopping();
     server.stop().await?;
+
+    // An essential task may have panicked during the stop.
     if let Ok(error) = panics.try_recv() {
         return Err(error);
     }
@@ -309,7 +354,25 @@ async fn serve(
     Ok(())
 }
 
-/// Waits until the server has started, and tells the log and systemd. Never returns.
+struct StartedServer {
+    /// The cloud machine that the broker runs on, if the config needs to know it.
+    instance: Option<Arc<dyn CloudInstance>>,
+    server: Server,
+}
+
+async fn start_server(mut config: Config, components: Components) -> anyhow::Result<StartedServer> {
+    let instance = instance::resolve_auto_settings(&mut config).await?;
+    let server = Server::start(config, components).await?;
+    Ok(StartedServer { instance, server })
+}
+
+/// On a cloud machine, reports readiness and hands over the shards before the machine is terminated. Never returns.
+async fn follow_cloud_lifecycle(instance: Option<&dyn CloudInstance>, server: &Server) -> Infallible {
+    let Some(instance) = instance else { return std::future::pending().await };
+    instance::run_lifecycle(instance, server.ready(), server.hand_over(instance::HANDOVER_TIMEOUT)).await
+}
+
+/// Waits until the server has started, clears `is_starting`, and tells the log and systemd. Never returns.
 async fn announce_start(server: &Server, is_starting: &Cell<bool>) -> Infallible {
     server.started().await;
     is_starting.set(false);

@@ -16,24 +16,32 @@ const SECRET_NAMES: [&str; 4] = ["SECRET", "PASSWORD", "TOKEN", "KEY"];
 const MIN_SECRET_BYTES: usize = 8;
 const HIDDEN: &str = "…";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FailureKind {
+    /// The settings are invalid, so a restart cannot help.
+    BadSetting,
+    Other,
+}
+
 pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// Stores the reason in the bucket. It does nothing without a valid `cluster.url`; the other settings may be invalid.
-pub(super) fn report(config_file: Option<&Path>, reason: &str, is_bad_setting: bool) {
+pub(super) fn report(config_file: Option<&Path>, reason: &str, kind: FailureKind) {
     let setting = |key| unchecked_setting(config_file, std::env::vars_os(), key);
     let Some(url) = setting("cluster.url").and_then(|url| url.parse::<ClusterUrl>().ok()) else { return };
 
     let files = config::load(config_file, std::env::vars_os()).map(|config| config.files().collect());
+    let secrets = possible_secrets(std::env::vars_os(), files.unwrap_or_default());
     let failure = StartFailure {
         time_ms: SystemClock.now_ms(),
         host: host_name(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         revision: setting("revision").filter(|revision| !revision.is_empty()),
-        is_bad_setting,
+        is_bad_setting: kind == FailureKind::BadSetting,
         is_repeated: false,
-        reason: redact(reason, &possible_secrets(std::env::vars_os(), files.unwrap_or_default())),
+        reason: redact(reason, &secrets),
     };
 
     if let Err(error) = write(&url, failure) {
@@ -43,17 +51,19 @@ pub(super) fn report(config_file: Option<&Path>, reason: &str, is_bad_setting: b
 
 fn write(url: &ClusterUrl, failure: StartFailure) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let write = async {
-        let written = url.open().await?.write_start_failure(failure).await;
-        written.map_err(|error| anyhow::anyhow!(store_error_reason(&error)))
-    };
-    let written = runtime.block_on(async { tokio::time::timeout(TIMEOUT, write).await });
-    // A thread may still wait for a name server.
+    let result = runtime.block_on(async { tokio::time::timeout(TIMEOUT, open_and_write(url, failure)).await });
+
+    // Dropping the runtime would wait for its threads, one of which may be stuck in a DNS lookup.
     runtime.shutdown_background();
-    written.unwrap_or_else(|_| Err(anyhow::anyhow!("timed out after {} s", TIMEOUT.as_secs())))
+    result.unwrap_or_else(|_| Err(anyhow::anyhow!("timed out after {} s", TIMEOUT.as_secs())))
 }
 
-/// Credentials in the environment, and settings for a file that may hold the file's content instead of its path.
+async fn open_and_write(url: &ClusterUrl, failure: StartFailure) -> anyhow::Result<()> {
+    let bucket = url.open().await?;
+    bucket.write_start_failure(failure).await.map_err(|error| anyhow::anyhow!(store_error_reason(&error)))
+}
+
+/// Collects the texts that may be secrets. `files` has the name and the value of each setting that names a file.
 fn possible_secrets(env: impl IntoIterator<Item = (OsString, OsString)>, files: Vec<(String, PathBuf)>) -> Vec<String> {
     let mut values = Vec::new();
     for (name, value) in env {
@@ -62,6 +72,8 @@ fn possible_secrets(env: impl IntoIterator<Item = (OsString, OsString)>, files: 
             values.push(value);
         }
     }
+
+    // A relative path that does not exist may be a key or a password that was given in place of its file's path.
     for (_, path) in files {
         if path.is_relative() && !path.exists() {
             values.push(path.into_os_string());
@@ -79,14 +91,17 @@ fn redact(reason: &str, secrets: &[String]) -> String {
         text = text.replace(secret, HIDDEN);
     }
 
-    if let Some(pem) = text.find("-----BEGIN") {
-        text.replace_range(pem.., HIDDEN);
+    if let Some(pem_start) = text.find("-----BEGIN") {
+        text.replace_range(pem_start.., HIDDEN);
     }
 
-    // After its message, a store's response may repeat the request with its signature.
-    if let Some(response) = text.find("<Error") {
-        let end = text[response..].find("</Message>").map_or(response, |message| response + message);
-        text.replace_range(end.., HIDDEN);
+    // A store's XML error may repeat the request with its signature. It is kept only up to the end of its message.
+    if let Some(response_start) = text.find("<Error") {
+        let hidden_from = match text[response_start..].find("</Message>") {
+            Some(message_end) => response_start + message_end,
+            None => response_start,
+        };
+        text.replace_range(hidden_from.., HIDDEN);
     }
 
     text.split_inclusive(char::is_whitespace).map(redact_url).collect()
@@ -95,7 +110,7 @@ fn redact(reason: &str, secrets: &[String]) -> String {
 /// Removes user, password and query, if the word is a URL.
 fn redact_url(word: &str) -> String {
     let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
-    let (rest, space) = rest.split_at(rest.trim_end().len());
+    let (rest, trailing_space) = rest.split_at(rest.trim_end().len());
 
     let (address, query) = match rest.split_once('?') {
         Some((address, _)) => (address, format!("?{HIDDEN}")),
@@ -105,7 +120,7 @@ fn redact_url(word: &str) -> String {
         Some((_, host)) => format!("{HIDDEN}@{host}"),
         None => address.to_owned(),
     };
-    format!("{scheme}://{address}{query}{space}")
+    format!("{scheme}://{address}{query}{trailing_space}")
 }
 
 #[cfg(test)]

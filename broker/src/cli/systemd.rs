@@ -7,10 +7,12 @@ use sd_notify::{NotifyState, notify, watchdog_enabled};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// Interval between checks for another status.
+/// How often the status is refreshed while the broker is not ready.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval of a ready broker is longer, so that an idle broker seldom wakes.
 const READY_STATUS_INTERVAL: Duration = Duration::from_secs(4);
+/// How often the watchdog is notified within its timeout, so that one late notification causes no restart.
+const NOTIFICATIONS_PER_TIMEOUT: u32 = 3;
 
 fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = notify(states) {
@@ -44,14 +46,14 @@ pub(super) async fn report_start_obstacles(mut obstacles: watch::Receiver<Option
 
 /// Keeps the status current that `systemctl status` and `lockgate fleet` show: `ready`, or why the broker is not ready.
 pub(super) async fn report_status(not_ready: impl Fn() -> Option<String>) -> Infallible {
-    let mut reported = String::new();
+    let mut last_status = String::new();
     loop {
         let status = not_ready().unwrap_or_else(|| "ready".to_owned());
-        if status != reported {
+        if status != last_status {
             send(&[NotifyState::Status(&status)]);
-            reported = status;
+            last_status = status;
         }
-        sleep(if reported == "ready" { READY_STATUS_INTERVAL } else { STATUS_INTERVAL }).await;
+        sleep(if last_status == "ready" { READY_STATUS_INTERVAL } else { STATUS_INTERVAL }).await;
     }
 }
 
@@ -60,7 +62,9 @@ pub(super) async fn report_status(not_ready: impl Fn() -> Option<String>) -> Inf
 pub(super) fn start_watchdog() {
     let Some(timeout) = watchdog_enabled() else { return };
     tokio::spawn(async move {
-        let mut ticks = interval((timeout / 3).max(Duration::from_millis(1)));
+        // `interval` panics if the period is zero.
+        let period = (timeout / NOTIFICATIONS_PER_TIMEOUT).max(Duration::from_millis(1));
+        let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

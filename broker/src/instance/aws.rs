@@ -16,18 +16,26 @@ use super::{CloudInstance, fetch_text};
 const READY: &str = "ready";
 /// Lifecycle hook for terminating instances: the group waits until the broker has handed over its shards.
 const DRAINED: &str = "drained";
-/// The group may start to wait after the broker is done, so completing a hook is repeated. All attempts take longer
-/// than a spot instance runs after its notice.
+/// A hook can only be completed while the group waits for it, which may begin after the broker is done. So it is tried
+/// for three minutes, which is longer than a spot instance runs after its termination notice.
 const HOOK_ATTEMPTS: usize = 18;
 const HOOK_RETRY_DELAY: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 10 });
+const SCALING_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Ec2Instance {
     pub(super) http: Client,
     /// URL of the metadata service.
     pub(super) service: String,
+    /// The name of the instance's auto scaling group, if it has one.
     pub(super) group: Option<String>,
     /// Endpoint of EC2 Auto Scaling; by default the region's.
     pub(super) scaling: Option<String>,
+}
+
+/// The result of one attempt to complete a lifecycle hook.
+enum HookOutcome {
+    Completed,
+    GroupIsNotWaiting,
 }
 
 /// The response of `iam/security-credentials/<role>`.
@@ -67,6 +75,7 @@ impl CloudInstance for Ec2Instance {
 }
 
 impl Ec2Instance {
+    /// Reads a value with a new session token. Returns `None` if the service has no such value.
     async fn read_metadata(&self, name: &str) -> anyhow::Result<Option<String>> {
         let request = self.http.put(format!("{}/latest/api/token", self.service));
         let token = fetch_text(request.header("X-aws-ec2-metadata-token-ttl-seconds", "60")).await?;
@@ -77,27 +86,27 @@ impl Ec2Instance {
     }
 
     async fn require_metadata(&self, name: &str) -> anyhow::Result<String> {
-        let found = self.read_metadata(name).await?;
-        found.with_context(|| format!("the instance's metadata service has no value for {name}"))
+        let value = self.read_metadata(name).await?;
+        value.with_context(|| format!("the instance's metadata service has no value for {name}"))
     }
 
-    /// Completes a lifecycle hook, as soon as the group waits for it.
+    /// Completes a lifecycle hook, as soon as the group waits for it. Does nothing without a group.
     async fn complete_hook(&self, hook: &str) -> anyhow::Result<()> {
+        let Some(group) = &self.group else { return Ok(()) };
+
         for _ in 0..HOOK_ATTEMPTS {
-            if self.try_complete_hook(hook).await? {
-                return Ok(());
+            match self.try_complete_hook(group, hook).await? {
+                HookOutcome::Completed => return Ok(()),
+                HookOutcome::GroupIsNotWaiting => tokio::time::sleep(HOOK_RETRY_DELAY).await,
             }
-            tokio::time::sleep(HOOK_RETRY_DELAY).await;
         }
-        // The group does not wait: the broker was restarted, or something else terminates the instance.
+
+        // The group never waited, which is no error. Either the broker was restarted and has completed the hook before,
+        // or it is not the group that terminates the instance.
         Ok(())
     }
 
-    /// Returns `false` if the group is not waiting for the hook, so that another attempt is needed. Without a group there is
-    /// nothing to complete.
-    async fn try_complete_hook(&self, hook: &str) -> anyhow::Result<bool> {
-        let Some(group) = &self.group else { return Ok(true) };
-
+    async fn try_complete_hook(&self, group: &str, hook: &str) -> anyhow::Result<HookOutcome> {
         let instance = self.require_metadata("instance-id").await?;
         let region = self.require_metadata("placement/region").await?;
         let endpoint = match &self.scaling {
@@ -119,15 +128,15 @@ impl Ec2Instance {
         *request.uri_mut() = url.as_str().parse()?;
         AwsAuthorizer::new(&self.credential().await?, "autoscaling", &region).try_authorize(&mut request, None)?;
 
-        let client = http::client(Duration::from_secs(3)).map_err(anyhow::Error::msg)?;
+        let client = http::client(SCALING_CONNECT_TIMEOUT).map_err(anyhow::Error::msg)?;
         let response = client.get(url).headers(request.headers().clone()).send().await?;
         let status = response.status();
         let text = response.text().await?;
         if text.contains("No active Lifecycle Action") {
-            return Ok(false);
+            return Ok(HookOutcome::GroupIsNotWaiting);
         }
         ensure!(status.is_success(), "EC2 Auto Scaling returned {status}: {text}");
-        Ok(true)
+        Ok(HookOutcome::Completed)
     }
 
     /// The credential of the instance's role.
@@ -137,10 +146,10 @@ impl Ec2Instance {
         let role = roles.lines().next().unwrap_or_default();
 
         let json = self.require_metadata(&format!("{ROLES}{role}")).await?;
-        let found: RoleCredentials = serde_json::from_str(&json).map_err(|error| {
-            anyhow::anyhow!("the credentials of the role {role} are malformed at column {}", error.column())
-        })?;
-        let RoleCredentials { access_key_id, secret_access_key, token } = found;
+        let RoleCredentials { access_key_id, secret_access_key, token } =
+            serde_json::from_str(&json).map_err(|error| {
+                anyhow::anyhow!("the credentials of the role {role} are malformed at column {}", error.column())
+            })?;
         Ok(AwsCredential { key_id: access_key_id, secret_key: secret_access_key, token: Some(token) })
     }
 }

@@ -12,6 +12,7 @@ const EVENTS: &str = "/metadata/scheduledevents?api-version=2020-07-01";
 
 pub(super) struct AzureInstance {
     pub(super) http: Client,
+    /// URL of the metadata service.
     pub(super) service: String,
 }
 
@@ -36,6 +37,7 @@ struct ScheduledEvents {
 struct ScheduledEvent {
     event_id: String,
     event_type: String,
+    /// The names of the affected machines.
     #[serde(default)]
     resources: Vec<String>,
 }
@@ -61,16 +63,25 @@ impl CloudInstance for AzureInstance {
     }
 
     async fn termination_reason(&self) -> anyhow::Result<Option<&'static str>> {
-        Ok(self.termination_events().await?.first().map(|event| match event.event_type.as_str() {
+        let events = self.termination_events().await?;
+        let Some(event) = events.first() else { return Ok(None) };
+
+        let reason = match event.event_type.as_str() {
             "Preempt" => "Azure is evicting the spot machine",
             _ => "its scale set is terminating it",
-        }))
+        };
+        Ok(Some(reason))
     }
 
     async fn allow_termination(&self) -> anyhow::Result<()> {
-        // Events that affect other machines are not approved, since their brokers may not be done.
-        let own = self.termination_events().await?.into_iter().filter(|event| event.resources.len() == 1);
-        let start_requests: Vec<_> = own.map(|ScheduledEvent { event_id, .. }| ApprovedEvent { event_id }).collect();
+        let mut start_requests = Vec::new();
+        for event in self.termination_events().await? {
+            // Events that affect other machines are not approved, since their brokers may not be done.
+            let affects_only_this_machine = event.resources.len() == 1;
+            if affects_only_this_machine {
+                start_requests.push(ApprovedEvent { event_id: event.event_id });
+            }
+        }
         if start_requests.is_empty() {
             return Ok(());
         }
@@ -87,9 +98,10 @@ impl AzureInstance {
         request.header("Metadata", "true")
     }
 
-    async fn get(&self, what: &str) -> anyhow::Result<String> {
-        let found = fetch_text(self.with_header(self.http.get(format!("{}{what}", self.service)))).await?;
-        found.with_context(|| format!("the machine's metadata service has no value for {what}"))
+    async fn get(&self, path: &str) -> anyhow::Result<String> {
+        let request = self.http.get(format!("{}{path}", self.service));
+        let text = fetch_text(self.with_header(request)).await?;
+        text.with_context(|| format!("the machine's metadata service has no value for {path}"))
     }
 
     async fn machine(&self) -> anyhow::Result<VirtualMachine> {

@@ -9,6 +9,7 @@ use super::{CloudInstance, fetch_text};
 
 pub(super) struct GoogleInstance {
     pub(super) http: Client,
+    /// URL of the metadata server.
     pub(super) service: String,
 }
 
@@ -29,7 +30,7 @@ impl CloudInstance for GoogleInstance {
 impl GoogleInstance {
     async fn get(&self, name: &str) -> anyhow::Result<String> {
         let request = self.http.get(format!("{}/computeMetadata/v1/instance/{name}", self.service));
-        let found = fetch_text(request.header("Metadata-Flavor", "Google")).await?;
-        found.with_context(|| format!("the instance's metadata server has no value for {name}"))
+        let value = fetch_text(request.header("Metadata-Flavor", "Google")).await?;
+        value.with_context(|| format!("the instance's metadata server has no value for {name}"))
     }
 }

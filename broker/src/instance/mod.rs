@@ -29,8 +29,25 @@ pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(240);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// All three clouds have their metadata service at this address.
 const METADATA_HOST: &str = "169.254.169.254";
-/// For each IP version, an address to bind and an address for documentation (RFC 5737, RFC 3849), to which the default route leads.
-const ROUTE_PROBES: [(&str, &str); 2] = [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")];
+
+const IPV4_ROUTE_PROBE: RouteProbe = RouteProbe { local: "0.0.0.0:0", remote: "192.0.2.1:9" };
+const IPV6_ROUTE_PROBE: RouteProbe = RouteProbe { local: "[::]:0", remote: "[2001:db8::1]:9" };
+
+/// The addresses with which the source address of the default route is found, for one IP version.
+struct RouteProbe {
+    local: &'static str,
+    /// An address that is reserved for documentation (RFC 5737, RFC 3849), so only the default route leads to it.
+    remote: &'static str,
+}
+
+impl RouteProbe {
+    fn source_address(&self) -> io::Result<IpAddr> {
+        // Connecting a UDP socket sends nothing. The kernel only selects the route and its source address.
+        let socket = UdpSocket::bind(self.local)?;
+        socket.connect(self.remote)?;
+        Ok(socket.local_addr()?.ip())
+    }
+}
 
 /// A virtual machine in a cloud.
 #[async_trait]
@@ -38,7 +55,7 @@ pub trait CloudInstance: Send + Sync {
     /// The cloud's name of the availability zone.
     async fn zone(&self) -> anyhow::Result<String>;
 
-    /// Why the machine will be terminated, after the cloud has announced it.
+    /// Why the machine will be terminated. `None` while the cloud has announced no termination.
     async fn termination_reason(&self) -> anyhow::Result<Option<&'static str>>;
 
     /// Reports that the broker is ready, if the cloud waits for that.
@@ -62,9 +79,11 @@ pub async fn resolve_auto_settings(config: &mut Config) -> anyhow::Result<Option
     let cluster = &mut config.cluster;
     resolve_address(&mut cluster.advertised, cluster.bind).context("`cluster.advertised` is \"auto\"")?;
 
-    if cluster.zone != AUTO && cluster.auto_scaling_group.is_none() {
+    let needs_instance = cluster.zone == AUTO || cluster.auto_scaling_group.is_some();
+    if !needs_instance {
         return Ok(None);
     }
+
     let instance = instance_of(cluster)?;
     if cluster.zone == AUTO {
         cluster.zone = instance.zone().await.context("`cluster.zone` is \"auto\"")?;
@@ -73,7 +92,7 @@ pub async fn resolve_auto_settings(config: &mut Config) -> anyhow::Result<Option
     Ok(Some(instance))
 }
 
-/// The instance of the cloud that has the cluster's bucket.
+/// This machine as a cloud instance. It is assumed to be in the cloud that has the cluster's bucket.
 fn instance_of(cluster: &ClusterSettings) -> anyhow::Result<Arc<dyn CloudInstance>> {
     let http = http::metadata_client().map_err(anyhow::Error::msg)?;
 
@@ -99,15 +118,15 @@ fn instance_of(cluster: &ClusterSettings) -> anyhow::Result<Arc<dyn CloudInstanc
 /// The URL of the metadata service, which the environment variable with this name may override.
 fn metadata_url(variable: &str) -> String {
     match std::env::var(variable) {
-        Ok(place) if !place.is_empty() => endpoint(&place),
+        Ok(host_or_url) if !host_or_url.is_empty() => endpoint(&host_or_url),
         _ => endpoint(METADATA_HOST),
     }
 }
 
 /// The endpoint's URL. Some clouds' variables contain only a host.
-fn endpoint(place: &str) -> String {
-    let place = place.trim_end_matches('/');
-    if place.contains("://") { place.to_owned() } else { format!("http://{place}") }
+fn endpoint(host_or_url: &str) -> String {
+    let address = host_or_url.trim_end_matches('/');
+    if address.contains("://") { address.to_owned() } else { format!("http://{address}") }
 }
 
 fn resolve_address(advertised: &mut Option<String>, bind: SocketAddr) -> anyhow::Result<()> {
@@ -124,22 +143,17 @@ fn own_address(bind: SocketAddr) -> io::Result<IpAddr> {
         return Ok(bind.ip());
     }
 
-    // Connecting a UDP socket sends nothing. The kernel only selects the route and its source address.
-    let source_address_to = |(local, remote): (&str, &str)| {
-        let socket = UdpSocket::bind(local)?;
-        socket.connect(remote)?;
-        Ok(socket.local_addr()?.ip())
-    };
-    let [ipv4, ipv6] = ROUTE_PROBES;
-    match source_address_to(ipv4) {
-        // Sockets on [::] accept both protocols.
-        Err(_) if bind.is_ipv6() => source_address_to(ipv6),
-        found => found,
+    // IPv4 is tried first even for a listener on [::], which accepts both protocols.
+    match IPV4_ROUTE_PROBE.source_address() {
+        Err(_) if bind.is_ipv6() => IPV6_ROUTE_PROBE.source_address(),
+        result => result,
     }
 }
 
-/// Reports the broker's state to the cloud: that it is ready when `ready` completes, and that the machine may be
-/// terminated when `hand_over` completes, which is started by the termination notice. Never returns.
+/// Keeps the cloud informed of the broker's state. Never returns.
+///
+/// 1. When `ready` completes, reports that the broker is ready. A termination notice cancels this step.
+/// 2. When a termination notice arrives, runs `hand_over`, and then reports that the machine may be terminated.
 pub async fn run_lifecycle(
     instance: &dyn CloudInstance,
     ready: impl Future<Output = ()>,

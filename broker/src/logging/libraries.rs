@@ -8,12 +8,13 @@ use log::{Level, LevelFilter, Log, Metadata, Record, SetLoggerError};
 
 use super::limits::{LIBRARY_LOG_INTERVAL, LIBRARY_LOG_PLACES, LIBRARY_MESSAGE_CHARACTERS};
 
-/// What SlateDB logs when another broker opens a shard, which the broker reports itself.
-/// The last text never comes with a cause; if the cause is not a takeover, SlateDB's next message names it.
+/// Parts of SlateDB's messages about a *takeover*: another broker has opened the shard. The broker reports that itself,
+/// so these are logged only at the level `debug`. A failed WAL flush can also have other causes, but SlateDB then names
+/// the cause in its next message, which keeps its level.
 const TAKEOVER_TEXTS: [&str; 4] =
     ["error=Fenced", "Closed(Fenced)", "detected newer DB client", "failed to flush WAL [wal_id="];
 
-/// Limits messages by their file and line.
+/// The logger for the `log` crate. It limits the rate of messages from each place in a library's source code.
 struct LibraryLog(LogLimiter<Place>);
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -49,7 +50,8 @@ impl Log for LibraryLog {
 
         let module = record.target();
         if !module.starts_with("slatedb") {
-            // These are about the input of clients, such as handshakes and schemas, which get an error themselves.
+            // Other libraries warn of bad input from clients, such as handshakes and schemas. The client gets an error,
+            // so the operator needs no warning.
             tracing::debug!(target: "libraries", module, suppressed, "{text}");
         } else if is_takeover {
             tracing::debug!(target: "slatedb", module, suppressed, "{text}");

@@ -36,6 +36,7 @@ pub enum LoggingError {
 /// Changes the log level of the running process.
 pub struct LogLevelHandle {
     reload: ReloadFilter,
+    /// Whether audit entries are logged at any level. That is so if the log is copied to the bucket.
     keeps_audit: bool,
 }
 
@@ -44,20 +45,22 @@ type ReloadFilter = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + 
 impl LogLevelHandle {
     /// Uses another `log.level` from now on.
     pub fn set(&self, level: &str) -> Result<(), LoggingError> {
-        (self.reload)(filter(level, self.keeps_audit)?).map_err(|_| LoggingError::Closed)
+        let new_filter = filter(level, self.keeps_audit)?;
+        (self.reload)(new_filter).map_err(|_| LoggingError::Closed)
     }
 }
 
-/// The log's way to standard error. When it is dropped, it gives a stalled reader some time for the last lines.
+/// A handle of the thread that writes the log to standard error. Dropping it waits briefly for the last lines.
 pub struct LogOutputGuard(Arc<LogOutput>);
 
 impl LogOutputGuard {
-    /// Counts the lines that standard error does not get in this metric, including those so far.
+    /// Uses `metric` to count the lines that cannot be written to standard error, including those dropped so far.
     pub fn count_dropped_in(&self, metric: Counter) {
         self.0.count_dropped_in(metric);
     }
 
-    /// Prints panics this way too. The default hook would wait for a stalled reader, so the task would never end.
+    /// Sends panic messages through the log's thread too. The default hook writes to standard error directly, so a
+    /// stalled reader would block the panicking task forever.
     pub fn print_panics(&self) {
         let output = self.0.clone();
         panic::set_hook(Box::new(move |panic| {
@@ -96,11 +99,13 @@ fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
         directives.push(format!("{AUDIT_TARGET}=info"));
     }
 
-    // Spans cost time and change the form of log lines, so they come only with debug messages.
-    if ["debug", "trace"].iter().any(|name| level.to_lowercase().contains(name)) {
+    let has_debug_messages = ["debug", "trace"].iter().any(|name| level.to_lowercase().contains(name));
+    if has_debug_messages {
+        // Spans cost time and change the form of log lines, so they come only with debug messages.
         directives.insert(0, "lockgate::span=debug".to_owned());
     } else if !level.contains("object_store") {
-        // `object_store` logs each retry of each request. Our message "bucket requests failed" sums them up.
+        // `object_store` logs each retry of each request. Our message "bucket requests failed" sums them up, so they
+        // are hidden unless the filter asks for them.
         directives.push("object_store::client::retry=off".to_owned());
     }
 
@@ -124,19 +129,21 @@ where
     let builder = tracing_subscriber::fmt().with_env_filter(filter(&settings.level, keeps_audit)?);
     let builder = builder.with_writer(writer).with_ansi(colours);
 
-    let (subscriber, reload): (_, ReloadFilter) = match settings.format {
+    // The arms look alike, but the builder and its reload handle have a different type for each format.
+    match settings.format {
         LogFormat::Text => {
             let builder = builder.with_filter_reloading();
             let handle = builder.reload_handle();
-            (with_buffer(builder.finish(), buffer), Box::new(move |filter| handle.reload(filter)))
+            let level_handle = LogLevelHandle { reload: Box::new(move |filter| handle.reload(filter)), keeps_audit };
+            Ok((with_buffer(builder.finish(), buffer), level_handle))
         }
         LogFormat::Json => {
             let builder = builder.json().flatten_event(true).with_current_span(false).with_filter_reloading();
             let handle = builder.reload_handle();
-            (with_buffer(builder.finish(), buffer), Box::new(move |filter| handle.reload(filter)))
+            let level_handle = LogLevelHandle { reload: Box::new(move |filter| handle.reload(filter)), keeps_audit };
+            Ok((with_buffer(builder.finish(), buffer), level_handle))
         }
-    };
-    Ok((subscriber, LogLevelHandle { reload, keeps_audit }))
+    }
 }
 
 fn with_buffer<S>(subscriber: S, buffer: Option<Arc<LogBuffer>>) -> Subscriber

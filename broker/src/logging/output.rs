@@ -1,7 +1,9 @@
-//! Writes the log to standard error from a thread of its own, so that a reader that stalls or is gone stops no request.
+//! Writes the log to standard error from a thread of its own, so that the *reader* of standard error (such as journald)
+//! cannot block requests.
 //!
-//! While the reader keeps up, a task waits until its line is written. So the line is there before a client gets its response,
-//! and no line is lost in a crash.
+//! While the reader keeps up, a task waits until its line is written. So the line is there before a client gets its
+//! response, and no line is lost in a crash. If such a wait times out, the output is *stalled* until the thread has
+//! caught up: tasks then queue their lines without waiting, and lines that do not fit into the queue are dropped.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -21,22 +23,25 @@ pub(super) struct LogOutput {
 
 #[derive(Default)]
 struct State {
+    /// The queued lines that the thread has not taken yet.
     pending: Vec<Vec<u8>>,
     /// The size of the lines that are pending or being written.
     bytes: usize,
-    /// The number of lines that were accepted, and of those that the thread has finished with.
+    /// The number of lines that were ever queued.
     accepted: u64,
+    /// The number of queued lines that the thread has written, or has failed to write.
     finished: u64,
     /// The wait of a task has timed out. No other task waits until the reader has caught up.
     is_stalled: bool,
+    /// The number of lines that did not fit into the queue, or whose write failed.
     dropped: Counter,
 }
 
 impl LogOutput {
     pub(super) fn start(target: impl Write + Send + 'static) -> io::Result<Arc<Self>> {
         let output = Arc::new(Self::default());
-        let of_thread = output.clone();
-        std::thread::Builder::new().name("log".to_owned()).spawn(move || of_thread.write_pending(target))?;
+        let thread_output = output.clone();
+        std::thread::Builder::new().name("log".to_owned()).spawn(move || thread_output.write_pending(target))?;
         Ok(output)
     }
 
@@ -53,6 +58,7 @@ impl LogOutput {
         self.lines_written.wait_while_for(&mut state, |state| state.finished < state.accepted, limit);
     }
 
+    /// Queues a line, and waits for it to be written unless the output is stalled.
     fn add(&self, line: &[u8]) {
         let mut state = self.state.lock();
         if state.bytes >= PENDING_BYTES {
@@ -66,14 +72,16 @@ impl LogOutput {
         self.line_added.notify_one();
 
         if !state.is_stalled {
-            let number = state.accepted;
-            self.lines_written.wait_while_for(&mut state, |state| state.finished < number, LINE_WAIT);
-            if state.finished < number {
+            let line_number = state.accepted;
+            self.lines_written.wait_while_for(&mut state, |state| state.finished < line_number, LINE_WAIT);
+            let has_timed_out = state.finished < line_number;
+            if has_timed_out {
                 state.is_stalled = true;
             }
         }
     }
 
+    /// The thread's loop. It holds no lock while it writes.
     fn write_pending(&self, mut target: impl Write) {
         loop {
             let mut state = self.state.lock();
@@ -83,10 +91,10 @@ impl LogOutput {
 
             // Each line is a write of its own, because a pipe may mix a large one with those of other processes.
             for line in lines {
-                let written = target.write_all(&line);
+                let write_result = target.write_all(&line);
 
                 let mut state = self.state.lock();
-                if written.is_err() {
+                if write_result.is_err() {
                     state.dropped.inc();
                 }
                 state.bytes -= line.len();

@@ -1,6 +1,10 @@
-//! Keeps the targets of `log.level` working when their modules move.
+//! Keeps old values of `log.level` working when modules move.
+//!
+//! A filter is a list of *directives* such as `lockgate::group=debug`, whose *target* is a module's path. Targets of
+//! earlier releases are rewritten, one release after another, to today's paths.
 
-/// For each release, the targets that the next one has under another path. A target may have several.
+/// One list of `(old path, new path)` for each release that moved modules, oldest first. A module that was split has
+/// several rows. If a part of it stayed in place, one of them maps its path to itself.
 const MOVED: &[&[(&str, &str)]] = &[
     &[
         ("lockgate::auth", "lockgate_auth"),
@@ -69,23 +73,29 @@ const MOVED: &[&[(&str, &str)]] = &[
 /// The directives of a filter, such as `lockgate::group=debug`, with today's paths.
 pub(super) fn directives(filter: &str) -> Vec<String> {
     let mut directives: Vec<_> = filter.split(',').map(str::to_owned).collect();
-    for moved in MOVED {
-        // If two directives get the same path, the last one counts, so it has to be the more specific one.
+    for release_moves in MOVED {
+        // Two directives may be rewritten to the same path, and then the last one counts. Sorting by depth puts the
+        // more specific one last.
         directives.sort_by_key(|directive| directive.matches("::").count());
-        directives = directives.iter().flat_map(|directive| rewrite(directive, moved)).collect();
+        directives = directives.iter().flat_map(|directive| rewrite(directive, release_moves)).collect();
     }
     directives
 }
 
-/// Replaces the longest target that the directive starts with.
-fn rewrite(directive: &str, moved: &[(&str, &str)]) -> Vec<String> {
-    let rests = moved.iter().filter_map(|(target, _)| after_target(directive, target));
-    let Some(rest) = rests.min_by_key(|rest| rest.len()) else {
+/// Finds the longest old path that the directive starts with, and returns one directive for each of its new paths.
+/// A directive that starts with no old path is returned unchanged.
+fn rewrite(directive: &str, moves: &[(&str, &str)]) -> Vec<String> {
+    let old_paths = moves.iter().map(|(old_path, _)| *old_path);
+    let matching_paths = old_paths.filter(|old_path| after_target(directive, old_path).is_some());
+    let Some(longest_path) = matching_paths.max_by_key(|old_path| old_path.len()) else {
         return vec![directive.to_owned()];
     };
 
-    let longest = moved.iter().filter(|(target, _)| after_target(directive, target) == Some(rest));
-    longest.map(|(_, path)| format!("{path}{rest}")).collect()
+    moves
+        .iter()
+        .filter(|(old_path, _)| *old_path == longest_path)
+        .map(|(old_path, new_path)| directive.trim_start().replacen(old_path, new_path, 1))
+        .collect()
 }
 
 /// The rest of a directive that starts with the target. `lockgate::log` does not match `lockgate::logging`.

@@ -42,6 +42,7 @@ pub(super) async fn open(
         builder = builder.with_endpoint(endpoint.to_owned()).with_allow_http(is_http(endpoint));
     }
 
+    // New credentials are tested with stores that are built like this one, so the reloader gets `open_store` too.
     let container_url = container_url(&builder, account, container, variables)?;
     let account = account.to_owned();
     let open_store = move |builder| build(builder, &connector, &account, &container_url);
@@ -54,6 +55,7 @@ pub(super) async fn open(
     Ok(open_store(builder)?)
 }
 
+/// Builds a store that deletes each blob with a request of its own.
 fn build(
     builder: MicrosoftAzureBuilder,
     connector: &SharedHttpConnector,

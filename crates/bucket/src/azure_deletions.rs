@@ -1,4 +1,6 @@
-//! Deletes blobs with one Delete Blob request each. object_store sends Blob Batch, even for one blob, and that needs the action
+//! Deletes blobs with one Delete Blob request each.
+//!
+//! object_store would send a Blob Batch request, even for one blob. That request needs the permission
 //! `containers/write`, which also allows changing the container.
 
 use std::fmt;
@@ -20,9 +22,11 @@ use url::Url;
 use super::read::response_reason;
 use super::request::{TextResponse, send_with_retries};
 
-/// Requests in flight for one stream of deletions. Each needs a connection, which reads and writes then lack.
+/// Maximum number of requests in flight for one stream of deletions. Each occupies a connection of the pool that reads
+/// and writes also use.
 pub(super) const CONCURRENT_DELETIONS: usize = 16;
 
+/// Passes deletions to `deleter`, and all other requests to `store`.
 pub(super) struct SingleDeletionStore {
     pub(super) store: MicrosoftAzure,
     pub(super) deleter: Arc<BlobDeleter>,

@@ -1,4 +1,10 @@
 //! Lets a store copy objects from another bucket of its cloud. object_store copies only within one bucket.
+//!
+//! In all three clouds, a copy is an upload without a body, with a header that names the source.
+//!
+//! - For Azure and Google, the upload carries a [`CopySource`], from which the HTTP client makes that header.
+//! - S3 requires the header to be signed, so it cannot be added that late. `s3::open_copier` instead builds a store
+//!   whose ordinary copies read from the other bucket.
 
 use std::sync::Arc;
 
@@ -14,45 +20,59 @@ pub(super) const GOOGLE_HEADER: &str = "x-goog-copy-source";
 
 pub struct StoreCopier {
     pub(super) store: Arc<dyn ObjectStore>,
-    /// The source's bucket. It is `None` for S3, where the header is signed, and `store` was built to send it.
+    /// The source's bucket. `None` for S3, where `store` already knows it.
     pub(super) source: Option<CopySource>,
 }
 
-/// An extension that turns an empty upload into a copy: Azure's Put Blob From URL, or Google's PUT with a source.
+/// A request extension that turns an empty upload into a copy.
 #[derive(Clone)]
 pub(super) struct CopySource {
     pub(super) header: &'static str,
+    /// The header's value: the source's bucket, to which each copy appends the path of its object.
     pub(super) value: String,
 }
 
 impl StoreCopier {
     /// Asks the store for a copy. The caller has to verify the result.
     pub async fn copy(&self, from: &Path, to: &Path) -> object_store::Result<()> {
-        let Some(mut source) = self.source.clone() else { return self.store.copy(from, to).await };
+        let Some(mut source) = self.source.clone() else {
+            // S3
+            return self.store.copy(from, to).await;
+        };
+
         for part in from.parts() {
+            // `byte_serialize` encodes for forms, where a space is `+`. A path needs `%20`.
             let encoded = String::from_iter(byte_serialize(part.as_ref().as_bytes())).replace('+', "%20");
             source.value += &format!("/{encoded}");
         }
 
         let mut options = PutOptions::default();
         options.extensions.insert(source);
-        self.store.put_opts(to, PutPayload::new(), options).await.map(drop)
+        self.store.put_opts(to, PutPayload::new(), options).await?;
+        Ok(())
     }
 }
 
 /// Adds the headers for a request's [`CopySource`], if it has one.
 pub(super) fn add_source(request: &mut HttpRequest) -> Result<(), HttpError> {
     let Some(CopySource { header, value }) = request.extensions_mut().remove() else { return Ok(()) };
-    let refused = |reason| HttpError::new(HttpErrorKind::Unknown, std::io::Error::other(reason));
 
     let headers = request.headers_mut();
     if header == AZURE_HEADER {
-        // A key or a signature is valid for the target only.
+        // Azure authorizes the read of the source separately. Only a bearer token can be reused for that: an account
+        // key or a shared access signature is valid for the target only.
         let token = headers.get(AUTHORIZATION).filter(|value| value.as_bytes().starts_with(b"Bearer ")).cloned();
-        headers.insert("x-ms-copy-source-authorization", token.ok_or_else(|| refused("a copy needs a token"))?);
+        let token = token.ok_or_else(|| copy_error("a copy needs a token"))?;
+        headers.insert("x-ms-copy-source-authorization", token);
     }
-    headers.insert(header, HeaderValue::try_from(value).map_err(|_| refused("the source's name is not valid"))?);
+
+    let value = HeaderValue::try_from(value).map_err(|_| copy_error("the source's name is not valid"))?;
+    headers.insert(header, value);
     Ok(())
+}
+
+fn copy_error(reason: &'static str) -> HttpError {
+    HttpError::new(HttpErrorKind::Unknown, std::io::Error::other(reason))
 }
 
 pub(super) fn is_copy(headers: &HeaderMap) -> bool {

@@ -1,4 +1,4 @@
-//! Why there are no credentials or no client for a cloud's service. No error contains a secret.
+//! Errors in finding credentials or setting up a client for a cloud's service. No error contains a secret.
 
 use std::io;
 
@@ -11,7 +11,7 @@ pub(crate) type Result<T, E = SetupError> = std::result::Result<T, E>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
-    /// What is wrong with a setting, a file's content or a response.
+    /// A setting, a file's content or a response is invalid.
     #[error("{0}")]
     Invalid(String),
     #[error("{place} cannot be read: {source}")]
@@ -20,7 +20,7 @@ pub enum SetupError {
     Unreachable { host: String, source: HttpError },
     #[error("{host} refused the request: {reason}")]
     Refused { host: String, status: StatusCode, reason: String },
-    /// The reason of an error of object_store. The error itself may quote a secret.
+    /// An error of object_store. Only its redacted reason is kept, because the error itself may quote a secret.
     #[error("{0}")]
     Store(String),
     #[error("TLS cannot be set up: {0}")]
@@ -36,6 +36,7 @@ pub enum SetupError {
 }
 
 impl SetupError {
+    /// For use with `map_err`: turns an I/O error into "`place` cannot be read".
     pub(crate) fn unreadable(place: impl ToString) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Unreadable { place: place.to_string(), source }
     }

@@ -27,7 +27,7 @@ pub(super) async fn open(
             GoogleConfigKey::ServiceAccount if chain == CredentialChain::Terraform => {
                 google::with_account_file(builder, Path::new(value))?
             }
-            // These files are read below.
+            // These keys name files, which the search for credentials below reads itself.
             GoogleConfigKey::ServiceAccount | GoogleConfigKey::ApplicationCredentials => builder,
             key => builder.with_config(key, value),
         };

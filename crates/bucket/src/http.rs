@@ -1,5 +1,8 @@
 //! Sends object_store's requests through the HTTP client that the rest of Lockgate uses (reqwest on rustls and ring).
 //! object_store's own connector would bring a second reqwest with a second crypto library.
+//!
+//! It also keeps a stalled connection from delaying a request for long. If the response to a small request is late,
+//! the request is *retried early*, on a new connection. And a response fails if its body stops arriving.
 
 use std::error::Error;
 use std::io;
@@ -24,32 +27,34 @@ use crate::copier::{add_source, is_copy};
 use crate::error::{Result, SetupError};
 use crate::s3_deletions::{is_delete_objects, normalize_response};
 
-/// The limit for one whole request. The largest requests are parts of some MiB. Slower ones are repeated.
+/// The time limit for one whole request, which is enough for the largest ones: upload parts of a few MiB.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The limit for a copy by the store, which is silent until it has copied up to 512 MiB.
+/// The time limit for a copy within the store, which sends no response until it has copied up to 512 MiB.
 const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Requests below this size (bytes) usually get their response within some tens of milliseconds. This size and the
 /// timeouts below are what AWS recommends.
 const SMALL_REQUEST: usize = 512 << 10;
-/// How long the first attempts at a small request wait for the response to begin, beyond twice the usual time.
+/// The base timeouts of the first and second attempt at a small request. Twice the average response time is added to
+/// each. The third and last attempt has [`REQUEST_TIMEOUT`].
 const FIRST_ATTEMPT_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
 /// The cap on a response time that enters the moving average (ms), so that an outage does not inflate later timeouts.
 const MAX_USUAL_MS: u64 = 5_000;
-/// A response of which nothing more arrives for so long has failed; object_store then requests the rest.
+/// A response fails if no further part of its body arrives for this long. object_store then requests the rest.
 const BODY_TIMEOUT: Duration = Duration::from_secs(4);
-/// Some stores let an object change once a second (Google Cloud Storage, R2). object_store's own attempts follow each other
-/// sooner than that.
+/// The pause before status 429 is passed on. Some stores let an object change only once a second (Google Cloud Storage,
+/// R2), and without the pause object_store would retry too soon.
 const TOO_MANY_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The limit for one request to the instance's metadata service, which is near.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An extension that gives a request connections of its own. A connection's task stays on the runtime that opened it, so a
-/// shared one would make urgent requests wait for the runtime of background work.
+/// A request extension that selects a separate connection pool for background work. A connection's task stays on the
+/// runtime that opened it, so with one pool urgent requests could have to wait for the background runtime.
 #[derive(Clone, Copy, Debug)]
 pub struct BackgroundRequest;
 
-/// Marks one of many uploads that fill the link. Its response is late for that reason, so it is not repeated early.
+/// A request extension for one of many uploads that saturate the network. A late response is expected for such an
+/// upload, so it is not retried early.
 #[derive(Clone)]
 pub struct BulkUpload;
 
@@ -90,14 +95,14 @@ impl HttpConnector for SharedHttpConnector {
     }
 }
 
-/// A client that trusts the authorities of this machine.
+/// A client that trusts the root certificates of this machine.
 pub fn client(connect_timeout: Duration) -> Result<Client> {
     build_client(Client::builder().timeout(REQUEST_TIMEOUT).connect_timeout(connect_timeout), native_roots())
 }
 
 fn native_roots() -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    // Without any authorities, endpoints without TLS can still be reached, and others fail with an error that says so.
+    // Errors in loading are ignored: plain HTTP needs no roots, and HTTPS then fails with a certificate error.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     Arc::new(roots)
 }
@@ -118,7 +123,7 @@ fn build_client(builder: ClientBuilder, roots: Arc<RootCertStore>) -> Result<Cli
         .with_no_client_auth();
     builder
         .use_preconfigured_tls(tls)
-        // A signature holds for one address only.
+        // A request's signature is valid for one address only, so a redirected request would be refused.
         .redirect(redirect::Policy::none())
         .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
         .build()
@@ -130,10 +135,11 @@ struct StoreHttpService {
     client: Client,
     /// The client for requests that are marked with [`BackgroundRequest`].
     background: Client,
-    /// Opens a new connection for every request, since a connection on which no response comes may lead to a broken server. The
-    /// metadata service needs none.
+    /// The client for early retries. It opens a new connection for every request, since pooled ones may lead to the
+    /// server that has not responded. `None` for the metadata service, whose requests are not retried early.
     unpooled: Option<Client>,
-    /// Moving average of the response time of small requests. It extends their timeouts, so that a slow store gets no needless retries.
+    /// The moving average of the response time of small requests. It extends their timeouts, so that a slow store gets
+    /// no needless retries.
     usual_ms: AtomicU64,
 }
 
@@ -184,6 +190,7 @@ impl StoreHttpService {
         self.send_timed(client, request).await
     }
 
+    /// Sends a request, and adds its response time to the moving average.
     async fn send_timed(&self, client: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let began = Instant::now();
         let response = send(client, request).await?;
@@ -200,13 +207,10 @@ impl StoreHttpService {
 impl HttpService for StoreHttpService {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         add_source(&mut request)?;
-        let is_repeatable = matches!(*request.method(), Method::GET | Method::HEAD | Method::PUT);
-        let is_small = is_repeatable && request.body().content_length() < SMALL_REQUEST && !is_copy(request.headers());
-        let is_bulk = request.extensions().get::<BulkUpload>().is_some();
         let is_deletion = is_delete_objects(&request);
 
         let response = match &self.unpooled {
-            Some(unpooled) if is_small && !is_bulk => self.send_small(unpooled, request).await?,
+            Some(unpooled) if may_retry_early(&request) => self.send_small(unpooled, request).await?,
             _ => send(self.pooled(&request), request).await?,
         };
 
@@ -220,6 +224,15 @@ impl HttpService for StoreHttpService {
     }
 }
 
+/// Whether the request is safe to repeat, and should get its response quickly.
+fn may_retry_early(request: &HttpRequest) -> bool {
+    let is_repeatable = matches!(*request.method(), Method::GET | Method::HEAD | Method::PUT);
+    let is_small = request.body().content_length() < SMALL_REQUEST;
+    let is_expected_to_be_slow = is_copy(request.headers()) || request.extensions().get::<BulkUpload>().is_some();
+    is_repeatable && is_small && !is_expected_to_be_slow
+}
+
+/// Sends a request once, and converts between the types of object_store and reqwest.
 async fn send(client: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
     let (parts, body) = request.into_parts();
     let url = Url::parse(&parts.uri.to_string()).map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
@@ -243,7 +256,7 @@ async fn send(client: &Client, request: HttpRequest) -> Result<HttpResponse, Htt
 struct TimedBody {
     body: Body,
     timeout: Duration,
-    /// Runs while the next part is awaited.
+    /// The timer for `timeout`. It starts when the body has no frame ready, and is removed when a frame arrives.
     silence: Option<Pin<Box<Sleep>>>,
 }
 
@@ -260,8 +273,9 @@ impl hyper::body::Body for TimedBody {
         let timeout = self.timeout;
         let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(timeout)));
         ready!(silence.as_mut().poll(cx));
-        let stalled = HttpError::new(HttpErrorKind::Timeout, io::Error::from(io::ErrorKind::TimedOut));
-        Poll::Ready(Some(Err(stalled)))
+
+        let error = HttpError::new(HttpErrorKind::Timeout, io::Error::from(io::ErrorKind::TimedOut));
+        Poll::Ready(Some(Err(error)))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -283,11 +297,12 @@ fn http_error(error: reqwest::Error) -> HttpError {
     } else {
         kind_of_cause(&error)
     };
-    // object_store names the address itself where it holds nothing secret.
+    // The URL may contain a secret. object_store adds it to its own error when that is safe.
     HttpError::new(kind, error.without_url())
 }
 
-/// Decides what object_store repeats: a request whose connection broke, and none with a wrong response.
+/// Classifies an error by its chain of causes. The kind decides whether object_store retries the request: it may do so
+/// after a broken connection or a timeout, but not after an `Unknown` error, such as a malformed response.
 fn kind_of_cause(error: &reqwest::Error) -> HttpErrorKind {
     let mut cause = error.source();
     while let Some(error) = cause {

@@ -1,5 +1,5 @@
-//! A cluster's folder in an object store, by the cluster's URL. Brokers keep everything there; operators and clients read
-//! what is under `admin/` and `public/`.
+//! Opens a cluster's folder in an object store, given the cluster's URL. Brokers keep all their data there. Operators
+//! and clients read the objects under `admin/` and `public/`.
 
 mod azure;
 mod azure_deletions;
@@ -41,7 +41,8 @@ pub struct Bucket {
     pub prefix: Path,
     /// The URL as the user wrote it. It holds nothing secret.
     pub url: String,
-    /// A directory on this machine. It can create an object only if absent, but not replace one only if unchanged.
+    /// Whether the store is a directory on this machine. Of the conditional writes, such a store supports "create if
+    /// absent", but not "replace if unchanged".
     pub local: bool,
 }
 
@@ -53,21 +54,22 @@ impl fmt::Debug for Bucket {
 }
 
 impl Bucket {
-    /// The path of something below the prefix; `below` has its parts between slashes.
-    pub fn path(&self, below: &str) -> Path {
-        below.split('/').fold(self.prefix.clone(), |path, part| path.join(part))
+    /// The full path of an object or folder. `name` is relative to the prefix, such as `logs/audit`.
+    pub fn path(&self, name: &str) -> Path {
+        name.split('/').fold(self.prefix.clone(), |path, part| path.join(part))
     }
 
-    /// The URL of something below the prefix, for messages.
-    pub fn object_url(&self, below: &str) -> String {
-        let url = self.url.split('?').next().unwrap_or_default();
-        format!("{}/{below}", url.trim_end_matches('/'))
+    /// The URL of an object or folder, for messages. `name` is relative to the prefix.
+    pub fn object_url(&self, name: &str) -> String {
+        let url_without_query = self.url.split('?').next().unwrap_or_default();
+        format!("{}/{name}", url_without_query.trim_end_matches('/'))
     }
 }
 
+/// The pause between the attempts at a request grows from 100 ms to 2 s.
 type Backoff = lockgate_common::Backoff<100, 2_000>;
 
-/// Bounds how long one request is repeated before its error shows. The callers repeat it as long as it makes sense to them.
+/// Limits the retries of one request, so that its error soon reaches the caller, which decides whether to go on.
 fn retry_config() -> RetryConfig {
     let backoff = BackoffConfig { init_backoff: Backoff::FIRST, max_backoff: Backoff::LONGEST, base: 2.0 };
     RetryConfig { backoff, max_retries: 4, retry_timeout: Duration::from_secs(20) }

@@ -18,7 +18,7 @@ const MAX_REASON: usize = 300;
 /// Longest code of an error that is shown (bytes). A longer text is not a code.
 const MAX_CODE: usize = 64;
 
-/// Why there is no text. The reasons hold no secret.
+/// Why a text object cannot be read. The reasons hold no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadError {
     Missing,
@@ -32,16 +32,17 @@ pub enum ReadError {
 impl Bucket {
     /// The text of the object `name` below the prefix.
     pub async fn text(&self, name: &str) -> Result<String, ReadError> {
-        let got = match self.store.get(&self.path(name)).await {
-            Ok(got) => got,
+        let object = match self.store.get(&self.path(name)).await {
+            Ok(object) => object,
             Err(error) => return Err(self.read_error(name, &error).await),
         };
-        if got.meta.size > MAX_TEXT {
+        if object.meta.size > MAX_TEXT {
             return Err(ReadError::Unusable("it is too large"));
         }
 
-        let bytes = got.bytes().await.map_err(|error| ReadError::Failed(reason(&error)))?;
+        let bytes = object.bytes().await.map_err(|error| ReadError::Failed(reason(&error)))?;
         // People edit some of these objects, such as the CA bundle, and their editors may change the encoding.
+        // `Utf8Reader` converts it back.
         io::read_to_string(Utf8Reader::new(&*bytes)).map_err(|_| ReadError::Unusable("it is not UTF-8 text"))
     }
 
@@ -51,9 +52,10 @@ impl Bucket {
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
                 // For a missing object, a store also answers "denied" unless the user may list the whole bucket. Users may list
                 // the folders that they may read, so a listing of the folder tells whether the object is only missing.
-                match self.is_listed(name).await {
-                    Some(false) => ReadError::Missing,
-                    Some(true) | None => ReadError::Denied(reason(error)),
+                if self.listing_proves_missing(name).await {
+                    ReadError::Missing
+                } else {
+                    ReadError::Denied(reason(error))
                 }
             }
             _ if is_permission_error(error) => ReadError::Denied(reason(error)),
@@ -61,26 +63,30 @@ impl Bucket {
         }
     }
 
-    /// Whether the object appears in the listing of its folder; `None` if the folder cannot be listed.
-    async fn is_listed(&self, name: &str) -> Option<bool> {
-        let (folder, _) = name.rsplit_once('/')?;
+    /// Whether the object's folder can be listed completely, and does not contain the object.
+    async fn listing_proves_missing(&self, name: &str) -> bool {
+        let Some((folder, _)) = name.rsplit_once('/') else { return false };
         let path = self.path(name);
-        let mut listed = self.store.list(Some(&self.path(folder)));
-        while let Some(object) = listed.next().await {
-            if object.ok()?.location == path {
-                return Some(true);
+
+        let mut listing = self.store.list(Some(&self.path(folder)));
+        while let Some(result) = listing.next().await {
+            let Ok(object) = result else { return false };
+            if object.location == path {
+                return false;
             }
         }
-        Some(false)
+        true
     }
 }
 
+/// Whether the operating system has denied access, as it may for a local folder.
 fn is_permission_error(error: &Error) -> bool {
     causes(error).any(|cause| {
         cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
     })
 }
 
+/// The error itself and its sources, from the outermost to the innermost.
 fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
     std::iter::successors(Some(error), |&error| error.source())
 }
@@ -89,6 +95,7 @@ fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (
 /// only its message is shown: the rest may repeat the request, including a token.
 pub(super) fn reason(error: &(dyn StdError + 'static)) -> String {
     let text = causes(error).last().map(redacted_text).unwrap_or_default();
+    // object_store has a response only in its error's text, as "… status code: 403 Forbidden: <body>".
     match text.split_once("status code: ") {
         Some((_, response)) => {
             let (status, body) = response.split_once(": ").unwrap_or((response, ""));
@@ -123,7 +130,7 @@ fn shortened(reason: &str) -> String {
     line.chars().take(MAX_REASON).collect()
 }
 
-/// The text of an error without what a parser has quoted, which may be a key.
+/// The text of an error. That of a PEM or JSON parser is replaced, because it may quote a key from the input.
 fn redacted_text(error: &(dyn StdError + 'static)) -> String {
     if error.is::<rustls::pki_types::pem::Error>() {
         return "it is not PEM text".to_owned();

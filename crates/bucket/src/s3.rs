@@ -1,4 +1,4 @@
-//! `s3://`: Amazon S3, and what speaks its protocol.
+//! `s3://`: Amazon S3 and compatible stores.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ const REGION_HEADER: &str = "x-amz-bucket-region";
 const DEFAULT_REGION: &str = "us-east-1";
 /// How the names of directory buckets (S3 Express One Zone) end.
 const DIRECTORY_BUCKET_SUFFIX: &str = "--x-s3";
+const REGION_LOOKUP_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) fn open(
     builder: AmazonS3Builder,
@@ -33,22 +34,45 @@ pub(super) fn open(
     Ok(Arc::new(builder.build().map_err(setup_error)?))
 }
 
-/// A store that copies from the bucket `source` to that of `target`. object_store names its bucket as the source of a
-/// copy, and takes the endpoint of a virtual host as it is.
-pub(super) fn open_copier(target: AmazonS3Builder, source: &str) -> Option<Arc<dyn ObjectStore>> {
-    let setting = |key| target.get_config_value(&key);
-    let bucket = setting(AmazonS3ConfigKey::Bucket).filter(|name| !name.ends_with(DIRECTORY_BUCKET_SUFFIX))?;
-    let url = match setting(AmazonS3ConfigKey::S3Endpoint).or_else(|| setting(AmazonS3ConfigKey::Endpoint)) {
-        Some(_) if setting(AmazonS3ConfigKey::VirtualHostedStyleRequest)? != "false" => return None,
-        Some(endpoint) => format!("{}/{bucket}", endpoint.trim_end_matches('/')),
-        None => format!("https://s3.{}.amazonaws.com/{bucket}", setting(AmazonS3ConfigKey::Region)?),
-    };
-
-    let builder = target.with_config(AmazonS3ConfigKey::S3Endpoint, url).with_virtual_hosted_style_request(true);
-    Some(Arc::new(builder.with_bucket_name(source).build().ok()?))
+/// Builds a store whose copies go from `source_bucket` to the bucket of `target`. Returns `None` if the target's
+/// settings do not allow that.
+///
+/// object_store uses its bucket name for two things: the URL of a request, and the source of a copy. In virtual-hosted
+/// style, however, it takes the endpoint as the bucket's whole URL. So the endpoint can name the target, while the
+/// bucket name names the source.
+pub(super) fn open_copier(target: AmazonS3Builder, source_bucket: &str) -> Option<Arc<dyn ObjectStore>> {
+    let target_url = path_style_url(&target)?;
+    let builder = target
+        .with_config(AmazonS3ConfigKey::S3Endpoint, target_url)
+        .with_virtual_hosted_style_request(true)
+        .with_bucket_name(source_bucket);
+    Some(Arc::new(builder.build().ok()?))
 }
 
-/// The settings for a bucket. `identity` replaces the standard credentials.
+/// The URL `<endpoint>/<bucket>`. Directory buckets and custom endpoints in virtual-hosted style have none.
+fn path_style_url(builder: &AmazonS3Builder) -> Option<String> {
+    let bucket = builder.get_config_value(&AmazonS3ConfigKey::Bucket)?;
+    if bucket.ends_with(DIRECTORY_BUCKET_SUFFIX) {
+        return None;
+    }
+
+    let Some(endpoint) = custom_endpoint(builder) else {
+        let region = builder.get_config_value(&AmazonS3ConfigKey::Region)?;
+        return Some(format!("https://s3.{region}.amazonaws.com/{bucket}"));
+    };
+
+    let is_path_style = builder.get_config_value(&AmazonS3ConfigKey::VirtualHostedStyleRequest)? == "false";
+    is_path_style.then(|| format!("{}/{bucket}", endpoint.trim_end_matches('/')))
+}
+
+/// The endpoint that is set in place of Amazon's, if any.
+fn custom_endpoint(builder: &AmazonS3Builder) -> Option<String> {
+    builder
+        .get_config_value(&AmazonS3ConfigKey::S3Endpoint)
+        .or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint))
+}
+
+/// Makes a builder with the bucket's region and credentials. `identity`, if given, replaces the standard credentials.
 pub(super) async fn configure(
     bucket: &str,
     region: Option<&str>,
@@ -71,14 +95,12 @@ pub(super) async fn configure(
         builder = builder.with_endpoint(endpoint).with_allow_http(is_http(endpoint));
     }
 
-    let configured = builder.get_config_value(&AmazonS3ConfigKey::Region);
-    let is_amazon = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint]
-        .iter()
-        .all(|key| builder.get_config_value(key).is_none());
+    let environment_region = builder.get_config_value(&AmazonS3ConfigKey::Region);
+    let is_amazon = custom_endpoint(&builder).is_none();
     let region = match region {
         Some(region) => region.to_owned(),
-        None if is_amazon => bucket_region(bucket, configured).await?,
-        None => configured.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+        None if is_amazon => bucket_region(bucket, environment_region).await?,
+        None => environment_region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
     };
     let builder = builder.with_region(region);
 
@@ -86,9 +108,9 @@ pub(super) async fn configure(
         None => {
             let check = RightsCheck::new(user, prefix);
             let prefix = prefix.clone();
-            let settings = variables.clone();
-            with_current_credentials(builder, variables, check, move |builder| open(builder, &prefix, &settings))
-                .await?
+            let store_variables = variables.clone();
+            let open_store = move |builder| open(builder, &prefix, &store_variables);
+            with_current_credentials(builder, variables, check, open_store).await?
         }
         Some(identity) => {
             let credentials = terraform::aws::credentials(&builder, identity, variables).await?;
@@ -97,34 +119,34 @@ pub(super) async fn configure(
     })
 }
 
-/// The bucket's region, as reported by S3. `configured` is the region in the environment. The bucket may be in another one, but
-/// without internet access the configured region may be the only one that can be reached.
-async fn bucket_region(bucket: &str, configured: Option<String>) -> Result<String, OpenError> {
+/// Asks S3 for the bucket's region, which may differ from the environment's. If S3 cannot be reached or reports no
+/// region, the environment's is assumed.
+async fn bucket_region(bucket: &str, environment_region: Option<String>) -> Result<String, OpenError> {
     const HINT: &str = "set it in the URL with ?region=…";
     if bucket.ends_with(DIRECTORY_BUCKET_SUFFIX) {
-        return configured.ok_or_else(|| OpenError::Permanent(format!("a directory bucket needs its region; {HINT}")));
+        return environment_region
+            .ok_or_else(|| OpenError::Permanent(format!("a directory bucket needs its region; {HINT}")));
     }
 
-    let host = match &configured {
+    // Without internet access, S3 may be reachable only in the environment's region.
+    let host = match &environment_region {
         Some(region) => format!("s3.{region}.amazonaws.com"),
         None => "s3.amazonaws.com".to_owned(),
     };
-    // The wildcard in S3's certificate matches only a name without dots.
+    // A bucket name with dots goes into the path: in the host name, S3's wildcard certificate would not match it.
     let address =
         if bucket.contains('.') { format!("https://{host}/{bucket}") } else { format!("https://{bucket}.{host}") };
 
-    match (fetch_region(&address).await, configured) {
-        (Ok(region), _) => Ok(region),
-        (Err(RegionError::NoBucket), _) => {
+    match fetch_region(&address).await {
+        Ok(region) => Ok(region),
+        Err(RegionError::NoBucket) => {
             Err(OpenError::Missing("the bucket does not exist; create it, or correct its name".to_owned()))
         }
-        (Err(_), Some(configured)) => Ok(configured),
-        (Err(RegionError::Unreachable(reason)), None) => {
-            Err(OpenError::Missing(format!("the bucket's region cannot be looked up in S3 ({reason}); {HINT}")))
-        }
-        (Err(RegionError::Missing), None) => {
-            Err(OpenError::Permanent(format!("S3 did not return the bucket's region; {HINT}")))
-        }
+        Err(RegionError::Unreachable(reason)) => environment_region.ok_or_else(|| {
+            OpenError::Missing(format!("the bucket's region cannot be looked up in S3 ({reason}); {HINT}"))
+        }),
+        Err(RegionError::Missing) => environment_region
+            .ok_or_else(|| OpenError::Permanent(format!("S3 did not return the bucket's region; {HINT}"))),
     }
 }
 
@@ -133,13 +155,13 @@ async fn bucket_region(bucket: &str, configured: Option<String>) -> Result<Strin
 pub(super) enum RegionError {
     NoBucket,
     Unreachable(String),
-    /// S3 did not tell it.
+    /// The response has no header with the region.
     Missing,
 }
 
 /// Asks S3 for the region of a bucket, which it reports without authentication.
 pub(super) async fn fetch_region(address: &str) -> Result<String, RegionError> {
-    let client = client(Duration::from_secs(3)).map_err(|error| RegionError::Unreachable(error.to_string()))?;
+    let client = client(REGION_LOOKUP_CONNECT_TIMEOUT).map_err(|error| RegionError::Unreachable(error.to_string()))?;
     let response = client.head(address).send().await;
     let response = response.map_err(|error| RegionError::Unreachable(super::read::reason(&error.without_url())))?;
     if response.status() == StatusCode::NOT_FOUND {

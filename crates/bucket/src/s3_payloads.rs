@@ -20,35 +20,55 @@ use tokio::sync::OnceCell;
 
 use super::credentials::Variables;
 
-#[derive(Clone, Copy, Debug)]
+/// The modes in the order in which they are tried. A later mode compares as greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PayloadMode {
     UnsignedWithChecksum,
     Unsigned,
     Signed,
 }
 
-/// The modes in the order in which they are tried. Below, a `mode` is an index into this list.
+/// All modes, so that `MODES[mode as usize] == mode`.
 const MODES: [PayloadMode; 3] = [PayloadMode::UnsignedWithChecksum, PayloadMode::Unsigned, PayloadMode::Signed];
-/// The index of [`PayloadMode::Signed`], the last resort.
-const SIGNED: usize = MODES.len() - 1;
+
+/// A mode that concurrent writes share. It only ever moves on to a later mode.
+struct SharedMode(AtomicUsize);
+
+impl SharedMode {
+    fn new(mode: PayloadMode) -> Self {
+        Self(AtomicUsize::new(mode as usize))
+    }
+
+    fn get(&self) -> PayloadMode {
+        MODES[self.0.load(Ordering::Acquire)]
+    }
+
+    /// Moves on to `mode`, unless a later one is set already. Returns the previous mode.
+    fn advance_to(&self, mode: PayloadMode) -> PayloadMode {
+        MODES[self.0.fetch_max(mode as usize, Ordering::AcqRel)]
+    }
+}
 
 /// Whether payloads may be unsigned: the store is reached over TLS, and no environment variable configures payload signing.
 pub(super) fn may_be_unsigned(builder: &AmazonS3Builder, variables: &Variables) -> bool {
     let endpoint = builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint);
     let endpoint = endpoint.or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
-    let is_decided = variables.options("AWS_").any(|(key, _)| matches!(key, AmazonS3ConfigKey::UnsignedPayload));
-    !is_decided && endpoint.is_none_or(|endpoint| endpoint.to_ascii_lowercase().starts_with("https://"))
+    let uses_tls = endpoint.is_none_or(|endpoint| endpoint.to_ascii_lowercase().starts_with("https://"));
+
+    let is_signing_configured =
+        variables.options("AWS_").any(|(key, _)| matches!(key, AmazonS3ConfigKey::UnsignedPayload));
+    uses_tls && !is_signing_configured
 }
 
 pub(super) struct UnsignedPayloadStore {
     /// One client for each of [`MODES`].
     clients: [AmazonS3; MODES.len()],
-    /// Index of the first mode that was not refused.
-    mode: AtomicUsize,
-    /// A write has worked.
+    /// The mode that a write tries first. The store has refused the modes before it.
+    mode: SharedMode,
+    /// Whether any write has succeeded yet.
     is_confirmed: AtomicBool,
     /// The mode that the test upload has found for multipart uploads.
-    multipart_mode: OnceCell<usize>,
+    multipart_mode: OnceCell<PayloadMode>,
     /// Folder for the test object of multipart uploads.
     probes: Path,
 }
@@ -64,78 +84,93 @@ impl UnsignedPayloadStore {
 
         Ok(Arc::new(Self {
             clients: [with_checksum.build()?, unsigned.build()?, builder.build()?],
-            mode: AtomicUsize::new(0),
+            mode: SharedMode::new(PayloadMode::UnsignedWithChecksum),
             is_confirmed: AtomicBool::new(false),
             multipart_mode: OnceCell::new(),
             probes: prefix.clone().join("probe"),
         }))
     }
 
+    fn client(&self, mode: PayloadMode) -> &AmazonS3 {
+        &self.clients[mode as usize]
+    }
+
     fn signed(&self) -> &AmazonS3 {
-        &self.clients[SIGNED]
+        self.client(PayloadMode::Signed)
     }
 
     /// The mode to try after an error, or `None` if the error is final.
     ///
     /// Once a write has worked, only "permission denied" changes the mode: a new bucket policy may demand signed payloads.
     /// "Bad request" no longer does, because it is also the answer to a payload that was damaged on its way.
-    fn next_mode(&self, mode: usize, error: &Error) -> Option<usize> {
-        if mode == SIGNED {
-            None
-        } else if self.is_confirmed.load(Ordering::Acquire) {
-            matches!(error, Error::PermissionDenied { .. }).then_some(SIGNED)
+    fn next_mode(&self, failed_mode: PayloadMode, error: &Error) -> Option<PayloadMode> {
+        let following_mode = match failed_mode {
+            PayloadMode::UnsignedWithChecksum => PayloadMode::Unsigned,
+            PayloadMode::Unsigned => PayloadMode::Signed,
+            PayloadMode::Signed => return None,
+        };
+
+        if self.is_confirmed.load(Ordering::Acquire) {
+            matches!(error, Error::PermissionDenied { .. }).then_some(PayloadMode::Signed)
         } else {
-            is_refusal(error).then_some(mode + 1)
+            is_refusal(error).then_some(following_mode)
         }
     }
 
     /// Notes that a write has worked in `mode`, so that later writes skip the modes before it.
-    fn confirm(&self, mode: usize) {
-        let previous_mode = self.mode.fetch_max(mode, Ordering::AcqRel);
+    fn confirm(&self, mode: PayloadMode) {
+        let previous_mode = self.mode.advance_to(mode);
         if previous_mode < mode {
-            tracing::info!(mode = ?MODES[mode], "bucket needs another payload mode");
+            tracing::info!(?mode, "bucket needs another payload mode");
         }
         self.is_confirmed.store(true, Ordering::Release);
     }
 
     /// Finds the mode for multipart uploads with a test upload. Some stores know a checksum only for whole objects, and
     /// refuse an upload only when it is completed.
-    async fn probe_multipart(&self) -> Result<usize> {
+    async fn probe_multipart(&self) -> Result<PayloadMode> {
         let nanos = chrono::Utc::now().timestamp_nanos_opt().unwrap_or_default();
         let location = self.probes.clone().join(format!("multipart-{}-{nanos}", std::process::id()));
 
-        let first_mode = self.mode.load(Ordering::Acquire);
-        let unsigned_clients = &self.clients[..SIGNED];
-        for (mode, client) in unsigned_clients.iter().enumerate().skip(first_mode) {
-            match upload_one_part(client, &location).await {
+        let first_mode = self.mode.get();
+        for mode in [PayloadMode::UnsignedWithChecksum, PayloadMode::Unsigned] {
+            if mode < first_mode {
+                continue;
+            }
+
+            match upload_one_part(self.client(mode), &location).await {
                 Ok(()) => {
-                    // A controller deletes what is left in this folder.
+                    // A failed deletion does no harm: the controller later deletes leftover objects in this folder.
                     let _ = self.signed().delete(&location).await;
                     return Ok(mode);
                 }
                 Err(error) if is_refusal(&error) => {
-                    tracing::info!(mode = ?MODES[mode], "bucket refuses payload mode for multipart uploads");
+                    tracing::info!(?mode, "bucket refuses payload mode for multipart uploads");
                 }
                 Err(error) => return Err(error),
             }
         }
-        Ok(SIGNED)
+        Ok(PayloadMode::Signed)
     }
 }
 
 async fn upload_one_part(client: &AmazonS3, location: &Path) -> Result<()> {
     let mut upload = client.put_multipart(location).await?;
-    let uploaded = match upload.put_part(PutPayload::from_static(b"probe")).await {
-        Ok(()) => upload.complete().await.map(drop),
-        Err(error) => Err(error),
-    };
-    if uploaded.is_err() {
+    let result = put_part_and_complete(upload.as_mut()).await;
+    if result.is_err() {
         let _ = upload.abort().await;
     }
-    uploaded
+    result
 }
 
-/// Whether the store has answered that it does not accept such a request. object_store has most statuses only in its text.
+async fn put_part_and_complete(upload: &mut dyn MultipartUpload) -> Result<()> {
+    upload.put_part(PutPayload::from_static(b"probe")).await?;
+    upload.complete().await?;
+    Ok(())
+}
+
+/// Whether the store has answered that it does not accept such a request. object_store has no error variant for most
+/// HTTP statuses, so they are searched for in the error's text.
 fn is_refusal(error: &Error) -> bool {
     match error {
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => true,
@@ -162,12 +197,12 @@ impl fmt::Display for UnsignedPayloadStore {
 #[async_trait]
 impl ObjectStore for UnsignedPayloadStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let mut mode = self.mode.load(Ordering::Acquire);
+        let mut mode = self.mode.get();
         loop {
-            match self.clients[mode].put_opts(location, payload.clone(), options.clone()).await {
-                Ok(put) => {
+            match self.client(mode).put_opts(location, payload.clone(), options.clone()).await {
+                Ok(result) => {
                     self.confirm(mode);
-                    return Ok(put);
+                    return Ok(result);
                 }
                 Err(error) => match self.next_mode(mode, &error) {
                     Some(next_mode) => mode = next_mode,
@@ -184,8 +219,8 @@ impl ObjectStore for UnsignedPayloadStore {
     ) -> Result<Box<dyn MultipartUpload>> {
         let probed_mode = *self.multipart_mode.get_or_try_init(|| self.probe_multipart()).await?;
         // Since the probe, the store may have refused that mode for a plain write.
-        let mode = probed_mode.max(self.mode.load(Ordering::Acquire));
-        self.clients[mode].put_multipart_opts(location, options).await
+        let mode = probed_mode.max(self.mode.get());
+        self.client(mode).put_multipart_opts(location, options).await
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {

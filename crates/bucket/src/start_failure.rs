@@ -1,6 +1,7 @@
 //! Why brokers could not start. They leave the reason under `admin/`, where operators read it without a running broker.
 //!
-//! The objects have fixed names. So a crash loop cannot add more of them, and readers need no permission to list.
+//! There is a fixed number of objects, the *slots*, and a hash of the host's name selects one. So a crash loop cannot
+//! add more objects, and readers need no permission to list. Several hosts may share a slot.
 
 use std::fmt;
 
@@ -44,22 +45,26 @@ impl StartFailure {
         }
     }
 
+    /// Whether both failures have the same version and revision.
     fn has_release_of(&self, other: &Self) -> bool {
         self.version == other.version && self.revision == other.revision
     }
 
-    /// Whether this failure need not be written, because `stored` is recent and reports the same.
-    fn is_covered_by(&self, stored: &Self) -> bool {
-        let is_recent = self.time_ms.abs_diff(stored.time_ms) < START_FAILURE_INTERVAL_MS;
-        // A host's second failure is written, so that it is marked as repeated.
-        let is_first_repetition = stored.host == self.host && !stored.is_repeated;
+    /// Whether this failure need not be written, because the one in its slot is recent and reports the same.
+    fn is_covered_by(&self, stored_failure: &Self) -> bool {
+        // A host's second failure is always written, so that the slot gets the mark `is_repeated`.
+        if stored_failure.host == self.host && !stored_failure.is_repeated {
+            return false;
+        }
+
+        let is_recent = self.time_ms.abs_diff(stored_failure.time_ms) < START_FAILURE_INTERVAL_MS;
         let has_same_cause = if self.is_bad_setting {
-            stored.is_bad_setting && self.reason == stored.reason
+            stored_failure.is_bad_setting && self.reason == stored_failure.reason
         } else {
-            // These reasons are not compared: they may differ in each attempt, by an address or the id of a request.
-            !stored.is_bad_setting
+            // All other failures count as the same: their texts may differ in each attempt, by an address or an id.
+            !stored_failure.is_bad_setting
         };
-        self.has_release_of(stored) && is_recent && has_same_cause && !is_first_repetition
+        self.has_release_of(stored_failure) && is_recent && has_same_cause
     }
 }
 
@@ -77,9 +82,11 @@ fn object_name(slot: u32) -> String {
     format!("admin/start-failures/{slot}.json")
 }
 
-/// The number of the object for a host's failures. Unlike the standard hashers, this hash is the same in every process and release.
+/// The slot for a host's failures. The hash uses the formula of Java's `String.hashCode`. Unlike Rust's standard
+/// hashers, it is the same in every process and release.
 fn slot_of(host: &str) -> u32 {
-    host.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())) % START_FAILURE_OBJECTS
+    let hash = host.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    hash % START_FAILURE_OBJECTS
 }
 
 impl Bucket {
@@ -91,7 +98,8 @@ impl Bucket {
         Ok(failures)
     }
 
-    /// `None` if the object is missing or damaged. Google denies access to a missing object to users who may not list.
+    /// Reads a slot. Returns `None` if its object is missing or damaged. Denied access counts as missing, because that
+    /// is how Google reports a missing object to users who may not list.
     async fn start_failure(&self, slot: u32) -> Result<Option<StartFailure>, ReadError> {
         match self.text(&object_name(slot)).await {
             Ok(text) => Ok(serde_json::from_str(&text).ok().map(StartFailure::printable)),
@@ -104,16 +112,18 @@ impl Bucket {
     pub async fn write_start_failure(&self, failure: StartFailure) -> object_store::Result<()> {
         let mut failure = failure.printable();
         let slot = slot_of(&failure.host);
-        // If the read fails, the write either fails too and says why, or replaces the object.
-        if let Ok(Some(stored)) = self.start_failure(slot).await {
-            if failure.is_covered_by(&stored) {
+
+        // A failed read is ignored: the write below either replaces the object, or fails too and says why.
+        if let Ok(Some(stored_failure)) = self.start_failure(slot).await {
+            if failure.is_covered_by(&stored_failure) {
                 return Ok(());
             }
-            failure.is_repeated = failure.host == stored.host && failure.has_release_of(&stored);
+            failure.is_repeated = failure.host == stored_failure.host && failure.has_release_of(&stored_failure);
         }
 
         let json = serde_json::to_vec(&failure).expect("strings and numbers serialize to JSON");
-        self.store.put(&self.path(&object_name(slot)), json.into()).await.map(drop)
+        self.store.put(&self.path(&object_name(slot)), json.into()).await?;
+        Ok(())
     }
 }
 

@@ -1,7 +1,10 @@
-//! Entries on their way to the bucket, within a limit of bytes per minute and a limit of memory.
+//! Holds log entries until their upload to the bucket, within a limit of bytes per minute and a limit of memory.
+//!
+//! Entries are collected in *batches*, each of which becomes one object. The uploader *takes* the batches, and
+//! *releases* each one after its upload. Only then does its memory count as free again.
 //!
 //! Each kind of entry may use a quarter of both limits, so a flood of one kind drops no entry of another. Only audit
-//! entries of changes may also use what the others leave.
+//! entries of changes may exceed their quarter, as long as the total stays within the limit.
 
 use std::sync::Arc;
 
@@ -23,7 +26,7 @@ pub(crate) enum EntryKind {
     Info,
     /// Warnings and errors.
     Problem,
-    /// Audit entries of logins and of what was refused, which any client can cause.
+    /// Audit entries that any client can cause: those of refused requests, and also those of successful logins.
     Refusal,
     /// All other audit entries.
     Change,
@@ -57,6 +60,7 @@ impl EntryKind {
     }
 }
 
+/// A byte count for each [`EntryKind`], which is the index.
 #[derive(Clone, Copy, Default)]
 struct BytesByKind([usize; KINDS]);
 
@@ -75,6 +79,7 @@ impl BytesByKind {
         self.0.iter().sum()
     }
 
+    /// Whether `bytes` more of this kind fit into `limit`, which all kinds share.
     fn has_room(&self, kind: EntryKind, bytes: usize, limit: usize) -> bool {
         let fits_in_total = self.total() + bytes <= limit;
         let fits_in_share = self.0[kind as usize] + bytes <= limit / KINDS;
@@ -91,11 +96,21 @@ pub(crate) struct Batch {
     reserved: BytesByKind,
 }
 
+impl Batch {
+    /// Whether the line belongs to this batch's hour, and fits into its object.
+    fn accepts(&self, time_ms: i64, line: &[u8]) -> bool {
+        let is_same_hour = self.name.first_ms / HOUR_MS == time_ms / HOUR_MS;
+        is_same_hour && self.lines.len() + line.len() <= LOG_OBJECT_BYTES
+    }
+}
+
+/// Counts the entries of one kind that were dropped because a limit was reached.
 #[derive(Clone, Copy, Default)]
 struct DroppedEntries {
     total: u64,
-    /// The number of dropped entries that no entry has reported yet.
+    /// The number of entries dropped since the last notice about them in the log.
     unreported: u64,
+    /// The time of the last dropped entry.
     last_ms: i64,
 }
 
@@ -104,8 +119,9 @@ struct BufferState {
     batches: Vec<Batch>,
     /// The number in the name of the next batch's object.
     next_number: u64,
-    /// The current minute since 1970, and the bytes that were accepted in it.
+    /// The current minute, counted from 1970.
     minute: i64,
+    /// The bytes that were accepted in the current minute.
     in_minute: BytesByKind,
     /// The bytes that wait for their upload, including the batches that the uploader has taken.
     pending: BytesByKind,
@@ -119,6 +135,7 @@ struct BufferState {
 pub struct LogBuffer {
     clock: Arc<dyn Clock>,
     bytes_per_minute: usize,
+    /// A random number that identifies this process in the names of its objects.
     process: u64,
     state: Mutex<BufferState>,
 }
@@ -135,9 +152,11 @@ impl LogBuffer {
         let line = encode_line(&LogEntry { time_ms, ..entry });
 
         let mut state = self.state.lock();
-        // A thread may arrive late with a time of the previous minute, which must not renew the limit.
+        // The time was read before the lock was taken, so another thread may have begun the next minute already. The
+        // entry then counts towards that minute: going back would reset the count.
         let minute = time_ms / MINUTE_MS;
-        if minute != state.minute && minute != state.minute - 1 {
+        let is_current_or_previous_minute = minute == state.minute || minute == state.minute - 1;
+        if !is_current_or_previous_minute {
             state.minute = minute;
             state.in_minute = BytesByKind::default();
         }
@@ -158,29 +177,16 @@ impl LogBuffer {
     }
 
     /// Adds a line to the stream's last batch, or to a new one if that is full or belongs to another hour.
+    /// Returns the batch that got the line.
     fn append<'a>(&self, state: &'a mut BufferState, stream: LogStream, time_ms: i64, line: &[u8]) -> &'a mut Batch {
-        let last = state.batches.iter().rposition(|batch| batch.stream == stream);
-        let open = last.filter(|&index| {
-            let batch = &state.batches[index];
-            batch.name.first_ms / HOUR_MS == time_ms / HOUR_MS && batch.lines.len() + line.len() <= LOG_OBJECT_BYTES
-        });
-
-        let index = match open {
-            Some(index) => index,
-            None => {
-                if let Some(full) = last {
-                    state.batches[full].lines.shrink_to_fit();
-                }
-                let name = ObjectName {
-                    first_ms: time_ms,
-                    last_ms: time_ms,
-                    process: self.process,
-                    number: state.next_number,
-                };
-                state.next_number += 1;
-                state.batches.push(Batch { stream, name, lines: Vec::new(), reserved: BytesByKind::default() });
-                state.batches.len() - 1
+        let last_index = state.batches.iter().rposition(|batch| batch.stream == stream);
+        let index = match last_index {
+            Some(index) if state.batches[index].accepts(time_ms, line) => index,
+            Some(finished_index) => {
+                state.batches[finished_index].lines.shrink_to_fit();
+                self.start_batch(state, stream, time_ms)
             }
+            None => self.start_batch(state, stream, time_ms),
         };
 
         let batch = &mut state.batches[index];
@@ -190,8 +196,17 @@ impl LogBuffer {
         batch
     }
 
-    /// Takes all batches for their upload. If entries were dropped, an entry for each kind says how many. The batches count
-    /// towards the memory limit until [`Self::release`].
+    /// Adds an empty batch, and returns its index.
+    fn start_batch(&self, state: &mut BufferState, stream: LogStream, time_ms: i64) -> usize {
+        let name = ObjectName { first_ms: time_ms, last_ms: time_ms, process: self.process, number: state.next_number };
+        state.next_number += 1;
+
+        state.batches.push(Batch { stream, name, lines: Vec::new(), reserved: BytesByKind::default() });
+        state.batches.len() - 1
+    }
+
+    /// Takes all batches for their upload, after adding a notice for each kind of which entries were dropped. The
+    /// batches count towards the memory limit until [`Self::release`].
     pub(crate) fn take(&self) -> Vec<Batch> {
         let mut state = self.state.lock();
         for kind in EntryKind::ALL {
@@ -199,13 +214,14 @@ impl LogBuffer {
             let count = std::mem::take(&mut dropped.unreported);
             let time_ms = dropped.last_ms;
             if count > 0 {
-                self.append(&mut state, kind.stream(), time_ms, &encode_line(&dropped_entry(kind, count, time_ms)));
+                let notice = encode_line(&dropped_entry(kind, count, time_ms));
+                self.append(&mut state, kind.stream(), time_ms, &notice);
             }
         }
         std::mem::take(&mut state.batches)
     }
 
-    /// Frees the room of an uploaded batch.
+    /// Counts a batch as uploaded, and its memory as free.
     pub(crate) fn release(&self, batch: &Batch) {
         let mut state = self.state.lock();
         state.pending.subtract(batch.reserved);
@@ -229,6 +245,7 @@ impl LogBuffer {
     }
 }
 
+/// The notice that `count` entries of this kind were dropped.
 fn dropped_entry(kind: EntryKind, count: u64, time_ms: i64) -> LogEntry {
     let fields = [("kind", LogValue::Text(kind.name().to_owned())), ("count", LogValue::Integer(count as i64))];
     LogEntry {

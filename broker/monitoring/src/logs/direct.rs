@@ -8,7 +8,7 @@ use crate::logs::AUDIT_TARGET;
 use crate::logs::object::{LogSource, ObjectName, encode_line};
 
 /// Writes the audit entry of a change, with the local user as its principal.
-/// Only the cloud's own audit log proves who had the bucket's credentials.
+/// That name comes from `$USER` and is not verified. Only the cloud's own audit log proves who made the change.
 pub async fn audit_direct_change(
     bucket: Bucket,
     time_ms: i64,
@@ -31,8 +31,12 @@ pub async fn audit_direct_change(
         message: "changed".to_owned(),
         fields: fields.into_iter().map(|(name, text)| (name.to_owned(), LogValue::Text(text))).collect(),
     };
+
+    let source = LogSource { host: "command-line".to_owned(), broker: None };
+    let content = [encode_line(&source), encode_line(&entry)].concat();
+
     let name = ObjectName { first_ms: time_ms, last_ms: time_ms, process: rand::random(), number: 0 };
-    let lines = [encode_line(&LogSource { host: "command-line".to_owned(), broker: None }), encode_line(&entry)];
-    bucket.store.put(&bucket.path(&name.path(LogStream::Audit)), lines.concat().into()).await?;
+    let path = bucket.path(&name.path(LogStream::Audit));
+    bucket.store.put(&path, content.into()).await?;
     Ok(())
 }

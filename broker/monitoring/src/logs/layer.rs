@@ -1,4 +1,4 @@
-//! Makes entries of `tracing`'s events, with the fields of their spans.
+//! Turns the events of `tracing` into log entries. An entry also gets the fields of the spans around its event.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -36,8 +36,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogLayer {
         let mut fields = EntryFields::default();
         event.record(&mut fields);
         for span in context.event_scope(event).into_iter().flatten() {
-            if let Some(of_span) = span.extensions().get::<EntryFields>() {
-                fields.inherit(of_span);
+            if let Some(span_fields) = span.extensions().get::<EntryFields>() {
+                fields.inherit(span_fields);
             }
         }
 
@@ -52,32 +52,37 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogLayer {
     }
 }
 
-/// The fields of an event or a span, cut to the limits of an entry. They are a list, since each connection has a span.
+/// The fields of an event or a span, truncated to the size limits of an entry.
 #[derive(Default)]
 pub(crate) struct EntryFields {
+    /// Names and values. Each connection has a span, and a short list takes less memory than a map.
     values: Vec<(&'static str, LogValue)>,
+    /// The total length of the text values that were set so far.
     bytes: usize,
 }
 
 impl EntryFields {
+    /// Sets a text field, truncated to the limit of one value and to the room that is left in the entry.
     pub(crate) fn set_text(&mut self, name: &'static str, text: impl fmt::Display) {
         let room = LOG_VALUE_BYTES.min(LOG_ENTRY_BYTES.saturating_sub(self.bytes));
-        let mut cut = CutText { text: String::new(), room, is_cut: false };
-        // A value that cannot be formatted keeps what it has written.
-        let _ = write!(cut, "{text}");
-        self.bytes += cut.text.len();
-        self.set(name, LogValue::Text(cut.text));
+        let mut writer = CutText { text: String::new(), room, is_cut: false };
+        // If formatting fails, the field gets the text that was written up to the failure.
+        let _ = write!(writer, "{text}");
+
+        self.bytes += writer.text.len();
+        self.set(name, LogValue::Text(writer.text));
     }
 
+    /// Sets a field, and replaces an earlier value of it.
     fn set(&mut self, name: &'static str, value: LogValue) {
-        self.values.retain(|(known, _)| *known != name);
+        self.values.retain(|(existing_name, _)| *existing_name != name);
         self.values.push((name, value));
     }
 
     /// Adds the fields of a span that are not set yet.
     fn inherit(&mut self, span: &Self) {
         for (name, value) in &span.values {
-            if self.values.iter().any(|(known, _)| known == name) {
+            if self.values.iter().any(|(existing_name, _)| existing_name == name) {
                 continue;
             }
             match value {
@@ -120,22 +125,25 @@ impl Visit for EntryFields {
     }
 }
 
-/// Keeps the first bytes of what is written, and marks a cut with an ellipsis.
+/// A writer that truncates its text, and then ends it with an ellipsis.
 struct CutText {
     text: String,
+    /// The maximum length of `text`, without the ellipsis (bytes).
     room: usize,
     is_cut: bool,
 }
 
 impl Write for CutText {
     fn write_str(&mut self, part: &str) -> fmt::Result {
-        if !self.is_cut {
-            let kept = part.floor_char_boundary(self.room - self.text.len());
-            self.text.push_str(&part[..kept]);
-            self.is_cut = kept < part.len();
-            if self.is_cut {
-                self.text.push('…');
-            }
+        if self.is_cut {
+            return Ok(());
+        }
+
+        let fitting_bytes = part.floor_char_boundary(self.room - self.text.len());
+        self.text.push_str(&part[..fitting_bytes]);
+        if fitting_bytes < part.len() {
+            self.is_cut = true;
+            self.text.push('…');
         }
         Ok(())
     }

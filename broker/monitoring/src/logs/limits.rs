@@ -16,9 +16,10 @@ pub(crate) const LOG_VALUE_BYTES: usize = 4 << 10;
 pub(crate) const LOG_OBJECT_BYTES: usize = 256 << 10;
 /// Stored size of the entries in one page of a query (bytes).
 pub(crate) const LOG_PAGE_BYTES: usize = 512 << 10;
-/// Maximum number of objects that begin after the start of a page and are read for it, so that a rare match does not time out.
+/// Maximum number of objects that are read for a page, so that a query with few matches does not time out. Objects
+/// that begin at or before the start of the page do not count.
 pub(crate) const LOG_PAGE_OBJECTS: usize = 128;
-/// Maximum number of hours that are listed for a page, so that a rare match does not time out.
+/// Maximum number of hour folders that are listed for a page, so that a query with few matches does not time out.
 pub(crate) const LOG_PAGE_HOURS: usize = 24;
 /// Maximum number of queries that a broker answers at once. Further ones wait.
 pub(crate) const LOG_QUERIES: usize = 2;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
 pub(crate) const HOUR_MS: i64 = 3_600_000;
-/// The last millisecond of the year 9999. Up to it, names are sorted by time.
+/// The last millisecond of the year 9999. Only with four-digit years do the names of folders sort by time.
 const LAST_MS: i64 = 253_402_300_799_999;
 
 pub(crate) fn stream_folder(stream: LogStream) -> &'static str {
@@ -29,8 +29,10 @@ pub(crate) fn hour_folder(time_ms: i64) -> String {
 pub struct ObjectName {
     pub(crate) first_ms: i64,
     pub(crate) last_ms: i64,
-    /// A random number of the process. A broker's id is reused, and unknown at its start.
+    /// A random number that identifies the process. A broker id would not do: ids are reused, and a starting broker
+    /// has none yet.
     pub(crate) process: u64,
+    /// The sequence number of the object among those of its process.
     pub(crate) number: u64,
 }
 
@@ -44,6 +46,7 @@ impl ObjectName {
             process: u64::from_str_radix(parts.next()?, 16).ok()?,
             number: parts.next()?.parse().ok()?,
         };
+        // Other spellings of the numbers and additional parts are refused.
         (name.file() == file).then_some(name)
     }
 
@@ -70,14 +73,21 @@ pub(crate) fn encode_line(value: &impl Serialize) -> Vec<u8> {
     line
 }
 
-/// The entries of an object, each with its stored size. A damaged line is `None`.
+/// Decodes the lines of an object. Each item is an entry with its size in bytes (its line and the host name), or `None`
+/// for a damaged line. The first line has the source, and yields an item only if it is damaged or missing.
 pub fn decode(content: &[u8]) -> impl Iterator<Item = Option<(LogEntry, usize)>> {
     let mut lines = content.split_inclusive(|&byte| byte == b'\n');
     let source = lines.next().and_then(|line| serde_json::from_slice::<LogSource>(line).ok());
-    let damaged_source = source.is_none().then_some(None);
-    let LogSource { host, broker } = source.unwrap_or(LogSource { host: String::new(), broker: None });
-    damaged_source.into_iter().chain(lines.map(move |line| {
-        let entry = serde_json::from_slice(line).ok()?;
-        Some((LogEntry { host: host.clone(), broker, ..entry }, line.len() + host.len()))
-    }))
+    let source_damage = source.is_none().then_some(None);
+
+    let source = source.unwrap_or(LogSource { host: String::new(), broker: None });
+    let entries = lines.map(move |line| decode_entry(line, &source));
+    source_damage.into_iter().chain(entries)
+}
+
+/// Decodes one line, and fills in the entry's source. Also returns the entry's size in bytes.
+fn decode_entry(line: &[u8], source: &LogSource) -> Option<(LogEntry, usize)> {
+    let stored_entry = serde_json::from_slice(line).ok()?;
+    let entry = LogEntry { host: source.host.clone(), broker: source.broker, ..stored_entry };
+    Some((entry, line.len() + source.host.len()))
 }

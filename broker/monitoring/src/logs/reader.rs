@@ -1,16 +1,21 @@
 //! Answers a query with one page of the entries of all brokers, in the order of their times.
 //!
-//! The reader keeps nothing between pages. A page has all matching entries from the query's position up to the page's
-//! *end*, the position at which the next query starts. Objects of different brokers overlap in time, so entries arrive
-//! out of order: when a page is too large, it drops its newest entries, and its end moves back to the first dropped one.
+//! The reader keeps no state between pages. A page has all matching entries from its *start*, the position in the
+//! query, up to its *end*, the position at which the next page starts. A page is made in two steps:
+//!
+//! 1. List the objects in the query's period. If there are too many, the page ends where the first omitted one begins.
+//! 2. Read these objects, and collect the matching entries. Objects of different brokers overlap in time, so entries
+//!    arrive out of order. When the page gets too large, it drops its newest entries, and its end moves back to the
+//!    oldest dropped one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use lockgate_bucket::{Bucket, store_error_reason};
-use lockgate_common::extensions::{LogEntry, LogPage, LogPosition, LogQuery, LogValue};
+use lockgate_common::extensions::{LogEntry, LogPage, LogPosition, LogQuery, LogStream, LogValue};
 use object_store::ObjectStoreExt;
+use object_store::path::Path;
 use tokio::sync::Semaphore;
 
 use crate::logs::DROPPED_TARGET;
@@ -33,10 +38,12 @@ pub enum LogReadError {
     TimedOut,
 }
 
-/// Reads what brokers have uploaded, whether they still exist or not.
+/// Reads the logs that brokers have uploaded, including brokers that no longer exist.
 pub struct LogReader {
     bucket: Bucket,
+    /// Whether this broker uploads its own log. Each page reports that to the client.
     is_enabled: bool,
+    /// Limits the number of queries that run at once.
     queries: Semaphore,
 }
 
@@ -46,13 +53,10 @@ impl LogReader {
         Self { bucket, is_enabled, queries: Semaphore::new(LOG_QUERIES) }
     }
 
+    /// Reads one page. The time limit includes the wait for other queries to finish.
     pub fn page<'a>(&'a self, query: &'a LogQuery) -> BoxFuture<'a, Result<LogPage, LogReadError>> {
-        let page = async move {
-            let _permit = self.queries.acquire().await;
-            self.read_page(query).await
-        };
         async move {
-            match tokio::time::timeout(LOG_PAGE_TIMEOUT, page).await {
+            match tokio::time::timeout(LOG_PAGE_TIMEOUT, self.read_page(query)).await {
                 Ok(page) => Ok(page?),
                 Err(_) => Err(LogReadError::TimedOut),
             }
@@ -61,124 +65,219 @@ impl LogReader {
     }
 
     async fn read_page(&self, query: &LogQuery) -> object_store::Result<LogPage> {
-        let (names, end) = self.list(query).await?;
+        let _permit = self.queries.acquire().await;
+
+        let PageObjects { names, page_end } = self.list(query).await?;
         let filter = EntryFilter { query, lowercase_text: query.text.as_deref().map(str::to_lowercase) };
-        let mut page = PageEntries { entries: BTreeMap::new(), bytes: 0, end };
-        let mut damaged = None;
+        let mut page = PageEntries { entries: BTreeMap::new(), bytes: 0, end: page_end, first_damaged_object: None };
 
         let mut objects = stream::iter(names)
             .map(|name| async move { (name, self.read(&name.path(query.stream)).await) })
             .buffered(PARALLEL_READS);
         while let Some((name, content)) = objects.next().await {
-            if page.end.is_some_and(|end| end <= LogPosition::at(name.first_ms)) {
+            // The objects are sorted by their first entry, so all further ones begin after the page too.
+            if page.ends_before(LogPosition::at(name.first_ms)) {
                 break;
             }
-            let Some(content) = content? else { continue };
 
-            for (line, decoded) in (0..).zip(decode(&content)) {
-                let Some((entry, bytes)) = decoded else {
-                    damaged.get_or_insert_with(|| self.bucket.object_url(&name.path(query.stream)));
-                    continue;
-                };
-                let position = LogPosition { time_ms: entry.time_ms, process: name.process, object: name.number, line };
-                if position >= query.from && filter.matches(&entry) {
-                    page.insert(position, entry, bytes);
-                }
+            match content? {
+                ObjectContent::Lines(lines) => page.add_matching_entries(name, &lines, &filter),
+                ObjectContent::TooLarge => page.note_damage(name),
+                ObjectContent::Deleted => continue,
             }
 
-            // Other requests share this thread, and the next objects may have arrived already.
+            // If the next objects have arrived already, this loop never waits, and would block other tasks.
             tokio::task::yield_now().await;
         }
 
-        let entries = page.entries.into_values().map(|(entry, _)| entry).collect();
-        Ok(LogPage { entries, next: page.end, damaged, is_enabled: self.is_enabled })
+        let entries = page.entries.into_values().map(|sized_entry| sized_entry.entry).collect();
+        let damaged_url = page.first_damaged_object.map(|name| self.bucket.object_url(&name.path(query.stream)));
+        Ok(LogPage { entries, next: page.end, damaged: damaged_url, is_enabled: self.is_enabled })
     }
 
-    /// Lists the objects to read for a page, sorted by the time of their first entry. If further objects remain, also
-    /// returns the position at which the first of those begins.
-    async fn list(&self, query: &LogQuery) -> object_store::Result<(Vec<ObjectName>, Option<LogPosition>)> {
+    /// Chooses the objects to read for a page, by their names alone.
+    async fn list(&self, query: &LogQuery) -> object_store::Result<PageObjects> {
         let from_ms = query.from.time_ms;
         let until_ms = query.until_ms.unwrap_or(i64::MAX);
+        let hour_folders = self.list_hour_folders(query.stream, from_ms, until_ms).await?;
 
-        let folder = self.bucket.path(stream_folder(query.stream));
-        let mut hours = self.bucket.store.list_with_delimiter(Some(&folder)).await?.common_prefixes;
-        let wanted = hour_folder(from_ms)..=hour_folder(until_ms);
-        hours.retain(|hour| hour.filename().is_some_and(|name| wanted.contains(&name.to_owned())));
-        hours.sort();
-
-        // Objects that begin at or before the query's position are all read, whatever the limit, so that each page makes
-        // progress. Each broker has few of them.
-        let mut spanning = BTreeSet::new();
-        let mut later = BTreeSet::new();
-        let mut end = None;
-        for (listed_hours, hour) in (1..).zip(&hours) {
-            let mut listing = self.bucket.store.list(Some(hour));
+        let mut candidates = CandidateObjects::default();
+        for (listed_hour_count, folder) in (1..).zip(&hour_folders) {
+            let mut listing = self.bucket.store.list(Some(folder));
             while let Some(object) = listing.try_next().await? {
-                let Some(name) = object.location.filename().and_then(ObjectName::parse) else { continue };
-                if name.last_ms < from_ms || name.first_ms >= until_ms {
+                let Some(name) = object.location.filename().and_then(ObjectName::parse) else {
+                    // The file is not a log object.
                     continue;
-                }
+                };
 
-                if name.first_ms <= from_ms {
-                    spanning.insert(name);
-                } else {
-                    later.insert(name);
-                }
-                // One more than the limit is kept, because the first unread object marks the page's end.
-                if later.len() > LOG_PAGE_OBJECTS + 1 {
-                    later.pop_last();
+                let overlaps_period = name.last_ms >= from_ms && name.first_ms < until_ms;
+                if overlaps_period {
+                    candidates.insert(name, from_ms);
                 }
             }
 
-            let has_enough_objects = later.len() > LOG_PAGE_OBJECTS;
-            let has_enough_hours = listed_hours >= LOG_PAGE_HOURS && !later.is_empty();
-            if has_enough_objects || has_enough_hours {
-                end = later.pop_last().map(|unread| LogPosition::at(unread.first_ms));
-                break;
+            if candidates.are_enough(listed_hour_count) {
+                return Ok(candidates.into_page_with_successor());
             }
         }
-
-        Ok((spanning.into_iter().chain(later).collect(), end))
+        Ok(candidates.into_last_page())
     }
 
-    /// Reads an object. `None` if retention has deleted it since the listing. An object that is too large is returned as
-    /// empty, so that the caller reports it as damaged.
-    async fn read(&self, name: &str) -> object_store::Result<Option<Vec<u8>>> {
+    /// Lists the folders of the hours that overlap the period, oldest first.
+    async fn list_hour_folders(
+        &self,
+        stream: LogStream,
+        from_ms: i64,
+        until_ms: i64,
+    ) -> object_store::Result<Vec<Path>> {
+        let parent = self.bucket.path(stream_folder(stream));
+        let mut folders = self.bucket.store.list_with_delimiter(Some(&parent)).await?.common_prefixes;
+
+        let wanted_names = hour_folder(from_ms)..=hour_folder(until_ms);
+        folders.retain(|folder| folder.filename().is_some_and(|name| wanted_names.contains(&name.to_owned())));
+        folders.sort();
+        Ok(folders)
+    }
+
+    async fn read(&self, name: &str) -> object_store::Result<ObjectContent> {
         match self.bucket.store.get(&self.bucket.path(name)).await {
-            Ok(object) if object.meta.size > MAX_OBJECT_BYTES => Ok(Some(Vec::new())),
-            Ok(object) => Ok(Some(object.bytes().await?.into())),
-            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Ok(object) if object.meta.size > MAX_OBJECT_BYTES => Ok(ObjectContent::TooLarge),
+            Ok(object) => Ok(ObjectContent::Lines(object.bytes().await?.into())),
+            Err(object_store::Error::NotFound { .. }) => Ok(ObjectContent::Deleted),
             Err(error) => Err(error),
         }
     }
 }
 
-/// The oldest entries that fit into a page, with their sizes.
+/// The result of reading a listed object.
+enum ObjectContent {
+    Lines(Vec<u8>),
+    /// The object is larger than any that a broker writes, and counts as damaged.
+    TooLarge,
+    /// Retention has deleted the object since the listing.
+    Deleted,
+}
+
+/// The objects to read for one page.
+struct PageObjects {
+    /// Sorted by the time of their first entry.
+    names: Vec<ObjectName>,
+    /// The position at which the first omitted object begins. `None` if no object of the period was omitted.
+    page_end: Option<LogPosition>,
+}
+
+/// The objects in the query's period that the listing has found so far.
+#[derive(Default)]
+struct CandidateObjects {
+    /// Objects that begin at or before the page's start. They do not count towards the limit: omitting one would put
+    /// the page's end at or before its start. Each broker has few of them.
+    covering_start: BTreeSet<ObjectName>,
+    /// The oldest objects that begin after the page's start: up to [`LOG_PAGE_OBJECTS`] to read, and one more that
+    /// only marks the page's end.
+    after_start: BTreeSet<ObjectName>,
+}
+
+impl CandidateObjects {
+    fn insert(&mut self, name: ObjectName, page_start_ms: i64) {
+        if name.first_ms <= page_start_ms {
+            self.covering_start.insert(name);
+            return;
+        }
+
+        self.after_start.insert(name);
+        if self.after_start.len() > LOG_PAGE_OBJECTS + 1 {
+            self.after_start.pop_last();
+        }
+    }
+
+    /// Whether the listing can stop: a limit is reached, and there is an object to mark the page's end.
+    fn are_enough(&self, listed_hour_count: usize) -> bool {
+        if self.after_start.is_empty() {
+            return false;
+        }
+        self.after_start.len() > LOG_PAGE_OBJECTS || listed_hour_count >= LOG_PAGE_HOURS
+    }
+
+    /// Leaves the newest object to the next page, and ends this page where that object begins.
+    fn into_page_with_successor(mut self) -> PageObjects {
+        let first_omitted_object = self.after_start.pop_last();
+        let page_end = first_omitted_object.map(|name| LogPosition::at(name.first_ms));
+        PageObjects { names: self.into_sorted_names(), page_end }
+    }
+
+    /// Takes all objects, after the whole period was listed.
+    fn into_last_page(self) -> PageObjects {
+        PageObjects { names: self.into_sorted_names(), page_end: None }
+    }
+
+    fn into_sorted_names(self) -> Vec<ObjectName> {
+        self.covering_start.into_iter().chain(self.after_start).collect()
+    }
+}
+
+/// The oldest matching entries that fit into a page.
 struct PageEntries {
-    entries: BTreeMap<LogPosition, (LogEntry, usize)>,
+    entries: BTreeMap<LogPosition, SizedEntry>,
+    /// The total size of `entries`.
     bytes: usize,
     /// The position before which the page ends. `None` while all remaining entries fit.
     end: Option<LogPosition>,
+    first_damaged_object: Option<ObjectName>,
+}
+
+struct SizedEntry {
+    entry: LogEntry,
+    bytes: usize,
 }
 
 impl PageEntries {
+    /// Whether this position belongs to a later page.
+    fn ends_before(&self, position: LogPosition) -> bool {
+        self.end.is_some_and(|end| end <= position)
+    }
+
+    fn note_damage(&mut self, name: ObjectName) {
+        if self.first_damaged_object.is_none() {
+            self.first_damaged_object = Some(name);
+        }
+    }
+
+    /// Adds the entries of one object that match the query. Damaged lines are skipped.
+    fn add_matching_entries(&mut self, name: ObjectName, lines: &[u8], filter: &EntryFilter<'_>) {
+        for (line, decoded_line) in (0..).zip(decode(lines)) {
+            let Some((entry, bytes)) = decoded_line else {
+                self.note_damage(name);
+                continue;
+            };
+
+            let position = LogPosition { time_ms: entry.time_ms, process: name.process, object: name.number, line };
+            if position >= filter.query.from && filter.matches(&entry) {
+                self.insert(position, entry, bytes);
+            }
+        }
+    }
+
+    /// Adds an entry, and then drops the newest entries until the page is within its size limit.
     fn insert(&mut self, position: LogPosition, entry: LogEntry, bytes: usize) {
-        if self.end.is_some_and(|end| position >= end) {
+        if self.ends_before(position) {
             return;
         }
-        self.entries.insert(position, (entry, bytes));
+        self.entries.insert(position, SizedEntry { entry, bytes });
         self.bytes += bytes;
 
+        // One entry always stays, however large it is, so that the next page starts later than this one.
         while self.bytes > LOG_PAGE_BYTES && self.entries.len() > 1 {
-            let Some((newest, (_, dropped_bytes))) = self.entries.pop_last() else { break };
-            self.bytes -= dropped_bytes;
-            self.end = Some(newest);
+            if let Some((dropped_position, dropped_entry)) = self.entries.pop_last() {
+                self.bytes -= dropped_entry.bytes;
+                self.end = Some(dropped_position);
+            }
         }
     }
 }
 
 struct EntryFilter<'a> {
     query: &'a LogQuery,
+    /// The query's search text, converted once for all entries.
     lowercase_text: Option<String>,
 }
 
@@ -201,12 +300,14 @@ impl EntryFilter<'_> {
     }
 }
 
-/// A failed authentication has the name that the client gave, without `User:`. Changes of quotas have it in quotes.
+/// Whether the entry names this principal, in any of three spellings: `User:alice` in most entries, `alice` in those
+/// of failed authentications, and `"User:alice"` with quotes in those of quota changes.
 fn has_principal(entry: &LogEntry, principal: &str) -> bool {
-    let Some(LogValue::Text(logged)) = entry.fields.get("principal") else { return false };
-    let user = principal.strip_prefix("User:").unwrap_or(principal);
-    let principal = format!("User:{user}");
-    *logged == user || *logged == principal || *logged == format!("{principal:?}")
+    let Some(LogValue::Text(logged_name)) = entry.fields.get("principal") else { return false };
+
+    let bare_name = principal.strip_prefix("User:").unwrap_or(principal);
+    let full_name = format!("User:{bare_name}");
+    *logged_name == bare_name || *logged_name == full_name || *logged_name == format!("{full_name:?}")
 }
 
 fn has_text(entry: &LogEntry, lowercase_text: &str) -> bool {

@@ -1,4 +1,5 @@
-//! Deletes old objects under `logs/`. Each broker does it for all, so the logs of brokers that no longer exist expire too.
+//! Deletes old objects under `logs/`. Each broker deletes those of all brokers, so the logs of brokers that no longer
+//! exist expire too.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::logs::object::{HOUR_MS, ObjectName, stream_folder};
 
 const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// Deletes expired objects now and then once an hour. Never returns.
+/// Deletes expired objects at once, and after that every hour. `days` returns the current retention. Never returns.
 pub async fn run_retention(bucket: Bucket, days: impl Fn() -> u32, clock: Arc<dyn Clock>) {
     loop {
         let before_ms = clock.expiry_now_ms() - i64::from(days()) * 24 * HOUR_MS;
@@ -30,19 +31,21 @@ pub async fn run_retention(bucket: Bucket, days: impl Fn() -> u32, clock: Arc<dy
 
 /// Deletes the objects whose entries are all older than this time.
 pub(crate) async fn delete_before(bucket: &Bucket, stream: LogStream, before_ms: i64) -> object_store::Result<()> {
-    // Buckets list by name, so the listing ends at the first newer object. A folder on a disk has no order.
-    let is_sorted = !bucket.local;
-    let expired = bucket
-        .store
-        .list(Some(&bucket.path(stream_folder(stream))))
-        .try_filter_map(|object| {
-            let name = object.location.filename().and_then(ObjectName::parse);
-            ready(Ok(name.map(|name| (name, object.location))))
-        })
-        .try_take_while(move |(name, _)| ready(Ok(!is_sorted || name.first_ms < before_ms)))
-        .try_filter_map(move |(name, location)| ready(Ok((name.last_ms < before_ms).then_some(location))));
+    let listing = bucket.store.list(Some(&bucket.path(stream_folder(stream))));
+    let log_objects = listing.try_filter_map(|object| {
+        let name = object.location.filename().and_then(ObjectName::parse);
+        ready(Ok(name.map(|name| (name, object.location))))
+    });
 
-    let mut deletions = bucket.store.delete_stream(expired.boxed());
+    // A bucket lists by name, and thus by time, so the listing can stop at the first object that is too new. A local
+    // folder lists in any order, and has to be listed completely.
+    let must_list_all = bucket.local;
+    let expired_paths = log_objects
+        .try_take_while(move |(name, _)| ready(Ok(must_list_all || name.first_ms < before_ms)))
+        .try_filter(move |(name, _)| ready(name.last_ms < before_ms))
+        .map_ok(|(_, path)| path);
+
+    let mut deletions = bucket.store.delete_stream(expired_paths.boxed());
     while let Some(deletion) = deletions.next().await {
         match deletion {
             // Another broker may have been faster.

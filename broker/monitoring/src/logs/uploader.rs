@@ -1,7 +1,10 @@
 //! Writes the buffer to the bucket.
 //!
-//! The uploader has its own thread, runtime and connections. So it takes nothing from the path of records, and it works
-//! before the broker has started and after the broker's runtime has ended.
+//! The uploader has its own thread, runtime and connections. So it does not delay produce and fetch requests, and it
+//! works before the broker has started and after the broker's runtime has ended.
+//!
+//! It uploads at a fixed interval, and a last time when it is stopped. A panic triggers an *early upload*, which does
+//! not wait for the interval.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,14 +28,15 @@ use crate::logs::object::{LogSource, encode_line};
 /// Time after an early upload in which no other one starts, since a client may be able to cause many panics.
 const EARLY_UPLOAD_PAUSE: Duration = Duration::from_secs(1);
 
+/// Returns the broker's current id, or `None` while it has none.
 type BrokerIdSource = Box<dyn Fn() -> Option<i32> + Send + Sync>;
 
-/// What the uploader's thread shares with the process.
+/// The state that the uploader's thread shares with the rest of the process.
 pub(crate) struct UploadContext {
     buffer: Arc<LogBuffer>,
     host: String,
     broker_id: OnceLock<BrokerIdSource>,
-    /// A broker that has left its cluster has no id, but its last entries belong to the id that it had.
+    /// The last id that the broker had. It names the entries that the broker logs after it has left its cluster.
     last_id: Mutex<Option<i32>>,
     upload_early: Notify,
     stop: Notify,
@@ -52,14 +56,15 @@ impl UploadContext {
         })
     }
 
-    pub(crate) fn follow_broker_id(&self, id: BrokerIdSource) {
-        let current_id = self.broker_id.get_or_init(|| id);
-        *self.last_id.lock() = current_id();
+    pub(crate) fn follow_broker_id(&self, id_source: BrokerIdSource) {
+        let read_id = self.broker_id.get_or_init(|| id_source);
+        *self.last_id.lock() = read_id();
     }
 
+    /// Refreshes `last_id`, and returns the host and the broker id for the first line of an object.
     fn source(&self) -> LogSource {
         let mut last_id = self.last_id.lock();
-        if let Some(id) = self.broker_id.get().and_then(|current_id| current_id()) {
+        if let Some(id) = self.broker_id.get().and_then(|read_id| read_id()) {
             *last_id = Some(id);
         }
         LogSource { host: self.host.clone(), broker: *last_id }
@@ -69,6 +74,7 @@ impl UploadContext {
 /// The handle of the uploader's thread.
 pub struct LogUploader {
     context: Arc<UploadContext>,
+    /// Disconnects when the thread ends. Unlike a `JoinHandle`, it allows a wait with a timeout.
     ended: mpsc::Receiver<()>,
 }
 
@@ -82,11 +88,12 @@ impl LogUploader {
         let context = UploadContext::new(buffer, host);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
 
-        let (ending, ended) = mpsc::channel();
-        let shared = context.clone();
+        let (ended_sender, ended) = mpsc::channel();
+        let thread_context = context.clone();
         thread::Builder::new().name("log-upload".to_owned()).spawn(move || {
-            runtime.block_on(essential("log upload", UploadTask::new(shared, open).run()));
-            drop(ending);
+            let task = UploadTask::new(thread_context, open);
+            runtime.block_on(essential("log upload", task.run()));
+            drop(ended_sender);
         })?;
         Ok(Self { context, ended })
     }
@@ -103,7 +110,7 @@ impl LogUploader {
     /// Adds each panic of the process to the log, and starts an upload. The thread that panics does not wait for it.
     pub fn capture_panics(&self) {
         let context = self.context.clone();
-        let print = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
             let mut fields = EntryFields::default();
             fields.set_text("message", "thread panicked");
@@ -115,7 +122,7 @@ impl LogUploader {
 
             context.buffer.add(fields.into_entry(LogLevel::Error, "lockgate::panic"));
             context.upload_early.notify_one();
-            print(panic);
+            previous_hook(panic);
         }));
     }
 
@@ -133,12 +140,17 @@ impl LogUploader {
     }
 }
 
+/// The loop that runs on the uploader's thread.
 pub(crate) struct UploadTask<O> {
     context: Arc<UploadContext>,
+    /// Opens the bucket.
     open: O,
+    /// `None` until `open` has succeeded.
     bucket: Option<Bucket>,
-    /// A batch keeps its name until it is uploaded, so a repeated request makes no duplicates.
+    /// The batches that were taken from the buffer and are not uploaded yet. A retry writes a batch under the same
+    /// name, so it makes no duplicates.
     queue: VecDeque<Batch>,
+    /// Whether the last upload failed.
     is_failing: bool,
 }
 
@@ -151,20 +163,21 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
         let context = self.context.clone();
         let mut early_upload_delay = Duration::ZERO;
         loop {
-            // A panic asks for an early upload. After such an upload, the next one has to wait for the delay.
-            let early = async {
+            // The delay is zero, unless the previous upload was an early one too.
+            let early_upload_request = async {
                 tokio::time::sleep(early_upload_delay).await;
                 context.upload_early.notified().await;
             };
             early_upload_delay = tokio::select! {
                 () = tokio::time::sleep(LOG_UPLOAD_INTERVAL) => Duration::ZERO,
                 () = context.stop.notified() => Duration::ZERO,
-                () = early => EARLY_UPLOAD_PAUSE,
+                () = early_upload_request => EARLY_UPLOAD_PAUSE,
             };
 
-            let is_last = context.is_stopping.load(Ordering::SeqCst);
+            // The flag is read before the upload, so that a stop during the upload is followed by one more.
+            let is_last_upload = context.is_stopping.load(Ordering::SeqCst);
             self.upload().await;
-            if is_last {
+            if is_last_upload {
                 return;
             }
         }
@@ -172,23 +185,7 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
 
     /// Uploads everything, up to the first failure. In a series of failures, only the start and the end are logged.
     pub(crate) async fn upload(&mut self) {
-        // The batches of a failed attempt are retried first. Until that works, new entries stay in the buffer, where they
-        // fill a few large objects instead of one small object for each attempt.
-        let mut result = self.upload_queue().await;
-        if result.is_ok() {
-            if self.is_failing {
-                self.is_failing = false;
-                tracing::info!("log upload works again");
-            }
-
-            let mut batches = self.context.buffer.take();
-            // Audit entries go first, because a stop may leave time for only some batches.
-            batches.sort_by_key(|batch| batch.stream != LogStream::Audit);
-            self.queue = batches.into();
-            result = self.upload_queue().await;
-        }
-
-        if let Err(error) = result {
+        if let Err(error) = self.try_upload().await {
             self.context.buffer.count_failed_upload();
             if !self.is_failing {
                 self.is_failing = true;
@@ -197,16 +194,40 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
         }
     }
 
+    async fn try_upload(&mut self) -> Result<(), UploadError> {
+        // The batches of a failed attempt are retried first. Until that works, new entries stay in the buffer, where
+        // they fill a few large objects instead of one small object for each attempt.
+        self.upload_queue().await?;
+        if self.is_failing {
+            self.is_failing = false;
+            tracing::info!("log upload works again");
+        }
+
+        let mut batches = self.context.buffer.take();
+        // Audit entries go first, because a stop may leave time for only some batches.
+        batches.sort_by_key(|batch| match batch.stream {
+            LogStream::Audit => 0,
+            LogStream::Broker => 1,
+        });
+        self.queue = batches.into();
+        self.upload_queue().await
+    }
+
+    /// Uploads the queued batches in order. A batch whose upload fails stays in the queue.
     async fn upload_queue(&mut self) -> Result<(), UploadError> {
         while let Some(batch) = self.queue.front() {
-            let bucket = match &mut self.bucket {
+            let bucket = match &self.bucket {
                 Some(bucket) => bucket,
-                closed => closed.insert((self.open)().await?),
+                None => {
+                    let bucket = (self.open)().await?;
+                    self.bucket.insert(bucket)
+                }
             };
 
             let mut content = encode_line(&self.context.source());
             content.extend_from_slice(&batch.lines);
-            bucket.store.put(&bucket.path(&batch.name.path(batch.stream)), content.into()).await?;
+            let path = bucket.path(&batch.name.path(batch.stream));
+            bucket.store.put(&path, content.into()).await?;
 
             self.context.buffer.release(batch);
             self.queue.pop_front();

@@ -42,14 +42,15 @@ pub struct ObservedRestorePoints {
     pub age_seconds: u64,
     /// The time between two scheduled restore points, or 0 without a schedule.
     pub interval_seconds: u64,
-    /// The age of the point that was last copied to a backup, and its limit. Both are 0 without a limit.
+    /// The age of the point that was last copied to a backup, or 0 if that age has no limit.
     pub copy_age_seconds: u64,
+    /// The limit of that age, or 0 without a limit.
     pub copy_max_age_seconds: u64,
 }
 
 impl ObservedCluster {
     pub fn count_damage(&self, kind: &str) -> usize {
-        self.damage.iter().filter(|one| one.kind == kind).map(|one| one.count).sum()
+        self.damage.iter().filter(|damage| damage.kind == kind).map(|damage| damage.count).sum()
     }
 }
 
@@ -144,7 +145,7 @@ impl ObservedCluster {
             "lockgate_setting_differs",
             "1 for each cluster-wide setting that differs between brokers",
             "setting",
-            self.differing_settings.iter().map(|it| (it, 1)),
+            self.differing_settings.iter().map(|setting| (setting, 1)),
         );
         scrape.single("lockgate_features_held", "Features that wait for lockgate cluster finalize", self.held_features);
 
@@ -231,20 +232,20 @@ impl ObservedCluster {
             ages,
         );
 
-        let kept = self.shards.iter().filter_map(|it| Some((it.shard, it.journal_copies?.kept)));
+        let kept_copies = self.shards.iter().filter_map(|it| Some((it.shard, it.journal_copies?.kept)));
         scrape.by_label(
             "lockgate_shard_journal_copies",
             "Brokers that have a write of a shard before it is acknowledged; with 1, the bucket acknowledges",
             "shard",
-            kept,
+            kept_copies,
         );
 
-        let wanted = self.shards.iter().filter_map(|it| Some((it.shard, it.journal_copies?.wanted)));
+        let wanted_copies = self.shards.iter().filter_map(|it| Some((it.shard, it.journal_copies?.wanted)));
         scrape.by_label(
             "lockgate_shard_journal_copies_wanted",
             "Journal copies of a shard that the cluster's brokers allow",
             "shard",
-            wanted,
+            wanted_copies,
         );
     }
 }

@@ -1,6 +1,9 @@
 //! Selects the text format of metrics by the `Accept` header: OpenMetrics, or Prometheus's older format for scrapers
 //! that support nothing else.
 
+/// The quality `q=1`, which is also the default. Qualities have three decimals, and are kept in thousandths.
+const FULL_QUALITY: u16 = 1_000;
+
 /// A text format for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricsFormat {
@@ -54,13 +57,16 @@ impl MetricsFormat {
         }
     }
 
-    /// The match of the most exact media range, as RFC 9110 requires.
+    /// How well this format matches. If several ranges include it, the most exact one counts, as RFC 9110 requires.
     fn match_quality(self, ranges: &[MediaRange<'_>]) -> MatchQuality {
-        let fits = ranges.iter().filter_map(|range| Some((range.exactness(self)?, range.quality)));
-        match fits.max() {
-            Some((exactness, quality)) => MatchQuality { quality, exactness },
-            None => MatchQuality::default(),
-        }
+        ranges
+            .iter()
+            .filter_map(|range| {
+                let exactness = range.exactness(self)?;
+                Some(MatchQuality { quality: range.quality, exactness })
+            })
+            .max_by(|a, b| a.exactness.cmp(&b.exactness).then(a.quality.cmp(&b.quality)))
+            .unwrap_or_default()
     }
 }
 
@@ -73,19 +79,20 @@ struct MediaRange<'a> {
 }
 
 impl<'a> MediaRange<'a> {
+    /// Parses a range such as `text/plain; version=0.0.4; q=0.5`. Returns `None` if its type or quality is invalid.
     fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.split(';').map(str::trim);
         let media = parts.next().filter(|media| media.contains('/'))?;
-        let mut range = Self { media, version: None, quality: 1_000 };
+        let mut range = Self { media, version: None, quality: FULL_QUALITY };
 
         for (name, value) in parts.filter_map(|part| part.split_once('=')) {
-            match name.trim() {
-                name if name.eq_ignore_ascii_case("version") => range.version = Some(value.trim().trim_matches('"')),
-                name if name.eq_ignore_ascii_case("q") => {
-                    let quality = value.trim().parse::<f32>().ok().filter(|quality| (0.0..=1.0).contains(quality))?;
-                    range.quality = (quality * 1_000.0).round() as u16;
-                }
-                _ => {}
+            let name = name.trim();
+            let value = value.trim();
+            if name.eq_ignore_ascii_case("version") {
+                range.version = Some(value.trim_matches('"'));
+            } else if name.eq_ignore_ascii_case("q") {
+                let quality = value.parse::<f32>().ok().filter(|quality| (0.0..=1.0).contains(quality))?;
+                range.quality = (quality * f32::from(FULL_QUALITY)).round() as u16;
             }
         }
         Some(range)
@@ -93,20 +100,20 @@ impl<'a> MediaRange<'a> {
 
     /// How exactly this range names the format. `None` if it does not include the format.
     fn exactness(&self, format: MetricsFormat) -> Option<Exactness> {
-        let (media, family) = match format {
+        let (media, wildcard) = match format {
             MetricsFormat::OpenMetrics => ("application/openmetrics-text", "application/*"),
             MetricsFormat::Prometheus => ("text/plain", "text/*"),
         };
         let accepts_version = match format {
             // 0.0.1 is the draft. Scrapers that support it also support 1.0.0.
             MetricsFormat::OpenMetrics => self.version.is_none_or(|version| ["0.0.1", "1.0.0"].contains(&version)),
-            // Later versions are supersets.
+            // Later versions are supersets of 0.0.4, so a scraper that asks for one of them can read 0.0.4.
             MetricsFormat::Prometheus => true,
         };
 
         if accepts_version && self.media.eq_ignore_ascii_case(media) {
             Some(Exactness::Exact)
-        } else if self.media.eq_ignore_ascii_case(family) {
+        } else if self.media.eq_ignore_ascii_case(wildcard) {
             Some(Exactness::AnySubtype)
         } else if self.media == "*/*" {
             Some(Exactness::AnyType)
@@ -120,12 +127,14 @@ impl<'a> MediaRange<'a> {
 /// and there are no units and no end marker.
 fn prometheus_text(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len());
-    let mut help = None;
+    // A HELP line needs the name's suffix, which depends on the TYPE line after it. So its text is held back here.
+    let mut pending_help = None;
     for line in open_metrics.lines() {
-        if let Some(described) = line.strip_prefix("# HELP ") {
-            // HELP comes before TYPE, which determines the name's suffix.
-            help = described.split_once(' ').map(|(_, help)| help);
-        } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|typed| typed.split_once(' ')) {
+        if let Some(name_and_help) = line.strip_prefix("# HELP ") {
+            pending_help = name_and_help.split_once(' ').map(|(_name, help)| help);
+        } else if let Some(name_and_kind) = line.strip_prefix("# TYPE ")
+            && let Some((name, kind)) = name_and_kind.split_once(' ')
+        {
             let (suffix, kind) = match kind {
                 "counter" => ("_total", kind),
                 "info" => ("_info", "gauge"),
@@ -133,7 +142,7 @@ fn prometheus_text(open_metrics: &str) -> String {
                 _ => ("", kind),
             };
 
-            if let Some(help) = help.take() {
+            if let Some(help) = pending_help.take() {
                 text.extend(["# HELP ", name, suffix, " ", help, "\n"]);
             }
             text.extend(["# TYPE ", name, suffix, " ", kind, "\n"]);

@@ -1,4 +1,7 @@
-//! The lag of consumer groups, and the further series by which alerts tell a fault from a harmless lag.
+//! The lag of consumer groups, and further series that let alerts distinguish a fault from a harmless lag.
+//!
+//! A group's lag has a series for each partition. When the limit of series is reached, a group has *only sums*: one
+//! series for each topic, which merges the values of the topic's partitions.
 
 use std::sync::Arc;
 
@@ -23,7 +26,7 @@ pub struct ObservedGroup {
 /// The alerts that a group does not raise, by the broker's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exemption {
-    /// A lag that grows while no member reads the topic.
+    /// The alert for a lag that grows while no member reads the topic.
     WithoutMembers,
     /// All alerts on lag, commits and lost records.
     All,
@@ -40,12 +43,14 @@ pub struct PartitionLag {
     pub is_uncommitted: bool,
     /// The age of the oldest unread record, if it is known.
     pub seconds: Option<u64>,
-    /// The share of the retention that this record has used up. It is 0 without a committed offset.
+    /// The fraction of the retention that the oldest unread record has used up. It is 0 without a committed offset.
     pub retention_used: f64,
-    /// Records of the whole topic that were deleted before the group had committed them; `None` until that was first checked.
+    /// The number of records in the whole topic that were deleted before the group had committed them. `None` before
+    /// the first check.
     pub lost: Option<i64>,
+    /// Whether a member of the group reads the partition.
     pub has_member: bool,
-    /// The group reads faster than retention follows it.
+    /// Whether the group has committed recently, and is not getting closer to the retention limit.
     pub is_catching_up: bool,
     pub stall: Option<Stall>,
 }
@@ -53,7 +58,7 @@ pub struct PartitionLag {
 /// A member has a partition with unread records, and commits no progress.
 #[derive(Clone, Debug)]
 pub struct Stall {
-    /// Its client id and address.
+    /// The member's client id and address.
     pub member: String,
     pub seconds: u64,
 }
@@ -63,28 +68,29 @@ pub(super) fn write(scrape: &mut Scrape, groups: &[ObservedGroup]) {
         "lockgate_group_lag",
         "Records between a group's committed offset and the high watermark, by partition",
     );
-    write_partitions(scrape, groups, |it| (!it.is_uncommitted).then_some(it.lag), i64::saturating_add);
+    write_partitions(scrape, groups, PartitionLag::lag_from_commit, i64::saturating_add);
 
     scrape.family("lockgate_group_uncommitted_lag", "Records in an assigned partition without a committed offset");
-    write_partitions(scrape, groups, |it| it.is_uncommitted.then_some(it.lag), i64::saturating_add);
+    write_partitions(scrape, groups, PartitionLag::lag_without_commit, i64::saturating_add);
 
     scrape.family("lockgate_group_lag_seconds", "Age of the oldest record that a group has not committed");
-    write_partitions(scrape, groups, |it| it.seconds, u64::max);
+    write_partitions(scrape, groups, |partition| partition.seconds, u64::max);
 
     scrape.family("lockgate_group_retention_used_ratio", "Share of the retention that this record has used up");
-    write_topics(scrape, groups, |it| Some(it.retention_used), f64::max);
+    write_topics(scrape, groups, |partition| Some(partition.retention_used), f64::max);
 
     scrape.family("lockgate_group_lost_records_total", "Records deleted before a group had committed them");
-    write_topics(scrape, groups, |it| it.lost, i64::max);
+    write_topics(scrape, groups, |partition| partition.lost, i64::max);
 
     scrape.family("lockgate_group_reading", "1 if a member of the group has a partition of the topic");
-    write_topics(scrape, groups, |it| it.has_member.then_some(1), u8::max);
+    write_topics(scrape, groups, |partition| partition.has_member.then_some(1), u8::max);
 
     scrape.family(
         "lockgate_group_catching_up",
         "1 if the group gains in all partitions in which it is near the retention",
     );
-    write_topics(scrape, groups, |it| it.is_near_retention().then_some(u8::from(it.is_catching_up)), u8::min);
+    // The minimum is 1 only if the gauge is 1 in all partitions that have it.
+    write_topics(scrape, groups, PartitionLag::catching_up_gauge, u8::min);
 
     write_stalls(scrape, groups);
 
@@ -108,6 +114,19 @@ impl PartitionLag {
     pub fn is_near_retention(&self) -> bool {
         self.retention_used > Self::NEAR_RETENTION
     }
+
+    fn lag_from_commit(&self) -> Option<i64> {
+        if self.is_uncommitted { None } else { Some(self.lag) }
+    }
+
+    fn lag_without_commit(&self) -> Option<i64> {
+        if self.is_uncommitted { Some(self.lag) } else { None }
+    }
+
+    /// 1 if the group is catching up, and 0 if not. Only a partition near the retention has this gauge.
+    fn catching_up_gauge(&self) -> Option<u8> {
+        if self.is_near_retention() { Some(u8::from(self.is_catching_up)) } else { None }
+    }
 }
 
 fn write_stalls(scrape: &mut Scrape, groups: &[ObservedGroup]) {
@@ -115,18 +134,31 @@ fn write_stalls(scrape: &mut Scrape, groups: &[ObservedGroup]) {
         "lockgate_group_stalled_seconds",
         "Time for which members have had unread records and committed no progress",
     );
-    for ObservedGroup { group, lags, has_only_sums, .. } in groups {
-        // A group with only sums gets one series for each topic, and the others one for each partition.
-        for lags in lags.chunk_by(|a, b| *has_only_sums && a.topic == b.topic) {
-            let longest = lags.iter().filter_map(|lag| lag.stall.as_ref()).max_by_key(|stall| stall.seconds);
-            let Some(Stall { member, seconds }) = longest else { continue };
+    for group in groups {
+        if group.has_only_sums {
+            write_longest_stall_by_topic(scrape, group);
+        } else {
+            write_stalls_by_partition(scrape, group);
+        }
+    }
+}
 
-            // Prometheus takes an empty label for a missing one.
-            let partition = if *has_only_sums { String::new() } else { lags[0].partition.to_string() };
-            scrape.sample(
-                &[("group", group), ("topic", &lags[0].topic), ("partition", &partition), ("member", member)],
-                *seconds,
-            );
+fn write_stalls_by_partition(scrape: &mut Scrape, ObservedGroup { group, lags, .. }: &ObservedGroup) {
+    for PartitionLag { topic, partition, stall, .. } in lags {
+        if let Some(Stall { member, seconds }) = stall {
+            scrape
+                .sample(&[("group", group), ("topic", topic), ("partition", partition), ("member", member)], *seconds);
+        }
+    }
+}
+
+fn write_longest_stall_by_topic(scrape: &mut Scrape, ObservedGroup { group, lags, .. }: &ObservedGroup) {
+    for topic_lags in lags.chunk_by(|a, b| a.topic == b.topic) {
+        let topic = &topic_lags[0].topic;
+        let stalls = topic_lags.iter().filter_map(|lag| lag.stall.as_ref());
+        if let Some(Stall { member, seconds }) = stalls.max_by_key(|stall| stall.seconds) {
+            // Prometheus treats the empty label `partition` as absent.
+            scrape.sample(&[("group", group), ("topic", topic), ("partition", &""), ("member", member)], *seconds);
         }
     }
 }
@@ -138,15 +170,15 @@ fn write_partitions<T: Into<Value>>(
     value_of: fn(&PartitionLag) -> Option<T>,
     merge: fn(T, T) -> T,
 ) {
-    for observed in groups {
-        if observed.has_only_sums {
-            write_topics(scrape, std::slice::from_ref(observed), value_of, merge);
+    for group in groups {
+        if group.has_only_sums {
+            write_topics(scrape, std::slice::from_ref(group), value_of, merge);
             continue;
         }
-        for lag in &observed.lags {
+
+        for lag in &group.lags {
             if let Some(value) = value_of(lag) {
-                scrape
-                    .sample(&[("group", &observed.group), ("topic", &lag.topic), ("partition", &lag.partition)], value);
+                scrape.sample(&[("group", &group.group), ("topic", &lag.topic), ("partition", &lag.partition)], value);
             }
         }
     }
@@ -160,9 +192,9 @@ fn write_topics<T: Into<Value>>(
     merge: fn(T, T) -> T,
 ) {
     for ObservedGroup { group, lags, .. } in groups {
-        for lags in lags.chunk_by(|a, b| a.topic == b.topic) {
-            if let Some(value) = lags.iter().filter_map(value_of).reduce(merge) {
-                scrape.sample(&[("group", group), ("topic", &lags[0].topic)], value);
+        for topic_lags in lags.chunk_by(|a, b| a.topic == b.topic) {
+            if let Some(value) = topic_lags.iter().filter_map(value_of).reduce(merge) {
+                scrape.sample(&[("group", group), ("topic", &topic_lags[0].topic)], value);
             }
         }
     }

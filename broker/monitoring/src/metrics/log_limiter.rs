@@ -15,10 +15,27 @@ pub struct LogLimiter<K> {
 }
 
 struct LimiterState<K> {
-    /// When the last message of each key was admitted, and how many were omitted since.
-    keys: HashMap<K, (Instant, u64)>,
-    /// No key expires before this time, so a full table is not searched for each message.
+    keys: HashMap<K, LastMessage>,
+    /// No key expires before this time. Until then, a full table need not be searched for expired keys.
     next_expiry: Option<Instant>,
+}
+
+/// The last admitted message of a key. The key expires one interval after it.
+struct LastMessage {
+    admitted_at: Instant,
+    /// The number of messages with this key that were omitted afterwards.
+    omitted_since: u64,
+}
+
+impl<K> LimiterState<K> {
+    fn remove_expired_keys(&mut self, interval: Duration, now: Instant) {
+        if self.next_expiry.is_some_and(|expiry| now < expiry) {
+            return;
+        }
+
+        self.keys.retain(|_, message| now < message.admitted_at + interval);
+        self.next_expiry = self.keys.values().map(|message| message.admitted_at + interval).min();
+    }
 }
 
 impl<K: Eq + Hash> LogLimiter<K> {
@@ -30,24 +47,26 @@ impl<K: Eq + Hash> LogLimiter<K> {
     /// since the last one with this key.
     pub fn admit(&self, key: K, now: Instant) -> Option<u64> {
         let mut state = self.state.lock();
-        if let Some((admitted, omitted)) = state.keys.get_mut(&key) {
-            if now < *admitted + self.interval {
-                *omitted += 1;
+        if let Some(last_message) = state.keys.get_mut(&key) {
+            if now < last_message.admitted_at + self.interval {
+                last_message.omitted_since += 1;
                 return None;
             }
-            *admitted = now;
-            return Some(std::mem::take(omitted));
+
+            let omitted_count = last_message.omitted_since;
+            *last_message = LastMessage { admitted_at: now, omitted_since: 0 };
+            return Some(omitted_count);
         }
 
-        if state.keys.len() >= self.max_keys && state.next_expiry.is_none_or(|expiry| expiry <= now) {
-            state.keys.retain(|_, (admitted, _)| now < *admitted + self.interval);
-            state.next_expiry = state.keys.values().map(|(admitted, _)| *admitted + self.interval).min();
+        // The key is new, and needs a place in the table.
+        if state.keys.len() >= self.max_keys {
+            state.remove_expired_keys(self.interval, now);
         }
         if state.keys.len() >= self.max_keys {
             return None;
         }
 
-        state.keys.insert(key, (now, 0));
+        state.keys.insert(key, LastMessage { admitted_at: now, omitted_since: 0 });
         Some(0)
     }
 }

@@ -4,7 +4,8 @@ use super::process::size_field;
 use super::scrape::Scrape;
 use crate::cgroup::CgroupMemory;
 
-/// Both values of a pair are zero if they are unknown, so that their ratio raises no alert.
+/// Writes the free amount and the size of each resource. If they are unknown, both are zero, so that their ratio raises
+/// no alert.
 pub(super) fn write(scrape: &mut Scrape) {
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let (available, size) = memory(&meminfo).unwrap_or_default();
@@ -27,9 +28,13 @@ fn memory(meminfo: &str) -> Option<(u64, u64)> {
 
 /// Free and total bytes.
 fn root_volume() -> Option<(u64, u64)> {
-    // A root without a single free block is a read-only image. The flag for that is always set in the service's sandbox.
+    // A read-only image is always full, and must not raise an alert. It is recognized by having no free block at all,
+    // because the service's sandbox sets the read-only flag on every root volume.
     let volume = rustix::fs::statvfs("/").ok().filter(|volume| volume.f_bfree > 0)?;
-    Some((volume.f_bavail.saturating_mul(volume.f_frsize), volume.f_blocks.saturating_mul(volume.f_frsize)))
+
+    let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
+    let total_bytes = volume.f_blocks.saturating_mul(volume.f_frsize);
+    Some((free_bytes, total_bytes))
 }
 
 #[cfg(test)]

@@ -41,66 +41,71 @@ impl Metrics {
 }
 
 fn write_lags(scrape: &mut Scrape, mirrors: &[ObservedMirror]) {
-    let mut by_topic = |name, help, value: fn(&ObservedMirrorTopic) -> Option<i64>| {
-        scrape.family(name, help);
-        for mirror in mirrors {
-            for topic in &mirror.topics {
-                if let Some(value) = value(topic) {
-                    scrape.sample(&[("mirror", &mirror.name), ("topic", &topic.name)], value);
-                }
-            }
-        }
-    };
-    by_topic(
+    scrape.family(
         "lockgate_mirror_lag_records",
         "Offsets that the source has and the mirrored topic lacks, as the sum of this broker's partitions",
-        |topic| topic.lag_records,
     );
-    by_topic(
+    write_topic_samples(scrape, mirrors, |topic| topic.lag_records);
+
+    scrape.family(
         "lockgate_mirror_lag_seconds",
         "Time since a mirrored topic had all that the source had, as the maximum of this broker's partitions",
-        |topic| Some(topic.lag_seconds as i64),
     );
+    write_topic_samples(scrape, mirrors, |topic| Some(topic.lag_seconds as i64));
+}
+
+/// Adds a sample to the current family for each mirrored topic that has a value.
+fn write_topic_samples(
+    scrape: &mut Scrape,
+    mirrors: &[ObservedMirror],
+    value_of: fn(&ObservedMirrorTopic) -> Option<i64>,
+) {
+    for mirror in mirrors {
+        for topic in &mirror.topics {
+            if let Some(value) = value_of(topic) {
+                scrape.sample(&[("mirror", &mirror.name), ("topic", &topic.name)], value);
+            }
+        }
+    }
 }
 
 fn write_counts(scrape: &mut Scrape, mirrors: &[ObservedMirror]) {
-    let mut by_label = |name, help, label, counts: fn(&ObservedMirror) -> &[(&'static str, u64)]| {
-        scrape.family(name, help);
-        for mirror in mirrors {
-            for (value, count) in counts(mirror) {
-                scrape.sample(&[("mirror", &mirror.name), (label, value)], *count);
-            }
+    scrape.family("lockgate_mirror_partitions", "Mirrored partitions that this broker leads, by state");
+    for mirror in mirrors {
+        for (state, count) in &mirror.partitions {
+            scrape.sample(&[("mirror", &mirror.name), ("state", state)], *count);
         }
-    };
-    by_label("lockgate_mirror_partitions", "Mirrored partitions that this broker leads, by state", "state", |mirror| {
-        &mirror.partitions
-    });
-    by_label(
+    }
+
+    scrape.family(
         "lockgate_mirror_problems",
         "Problems for which a promotion would be refused, by reason; only on the controller",
-        "reason",
-        |mirror| &mirror.problems,
     );
+    for mirror in mirrors {
+        for (reason, count) in &mirror.problems {
+            scrape.sample(&[("mirror", &mirror.name), ("reason", reason)], *count);
+        }
+    }
 }
 
 fn write_totals(scrape: &mut Scrape, mirrors: &[ObservedMirror]) {
-    let mut by_mirror = |name, help, total: fn(&ObservedMirror) -> u64| {
-        scrape.by_label(name, help, "mirror", mirrors.iter().map(|mirror| (&mirror.name, total(mirror))));
-    };
-    by_mirror(
+    scrape.by_label(
         "lockgate_mirror_fetched_bytes_total",
         "Bytes of record batches fetched from a mirror's source",
-        |mirror| mirror.fetched_bytes,
+        "mirror",
+        mirrors.iter().map(|mirror| (&mirror.name, mirror.fetched_bytes)),
     );
-    by_mirror(
+    scrape.by_label(
         "lockgate_mirror_errors_total",
         "Failed attempts to mirror a partition, also because its leader has changed",
-        |mirror| mirror.errors,
+        "mirror",
+        mirrors.iter().map(|mirror| (&mirror.name, mirror.errors)),
     );
-    by_mirror(
+    scrape.by_label(
         "lockgate_mirror_lost_offsets_total",
         "Offsets that the source deleted before they were mirrored",
-        |mirror| mirror.lost_offsets,
+        "mirror",
+        mirrors.iter().map(|mirror| (&mirror.name, mirror.lost_offsets)),
     );
 }
 

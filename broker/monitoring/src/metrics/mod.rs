@@ -141,21 +141,27 @@ pub struct Metrics {
     request_seconds: Family<ApiLabels, Histogram, fn() -> Histogram>,
     connections: Family<ListenerLabels, Gauge>,
     refused_connections: Family<ListenerLabels, Counter>,
+    /// Bytes that were forwarded between clients and other brokers.
     forwarded: Family<ListenerLabels, Counter>,
     /// Why this broker cannot forward to others, by listener.
     forwarding_problems: Mutex<BTreeMap<String, Vec<String>>>,
-    /// Connections to an address that all brokers share, whose TLS server name did not name the broker that they were for.
+    /// Connections to the brokers' shared address whose TLS server name did not identify the intended broker.
     pub wrong_server_names: Counter,
+    /// Bytes received from clients.
     received: Family<ListenerLabels, Counter>,
+    /// Bytes sent to clients.
     sent: Family<ListenerLabels, Counter>,
+    /// Bytes of record batches that clients have appended.
     produced: Family<TopicLabels, Counter>,
+    /// Bytes of record batches that clients have read.
     fetched: Family<TopicLabels, Counter>,
     refused_batches: Family<TopicLabels, Counter>,
     expired_records: Family<TopicLabels, Counter>,
     zone_bytes: zones::ZoneBytes,
     zone_traffic: OnceLock<ZoneTraffic>,
+    /// Requests to the schema registry.
     registry_requests: Family<StatusLabels, Counter>,
-    /// Topics with counters, which are removed when a topic is deleted.
+    /// The topics that have counters. A scrape removes the counters of those that were deleted.
     topics: Mutex<HashSet<String>>,
     /// Time to make records durable.
     pub flush_seconds: Histogram,
@@ -305,9 +311,10 @@ impl Metrics {
     fn register_process(&mut self, started_ms: i64) {
         let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         self.registry.register("lockgate_build", "The running version", build);
-        let started: Gauge = Gauge::default();
-        started.set(started_ms / 1000);
-        self.registry.register("process_start_time_seconds", "Start of the process, seconds since 1970", started);
+
+        let start_time: Gauge = Gauge::default();
+        start_time.set(started_ms / 1000);
+        self.registry.register("process_start_time_seconds", "Start of the process, seconds since 1970", start_time);
     }
 
     /// Counts a finished request.
@@ -327,8 +334,9 @@ impl Metrics {
     /// The counters for the connections of a listener.
     pub fn traffic(&self, listener: &str) -> ListenerTraffic {
         let labels = ListenerLabels { listener: listener.to_owned() };
-        // The counter exists before the first refusal, so that Prometheus sees it increase from 0.
-        drop(self.refused_connections.get_or_create(&labels));
+        // Adding 0 creates the series before the first refusal, so that Prometheus sees it increase from 0.
+        self.refused_connections.get_or_create(&labels).inc_by(0);
+
         ListenerTraffic {
             received: self.received.get_or_create(&labels).clone(),
             sent: self.sent.get_or_create(&labels).clone(),
@@ -344,7 +352,7 @@ impl Metrics {
         self.forwarded.get_or_create(&ListenerLabels { listener: listener.to_owned() }).clone()
     }
 
-    /// Takes one line for each broker to which the listener cannot forward.
+    /// Replaces the listener's problems. `problems` has one message for each broker to which it cannot forward.
     pub fn set_forwarding_problems(&self, listener: &str, problems: Vec<String>) {
         self.forwarding_problems.lock().insert(listener.to_owned(), problems);
     }
@@ -393,6 +401,7 @@ impl Metrics {
             counter.inc_by(amount);
             return;
         }
+
         self.topics.lock().insert(topic.to_owned());
         family.get_or_create(&labels).inc_by(amount);
     }
@@ -413,9 +422,9 @@ impl Metrics {
 
     /// Removes the counters of deleted topics. Otherwise clients could create any number of series.
     fn remove_deleted_topics(&self, observed: &ObservedState) {
-        let existing: HashSet<&str> = observed.topic_bytes.iter().map(|(topic, _)| topic.as_str()).collect();
+        let existing_topics: HashSet<&str> = observed.topic_bytes.iter().map(|(topic, _)| topic.as_str()).collect();
         let mut counted_topics = self.topics.lock();
-        for topic in counted_topics.extract_if(|topic| !existing.contains(topic.as_str())) {
+        for topic in counted_topics.extract_if(|topic| !existing_topics.contains(topic.as_str())) {
             let labels = TopicLabels { topic };
             self.produced.remove(&labels);
             self.fetched.remove(&labels);

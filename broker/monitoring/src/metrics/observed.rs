@@ -22,7 +22,7 @@ pub struct ObservedThrottle {
     pub milliseconds: u64,
 }
 
-/// What a shard has chosen for its partitions with `acknowledge = "auto"`.
+/// The way of acknowledging that a shard has chosen for its partitions with `acknowledge = "auto"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AutoChoice {
     pub shard: u32,
@@ -33,7 +33,7 @@ pub struct AutoChoice {
 /// The broker's state at a scrape.
 #[derive(Clone, Debug, Default)]
 pub struct ObservedState {
-    /// All topics with their stored bytes; `None` if this broker leads no partition of one.
+    /// All topics with their stored bytes. The size is `None` if this broker leads no partition of the topic.
     pub topic_bytes: Vec<(String, Option<u64>)>,
     pub partitions: usize,
     pub partitions_offline: usize,
@@ -103,6 +103,7 @@ impl ObservedState {
         );
         scrape.single("lockgate_catalog_version", "Version of the catalog that this broker has", self.catalog_version);
 
+        // Several problems may be of one kind. The map leaves one series for each kind.
         let kinds: BTreeMap<_, _> = self.problems.iter().map(|problem| (&problem.kind, 1)).collect();
         scrape.by_label("lockgate_broker_problem", "1 for each kind of problem that the broker has", "kind", kinds);
         scrape.by_label(
@@ -157,7 +158,7 @@ impl ObservedState {
     }
 
     fn write_security(&self, scrape: &mut Scrape) {
-        // A listener may have the name of an internal one, and a series must not be written twice.
+        // A configured listener may have the same name as an internal one. The map leaves one series for each name.
         let certificates = BTreeMap::from_iter(self.certificates.clone());
         scrape.by_label(
             "lockgate_certificate_expiry_timestamp_seconds",
@@ -198,12 +199,13 @@ impl ObservedState {
             "When the token issuer's keys were last read, seconds since 1970; 0 when never",
             self.token_keys.unwrap_or(0),
         );
-        let keys = self.expiring_token_keys.iter().map(|(issuer, left)| (issuer, left.unsigned_abs()));
+        let validities =
+            self.expiring_token_keys.iter().map(|(issuer, seconds_left)| (issuer, seconds_left.unsigned_abs()));
         scrape.by_label(
             "lockgate_token_keys_left_seconds",
             "Time for which an issuer's cached keys stay valid, while its keys cannot be read",
             "issuer",
-            keys,
+            validities,
         );
 
         scrape.single("lockgate_authentication_failures_total", "Failed authentications", self.authentication_failures);
@@ -271,6 +273,7 @@ impl ObservedState {
     }
 }
 
+/// Caps a value at the largest one that a signed gauge can have.
 fn gauge(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }

@@ -5,7 +5,7 @@ use std::fs;
 /// Unit of the times in `/proc/self/stat`. Linux uses 100 ticks per second there on all architectures.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What this process uses of the machine. Values are zero if `/proc` is not available.
+/// The resources that this process uses. Values are zero if `/proc` is not available.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProcessUsage {
     pub cpu_seconds: f64,
@@ -29,11 +29,15 @@ impl ProcessUsage {
     }
 }
 
-/// The sum of fields 14 and 15 of `stat`. Field 2 is the command's name in parentheses, which may contain spaces, so
-/// counting starts after it, at field 3.
+/// The sum of user time and system time in the text of `/proc/self/stat`.
 fn cpu_seconds(stat: &str) -> Option<f64> {
+    // The numbers of the fields in proc(5). The system time follows the user time.
+    const FIRST_FIELD_AFTER_NAME: usize = 3;
+    const USER_TIME_FIELD: usize = 14;
+
+    // The command's name is in parentheses and may contain spaces, so fields are counted from its end.
     let (_, fields) = stat.rsplit_once(')')?;
-    let mut ticks = fields.split_whitespace().skip(11).map(str::parse::<u64>);
+    let mut ticks = fields.split_whitespace().skip(USER_TIME_FIELD - FIRST_FIELD_AFTER_NAME).map(str::parse::<u64>);
     let user = ticks.next()?.ok()?;
     let system = ticks.next()?.ok()?;
     Some((user + system) as f64 / TICKS_PER_SECOND)

@@ -1,4 +1,4 @@
-//! Metrics about the way of records through the shards of a broker in a cluster. All are 0 for a single broker.
+//! Metrics about how the shards of a broker in a cluster write and store records. All are 0 for a single broker.
 
 use std::time::Duration;
 
@@ -9,12 +9,13 @@ use super::scrape::Scrape;
 /// Totals since the start, and the memory that is in use.
 #[derive(Clone, Debug, Default)]
 pub struct ObservedRecords {
-    /// Bytes of the batches that were written to the shards' databases, and to data objects.
+    /// Bytes of the batches that were written to the shards' databases.
     pub inline_bytes: u64,
+    /// Bytes of the batches that were written to data objects.
     pub object_bytes: u64,
     /// Time for which produce requests have waited because of back pressure.
     pub throttled: Duration,
-    /// Bytes of batches that the bucket lacks.
+    /// Bytes of the batches that are not flushed to the bucket yet.
     pub undurable_bytes: u64,
     pub memtable_bytes: u64,
     /// The data objects of this broker's shards, their size, and the bytes of deleted records in them.

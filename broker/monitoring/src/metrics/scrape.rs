@@ -1,4 +1,6 @@
-//! Passes the metrics whose values other parts of the broker own to the encoder of `prometheus-client`.
+//! Encodes the metrics that are read from other parts of the broker at each scrape, with `prometheus-client`.
+//!
+//! As in Prometheus, a *family* is a metric's name and help text, with one *sample* for each set of labels.
 
 use std::fmt::{self, Display};
 
@@ -55,6 +57,7 @@ impl Scrape {
         self.text
     }
 
+    /// Appends the current family to the text, and clears it. A family without samples is left out.
     fn encode_current(&mut self) {
         let family = std::mem::take(&mut self.current);
         if family.samples.is_empty() {

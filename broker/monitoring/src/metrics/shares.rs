@@ -1,4 +1,8 @@
 //! Metrics of share groups by group and topic, for the partitions that this broker leads.
+//!
+//! A *pair* is a share group and a topic that it reads. A pair is *in use* while the source reports one of its
+//! partitions. Only a limited number of pairs have series. A pair that is no longer in use keeps its series for a
+//! while, unless new pairs need the room.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -10,7 +14,7 @@ use super::Metrics;
 use super::limits::{MAX_SHARE_PAIRS, SHARE_SERIES_RETENTION};
 use super::scrape::Scrape;
 
-/// Series of one pair of group and topic.
+/// The number of series of one pair: one for each family in [`Shares::write`].
 const SERIES_PER_PAIR: usize = 11;
 
 /// The numbers of a share group's records, by what has happened to them.
@@ -19,9 +23,11 @@ pub struct ShareCounts {
     pub accepted: u64,
     pub rejected: u64,
     pub redelivered: u64,
+    /// Records that reached the delivery limit.
     pub exhausted: u64,
     pub lock_timeouts: u64,
     pub dead_letters: u64,
+    /// Rejected and exhausted records without a dead letter.
     pub discarded: u64,
 }
 
@@ -31,6 +37,7 @@ pub struct OpenRecords {
     pub in_flight: u64,
     pub delayed: u64,
     pub awaiting_dead_letter: u64,
+    /// Time since the first delivery of the oldest of these records.
     pub oldest: Duration,
 }
 
@@ -47,16 +54,38 @@ pub struct ObservedShare {
 /// Calls the given callback for each partition in use, with its group, its topic and its open records.
 type SharesSource = Box<dyn Fn(&mut dyn FnMut(&str, &str, OpenRecords)) + Send + Sync>;
 
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Pair {
+    group: String,
+    topic: String,
+}
+
+impl Pair {
+    fn new(group: &str, topic: &str) -> Self {
+        Self { group: group.to_owned(), topic: topic.to_owned() }
+    }
+}
+
+/// The state of a pair that has series.
 struct Entry {
     totals: ShareCounts,
+    /// When the pair last had records counted, or was seen in use.
     used: Instant,
+    /// When a record was last discarded.
     discarded_at: Option<Instant>,
 }
 
 #[derive(Default)]
 pub(super) struct Shares {
     source: OnceLock<SharesSource>,
-    pairs: Mutex<BTreeMap<(String, String), Entry>>,
+    pairs: Mutex<BTreeMap<Pair, Entry>>,
+}
+
+struct Observation {
+    /// The values of all pairs that have series.
+    shares: Vec<ObservedShare>,
+    /// The number of pairs in use that have no series, because the limit is reached.
+    omitted_pairs: usize,
 }
 
 impl Metrics {
@@ -67,33 +96,26 @@ impl Metrics {
 
     pub fn count_share(&self, group: &str, topic: &str, counts: ShareCounts) {
         if counts != ShareCounts::default() {
-            self.shares.add((group.to_owned(), topic.to_owned()), counts, Instant::now());
+            self.shares.add(Pair::new(group, topic), counts, Instant::now());
         }
     }
 
-    /// What a scrape would report.
+    /// The values that a scrape would report now.
     pub fn shares(&self) -> Vec<ObservedShare> {
-        let (shares, _) = self.shares.observe(Instant::now());
-        shares
+        self.shares.observe(Instant::now()).shares
     }
 
-    /// The series of groups and topics in use that a scrape would omit, because there are too many.
+    /// The number of series that a scrape would omit, because too many pairs of group and topic are in use.
     pub fn omitted_share_series(&self) -> usize {
-        let (_, omitted_pairs) = self.shares.observe(Instant::now());
-        omitted_pairs * SERIES_PER_PAIR
+        self.shares.observe(Instant::now()).omitted_pairs * SERIES_PER_PAIR
     }
 }
 
 impl Shares {
-    fn add(&self, pair: (String, String), counts: ShareCounts, now: Instant) {
+    /// Adds to the totals of a pair. The counts are ignored if the pair is new and the limit of pairs is reached.
+    fn add(&self, pair: Pair, counts: ShareCounts, now: Instant) {
         let mut pairs = self.pairs.lock();
-        if pairs.len() >= MAX_SHARE_PAIRS && !pairs.contains_key(&pair) {
-            return;
-        }
-
-        let new = Entry { totals: ShareCounts::default(), used: now, discarded_at: None };
-        let Entry { totals, used, discarded_at } = pairs.entry(pair).or_insert(new);
-        *used = now;
+        let Some(Entry { totals, discarded_at, .. }) = mark_used(&mut pairs, pair, now) else { return };
         if counts.discarded > 0 {
             *discarded_at = Some(now);
         }
@@ -108,97 +130,116 @@ impl Shares {
     }
 
     /// Sums the open records of the partitions in use, by group and topic.
-    fn open_records(&self) -> BTreeMap<(String, String), OpenRecords> {
-        let mut live = BTreeMap::<(String, String), OpenRecords>::new();
+    fn open_records(&self) -> BTreeMap<Pair, OpenRecords> {
+        let mut sums = BTreeMap::<Pair, OpenRecords>::new();
         if let Some(source) = self.source.get() {
             source(&mut |group, topic, open| {
-                let sum = live.entry((group.to_owned(), topic.to_owned())).or_default();
+                let sum = sums.entry(Pair::new(group, topic)).or_default();
                 sum.in_flight += open.in_flight;
                 sum.delayed += open.delayed;
                 sum.awaiting_dead_letter += open.awaiting_dead_letter;
                 sum.oldest = sum.oldest.max(open.oldest);
             });
         }
-        live
+        sums
     }
 
-    /// Returns the pairs of group and topic that have series, and the number of pairs in use that have no room.
-    fn observe(&self, now: Instant) -> (Vec<ObservedShare>, usize) {
-        let live = self.open_records();
-
-        // A pair that is no longer in use keeps its series for a while, unless new pairs need the room.
+    /// Removes the unused pairs that have expired. If the new pairs in use would not fit, removes all unused pairs.
+    fn remove_unused_pairs(&self, pairs_in_use: &BTreeMap<Pair, OpenRecords>, now: Instant) {
         let mut pairs = self.pairs.lock();
-        let new_pairs = live.keys().filter(|pair| !pairs.contains_key(*pair)).count();
-        let has_room = pairs.len() + new_pairs <= MAX_SHARE_PAIRS;
-        pairs.retain(|pair, entry| {
-            let is_recent = now < entry.used + SHARE_SERIES_RETENTION;
-            live.contains_key(pair) || (has_room && is_recent)
-        });
-        drop(pairs);
+        let new_pair_count = pairs_in_use.keys().filter(|pair| !pairs.contains_key(*pair)).count();
 
-        // Adding nothing creates the entry of a new pair, and marks an existing one as used.
-        for pair in live.keys() {
-            self.add(pair.clone(), ShareCounts::default(), now);
+        if pairs.len() + new_pair_count > MAX_SHARE_PAIRS {
+            pairs.retain(|pair, _| pairs_in_use.contains_key(pair));
+        } else {
+            pairs.retain(|pair, entry| {
+                let is_recent = now < entry.used + SHARE_SERIES_RETENTION;
+                pairs_in_use.contains_key(pair) || is_recent
+            });
+        }
+    }
+
+    /// Updates the set of pairs that have series, and returns their current values.
+    fn observe(&self, now: Instant) -> Observation {
+        let pairs_in_use = self.open_records();
+        self.remove_unused_pairs(&pairs_in_use, now);
+        for pair in pairs_in_use.keys().cloned() {
+            mark_used(&mut self.pairs.lock(), pair, now);
         }
 
         let pairs = self.pairs.lock();
         let mut shares = Vec::with_capacity(pairs.len());
         for (pair, entry) in pairs.iter() {
-            let (group, topic) = pair.clone();
             shares.push(ObservedShare {
-                group,
-                topic,
-                open: live.get(pair).copied().unwrap_or_default(),
+                group: pair.group.clone(),
+                topic: pair.topic.clone(),
+                open: pairs_in_use.get(pair).copied().unwrap_or_default(),
                 totals: entry.totals,
                 since_discard: entry.discarded_at.map(|at| now.saturating_duration_since(at)),
             });
         }
 
-        let omitted_pairs = live.keys().filter(|pair| !pairs.contains_key(*pair)).count();
-        (shares, omitted_pairs)
+        let omitted_pairs = pairs_in_use.keys().filter(|pair| !pairs.contains_key(*pair)).count();
+        Observation { shares, omitted_pairs }
     }
 
     pub(super) fn write(&self, scrape: &mut Scrape) {
-        let (shares, _) = self.observe(Instant::now());
-        let mut family = |name, help, value: fn(&ObservedShare) -> u64| {
-            scrape.family(name, help);
-            for share in &shares {
-                scrape.sample(&[("group", &share.group), ("topic", &share.topic)], value(share));
-            }
-        };
+        let shares = self.observe(Instant::now()).shares;
 
-        family("lockgate_share_records_in_flight", "Records that members hold", |share| share.open.in_flight);
-        family(
-            "lockgate_share_records_delayed",
-            "Records that wait for the backoff before their next delivery",
-            |share| share.open.delayed,
-        );
-        family("lockgate_share_dead_letters_pending", "Records whose dead letters are not stored yet", |share| {
-            share.open.awaiting_dead_letter
-        });
-        family(
+        scrape.family("lockgate_share_records_in_flight", "Records that members hold");
+        write_samples(scrape, &shares, |share| share.open.in_flight);
+
+        scrape.family("lockgate_share_records_delayed", "Records that wait for the backoff before their next delivery");
+        write_samples(scrape, &shares, |share| share.open.delayed);
+
+        scrape.family("lockgate_share_dead_letters_pending", "Records whose dead letters are not stored yet");
+        write_samples(scrape, &shares, |share| share.open.awaiting_dead_letter);
+
+        scrape.family(
             "lockgate_share_oldest_open_record_seconds",
             "Time since the first delivery of the oldest record that is not finished",
-            |share| share.open.oldest.as_secs(),
         );
+        write_samples(scrape, &shares, |share| share.open.oldest.as_secs());
 
-        family("lockgate_share_accepted_records_total", "Accepted records", |share| share.totals.accepted);
-        family("lockgate_share_rejected_records_total", "Rejected records", |share| share.totals.rejected);
-        family("lockgate_share_redeliveries_total", "Deliveries after a record's first", |share| {
-            share.totals.redelivered
-        });
-        family("lockgate_share_exhausted_records_total", "Records that reached the delivery limit", |share| {
-            share.totals.exhausted
-        });
-        family(
-            "lockgate_share_discarded_records_total",
-            "Rejected and exhausted records without a dead letter",
-            |share| share.totals.discarded,
-        );
-        family("lockgate_share_lock_timeouts_total", "Records whose lock timed out", |share| {
-            share.totals.lock_timeouts
-        });
-        family("lockgate_share_dead_letters_total", "Stored dead letters", |share| share.totals.dead_letters);
+        scrape.family("lockgate_share_accepted_records_total", "Accepted records");
+        write_samples(scrape, &shares, |share| share.totals.accepted);
+
+        scrape.family("lockgate_share_rejected_records_total", "Rejected records");
+        write_samples(scrape, &shares, |share| share.totals.rejected);
+
+        scrape.family("lockgate_share_redeliveries_total", "Deliveries after a record's first");
+        write_samples(scrape, &shares, |share| share.totals.redelivered);
+
+        scrape.family("lockgate_share_exhausted_records_total", "Records that reached the delivery limit");
+        write_samples(scrape, &shares, |share| share.totals.exhausted);
+
+        scrape.family("lockgate_share_discarded_records_total", "Rejected and exhausted records without a dead letter");
+        write_samples(scrape, &shares, |share| share.totals.discarded);
+
+        scrape.family("lockgate_share_lock_timeouts_total", "Records whose lock timed out");
+        write_samples(scrape, &shares, |share| share.totals.lock_timeouts);
+
+        scrape.family("lockgate_share_dead_letters_total", "Stored dead letters");
+        write_samples(scrape, &shares, |share| share.totals.dead_letters);
+    }
+}
+
+/// Marks a pair as used now, and returns its entry, which is created if necessary. Returns `None` if the pair is new
+/// and the limit of pairs is reached.
+fn mark_used(pairs: &mut BTreeMap<Pair, Entry>, pair: Pair, now: Instant) -> Option<&mut Entry> {
+    if pairs.len() >= MAX_SHARE_PAIRS && !pairs.contains_key(&pair) {
+        return None;
+    }
+
+    let entry = pairs.entry(pair).or_insert(Entry { totals: ShareCounts::default(), used: now, discarded_at: None });
+    entry.used = now;
+    Some(entry)
+}
+
+/// Adds a sample for each pair to the current family.
+fn write_samples(scrape: &mut Scrape, shares: &[ObservedShare], value_of: fn(&ObservedShare) -> u64) {
+    for share in shares {
+        scrape.sample(&[("group", &share.group), ("topic", &share.topic)], value_of(share));
     }
 }
 
@@ -230,7 +271,7 @@ mod tests {
             metrics.count_share(&group.to_string(), "t", counts);
         }
         assert_eq!(metrics.shares().len(), MAX_SHARE_PAIRS);
-        assert_eq!(metrics.shares.observe(Instant::now() + SHARE_SERIES_RETENTION).0.len(), 1);
+        assert_eq!(metrics.shares.observe(Instant::now() + SHARE_SERIES_RETENTION).shares.len(), 1);
     }
 
     #[test]

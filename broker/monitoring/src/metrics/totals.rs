@@ -18,7 +18,9 @@ pub(super) struct RequestCounters {
 
 /// Totals since the broker's start, except for `connections`.
 pub struct TrafficTotals {
+    /// Bytes received from clients.
     pub received: u64,
+    /// Bytes sent to clients.
     pub sent: u64,
     pub connections: i64,
     pub refused_connections: u64,
@@ -35,14 +37,14 @@ impl Metrics {
     }
 
     pub fn traffic_totals<'a>(&self, listeners: impl Iterator<Item = &'a str>) -> TrafficTotals {
-        let labels: Vec<_> = listeners.map(|listener| ListenerLabels { listener: listener.to_owned() }).collect();
-        let sum =
-            |family: &Family<_, Counter>| labels.iter().filter_map(|labels| Some(family.get(labels)?.get())).sum();
+        let listeners: Vec<_> = listeners.map(|listener| ListenerLabels { listener: listener.to_owned() }).collect();
+        let connection_gauges = listeners.iter().filter_map(|listener| self.connections.get(listener));
+
         TrafficTotals {
-            received: sum(&self.received),
-            sent: sum(&self.sent),
-            connections: labels.iter().filter_map(|labels| Some(self.connections.get(labels)?.get())).sum(),
-            refused_connections: sum(&self.refused_connections),
+            received: sum_counters(&self.received, &listeners),
+            sent: sum_counters(&self.sent, &listeners),
+            connections: connection_gauges.map(|gauge| gauge.get()).sum(),
+            refused_connections: sum_counters(&self.refused_connections, &listeners),
             produce_requests: self.counters.produce_requests.get(),
             produce_micros: self.counters.produce_micros.get(),
             failures: self.counters.failures.get(),
@@ -50,7 +52,7 @@ impl Metrics {
         }
     }
 
-    /// Produced and fetched bytes of the topics that have had traffic.
+    /// Returns `[produced bytes, fetched bytes]` for each topic that has had traffic.
     pub fn topic_totals(&self) -> HashMap<String, [u64; 2]> {
         let topics = self.topics.lock().clone();
 
@@ -63,4 +65,8 @@ impl Metrics {
         }
         totals
     }
+}
+
+fn sum_counters(family: &Family<ListenerLabels, Counter>, listeners: &[ListenerLabels]) -> u64 {
+    listeners.iter().filter_map(|listener| family.get(listener)).map(|counter| counter.get()).sum()
 }

@@ -1,4 +1,4 @@
-//! Metrics of shared limits and those of namespaces, and the traffic of teams.
+//! Metrics of the limits that all principals share, the limits of namespaces, and traffic by namespace and principal.
 
 use lockgate_common::extensions::{LimitUsage, Usage};
 

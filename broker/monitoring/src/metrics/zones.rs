@@ -11,7 +11,7 @@ use prometheus_client::metrics::family::Family;
 pub enum ClientZone {
     /// The zone of a broker or of a configured subnet.
     Named(Arc<str>),
-    /// The client's rack is no such zone.
+    /// The client's rack names neither a broker's zone nor a subnet's.
     Other,
     /// The client has no rack, and its address is in no configured subnet.
     Unknown,
@@ -32,6 +32,7 @@ pub(super) type ZoneBytes = Family<ZoneLabels, Counter>;
 pub struct ZoneTraffic {
     bytes: ZoneBytes,
     broker_zone: Arc<str>,
+    /// The label values for [`ClientZone::Other`] and [`ClientZone::Unknown`], kept so that counting does not allocate.
     other: Arc<str>,
     unknown: Arc<str>,
 }
@@ -40,7 +41,7 @@ impl ZoneTraffic {
     /// The counters of a broker in this zone.
     pub(super) fn new(bytes: ZoneBytes, broker_zone: &str) -> Self {
         let traffic = Self { bytes, broker_zone: broker_zone.into(), other: "other".into(), unknown: "unknown".into() };
-        // They exist before the first record, so that Prometheus sees them increase from 0.
+        // Counting 0 bytes creates the series before the first record, so that Prometheus sees them increase from 0.
         for client in [ClientZone::Named(broker_zone.into()), ClientZone::Unknown] {
             traffic.count_produced(&client, 0);
             traffic.count_fetched(&client, 0);

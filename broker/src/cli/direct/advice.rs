@@ -1,4 +1,7 @@
-//! What the commands of `lockgate backup` advise and warn of. An advised command is complete, so that it runs as printed.
+//! Advice and warnings of the `lockgate backup` commands. An advised command is complete, so that it runs as printed.
+//!
+//! A backup has copies of a cluster's restore points. A damaged copy can be *mended*, by copying it again, as long as
+//! the cluster has its *original* intact.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,70 +14,80 @@ use reqwest::Url;
 
 use super::{failed, open_points};
 
-/// Returns what to do about the damaged points at `url`.
+/// Returns lines of advice on the damaged restore points at `url`, which is a backup or a cluster.
 pub(super) async fn for_damaged_points(
     url: &str,
-    damaged: &[RestorePointStatus],
-    cluster: Option<&str>,
+    damaged_points: &[RestorePointStatus],
+    cluster_url: Option<&str>,
 ) -> CliResult<Vec<String>> {
     let points = open_points(url).await?;
     if !points.is_backup() {
-        return Ok(damaged.iter().map(|point| give_up(&points, point)).collect());
+        // These points are the originals, so there is no source to mend them from.
+        return Ok(damaged_points.iter().map(|point| give_up(&points, point)).collect());
     }
 
-    let Some(cluster) = cluster.filter(|cluster| *cluster != url) else {
+    let Some(cluster_url) = cluster_url.filter(|cluster_url| *cluster_url != url) else {
         let line = "Put earlier versions of the objects back. To learn which points the cluster can still mend, repeat \
                     this command with the backup's URL in --from and the cluster's in --cluster.";
         return Ok(vec![line.to_owned()]);
     };
-    let originals = match intact_points(cluster).await {
-        Ok(originals) => originals,
-        Err(error) => {
-            return Ok(vec![format!(
-                "Put earlier versions of the objects back. The cluster cannot mend them: {error}"
-            )]);
-        }
-    };
 
+    match intact_points(cluster_url).await {
+        Ok(originals) => Ok(mending_advice(&points, damaged_points, cluster_url, &originals)),
+        Err(error) => {
+            Ok(vec![format!("Put earlier versions of the objects back. The cluster cannot mend them: {error}")])
+        }
+    }
+}
+
+/// Returns one line for each damaged point of a backup. The points that can be mended come first.
+fn mending_advice(
+    backup: &PointStore,
+    damaged_points: &[RestorePointStatus],
+    cluster_url: &str,
+    originals: &[RestorePointStatus],
+) -> Vec<String> {
     let mut lines = Vec::new();
-    let mut mended = BTreeSet::new();
-    let mut without_original = Vec::new();
-    for point in damaged.iter().rev() {
-        // If a point's own description is corrupt, its origin is unknown, so the id alone has to match.
-        let has_original = originals
-            .iter()
-            .any(|original| original.id == point.id && (original.origin == point.origin || point.origin.is_empty()));
-        if !has_original {
-            without_original.push(point);
+    let mut mended_objects = BTreeSet::new();
+    let mut points_without_original = Vec::new();
+    for point in damaged_points.iter().rev() {
+        if !originals.iter().any(|original| is_copy_of(point, original)) {
+            points_without_original.push(point);
             continue;
         }
 
         let id = &point.id;
-        let from = shell_quoted(cluster);
-        let to = points.quoted_url();
+        let from = shell_quoted(cluster_url);
+        let to = backup.quoted_url();
         lines.push(format!("Mend {id} with `lockgate backup copy {id} --from {from} --to {to} --checksums`."));
-        mended.extend(point.damaged_objects.iter().map(|object| &object.name));
+        mended_objects.extend(point.damaged_objects.iter().map(|object| &object.name));
     }
 
     // Points share their objects, so mending one point may also mend a point that the cluster no longer has.
-    for point in without_original {
-        if point.damaged_objects.iter().all(|object| mended.contains(&object.name)) {
+    for point in points_without_original {
+        if point.damaged_objects.iter().all(|object| mended_objects.contains(&object.name)) {
             lines.push(format!("That also mends the named objects of {}.", point.id));
         } else {
-            lines.push(give_up(&points, point));
+            lines.push(give_up(backup, point));
         }
     }
-    Ok(lines)
+    lines
 }
 
+fn is_copy_of(point: &RestorePointStatus, original: &RestorePointStatus) -> bool {
+    // If a point's own description is corrupt, its origin is unknown, so the id alone has to match.
+    let is_origin_unknown = point.origin.is_empty();
+    original.id == point.id && (is_origin_unknown || original.origin == point.origin)
+}
+
+/// Verifies all points at `url`, without comparing checksums, and returns those that are not damaged.
 async fn intact_points(url: &str) -> CliResult<Vec<RestorePointStatus>> {
-    let only_id = None;
-    let checksum_transfers = None;
-    let mut points = open_points(url).await?.verify(only_id, checksum_transfers).await.map_err(failed)?;
+    let mut points = open_points(url).await?.verify(None, None).await.map_err(failed)?;
     points.retain(|point| !point.is_damaged());
     Ok(points)
 }
 
+/// The advice for a point that cannot be mended.
 fn give_up(points: &PointStore, point: &RestorePointStatus) -> String {
     format!(
         "The cluster has no intact {}, so put earlier versions of its objects back. A restore still saves the rest of it. \
@@ -86,13 +99,12 @@ fn give_up(points: &PointStore, point: &RestorePointStatus) -> String {
 
 /// Whether one cluster URL names a folder inside that of another.
 pub(super) fn is_below(inner: &str, outer: &str) -> bool {
-    match (location(inner), location(outer)) {
-        (Some(inner), Some(outer)) => inner != outer && inner.starts_with(outer),
-        _ => false,
-    }
+    let Some(inner_path) = location(inner) else { return false };
+    let Some(outer_path) = location(outer) else { return false };
+    inner_path != outer_path && inner_path.starts_with(outer_path)
 }
 
-/// The store, the bucket and the prefix of a URL as one path.
+/// Joins the store, the bucket and the prefix of a URL into one path, so that URLs can be compared part by part.
 fn location(url: &str) -> Option<PathBuf> {
     let url = Url::parse(url).ok()?;
     if url.scheme() == "file" {

@@ -17,7 +17,7 @@ use lockgate_common::extensions::{
 };
 use lockgate_monitoring::logs::audit_direct_change;
 
-/// How long a listing searches for damage.
+/// How long the listing of restore points may spend on checking them for damage.
 const VERIFY_TIME: Duration = Duration::from_secs(20);
 
 pub(super) struct DirectAccess;
@@ -26,13 +26,23 @@ async fn open(url: &str) -> lockgate_client::Result<Bucket> {
     Ok(url.parse::<ClusterUrl>()?.open_as_client("public/ca.pem").await?)
 }
 
+/// The destination of a copy or a restore.
+struct Target {
+    bucket: Bucket,
+    /// Moves objects from the source into `bucket`.
+    transfers: Arc<Transfers>,
+}
+
 /// Opens the target of a copy or a restore. A folder is created, but a bucket has to exist.
-async fn open_target(url: &str, transfer: &Transfer) -> lockgate_client::Result<(Bucket, Arc<Transfers>)> {
-    let parsed: ClusterUrl = url.parse()?;
-    parsed.make_folder()?;
+async fn open_target(url: &str, transfer: &Transfer) -> lockgate_client::Result<Target> {
+    let target_url: ClusterUrl = url.parse()?;
+    target_url.make_folder()?;
     let bucket = open(url).await?;
-    let copier = parsed.copier(&bucket, &transfer.from.parse()?).await;
-    Ok((bucket, Transfers::new(transfer.memory_mib, copier, transfer.progress.clone())))
+
+    let source_url: ClusterUrl = transfer.from.parse()?;
+    let copier = target_url.copier(&bucket, &source_url).await;
+    let transfers = Transfers::new(transfer.memory_mib, copier, transfer.progress.clone());
+    Ok(Target { bucket, transfers })
 }
 
 async fn open_points(url: &str) -> CliResult<PointStore> {
@@ -52,27 +62,33 @@ fn failed(error: impl Into<BackupError>) -> CliError {
 /// this machine can add days.
 async fn warn_of_refusal<T>(transfers: &Transfers, mut work: impl Future<Output = T> + Unpin) -> T {
     let mut refusal = transfers.copy_refusal();
-    let early_result = tokio::select! {
-        result = &mut work => Some(result),
-        _ = refusal.wait_for(Option::is_some) => None,
-    };
+    tokio::select! {
+        result = &mut work => {
+            // The refusal may have come just before the end of the work.
+            warn_if_refused(transfers);
+            return result;
+        }
+        _ = refusal.wait_for(Option::is_some) => {}
+    }
 
+    warn_if_refused(transfers);
+    work.await
+}
+
+fn warn_if_refused(transfers: &Transfers) {
+    let refusal = transfers.copy_refusal();
     if let Some(reason) = &*refusal.borrow() {
         eprintln!(
             "lockgate: warning: the store does not copy by itself, so all bytes pass through this machine: {reason}"
         );
-    }
-    match early_result {
-        Some(result) => result,
-        None => work.await,
     }
 }
 
 impl BucketAccess for DirectAccess {
     fn fingerprint<'a>(&self, url: &'a str) -> CliFuture<'a, String> {
         Box::pin(async move {
-            let read = damage::bucket_fingerprint(&open(url).await?).await;
-            read.map_err(|error| {
+            let bucket = open(url).await?;
+            damage::bucket_fingerprint(&bucket).await.map_err(|error| {
                 CliError::Text(format!("public/ca.pem cannot be read: {}", lockgate_bucket::store_error_reason(&error)))
             })
         })
@@ -81,6 +97,7 @@ impl BucketAccess for DirectAccess {
     fn run<'a>(&self, url: &'a str, task: DamageTask) -> CliFuture<'a, DamageReport> {
         Box::pin(async move {
             let bucket = open(url).await?;
+            // A repair calls this function to write its audit entry.
             let audit = |resource| {
                 Box::pin(audit_direct_change(bucket.clone(), SystemClock.now_ms(), "RepairShard", resource)) as _
             };
@@ -111,24 +128,24 @@ impl BucketAccess for DirectAccess {
     fn verify_points<'a>(&self, transfer: &'a Transfer, checksums: bool) -> CliFuture<'a, Vec<RestorePointStatus>> {
         Box::pin(async move {
             let points = open_points(&transfer.from).await?;
-            let copier = None;
-            let transfers = checksums.then(|| Transfers::new(transfer.memory_mib, copier, transfer.progress.clone()));
+            // Only the comparison of checksums transfers objects. It just reads them, so it needs no copier.
+            let transfers = checksums.then(|| Transfers::new(transfer.memory_mib, None, transfer.progress.clone()));
             points.verify(transfer.id.as_deref(), transfers.as_ref()).await.map_err(failed)
         })
     }
 
     fn copy_point<'a>(&self, transfer: &'a Transfer, to: &'a str, options: CopyOptions) -> CliFuture<'a, CopyReport> {
         Box::pin(async move {
-            let from = open_points(&transfer.from).await?;
-            let (to, transfers) = open_target(to, transfer).await?;
-            if advice::is_below(&to.url, &transfer.from) {
+            let source = open_points(&transfer.from).await?;
+            let Target { bucket, transfers } = open_target(to, transfer).await?;
+            if advice::is_below(&bucket.url, &transfer.from) {
                 eprintln!(
                     "lockgate: warning: the backup is below the URL of its source, so it is lost together with that; \
                      use another bucket, best in another account"
                 );
             }
 
-            let copying = backup::copy(&from, transfer.id.as_deref(), to, options, &transfers);
+            let copying = backup::copy(&source, transfer.id.as_deref(), bucket, options, &transfers);
             warn_of_refusal(&transfers, copying).await.map_err(failed)
         })
     }
@@ -140,17 +157,17 @@ impl BucketAccess for DirectAccess {
         options: RestoreOptions,
     ) -> CliFuture<'a, RestoreReport> {
         Box::pin(async move {
-            let from = open_points(&transfer.from).await?;
-            let (to, transfers) = open_target(to, transfer).await?;
+            let source = open_points(&transfer.from).await?;
+            let Target { bucket, transfers } = open_target(to, transfer).await?;
 
             let id = transfer.id.as_deref();
             let now_ms = SystemClock.now_ms();
-            let restoring = backup::restore(&from, id, &to, options, now_ms, &transfers);
+            let restoring = backup::restore(&source, id, &bucket, options, now_ms, &transfers);
             let report = warn_of_refusal(&transfers, restoring).await.map_err(failed)?;
 
             if !options.dry_run && !report.repeated {
                 let resource = format!("RestorePoint:{}", report.point.id);
-                if let Err(error) = audit_direct_change(to, now_ms, "RestoreCluster", resource).await {
+                if let Err(error) = audit_direct_change(bucket, now_ms, "RestoreCluster", resource).await {
                     eprintln!("lockgate: warning: the audit entry was not written: {error}");
                 }
             }

@@ -1,4 +1,10 @@
-//! Credentials for S3, looked for where the AWS command looks, in the same order.
+//! Finds credentials for S3, in the same places and order as the `aws` command:
+//!
+//! 1. keys in environment variables,
+//! 2. a web identity token,
+//! 3. a profile in `~/.aws`,
+//! 4. the credential service of a container,
+//! 5. the instance's metadata service.
 
 use std::time::Duration;
 
@@ -23,7 +29,8 @@ const CONTAINER: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const CONTAINER_FULL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 const CONTAINER_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
-/// Adds the credentials that the builder does not find by itself, and sets `files` to those that they come from.
+/// Returns a builder that has credentials. It is unchanged if object_store finds them by itself.
+/// If the credentials come from files, `files` is set to these, so that the caller can watch them for changes.
 pub(crate) async fn with_credentials(
     builder: AmazonS3Builder,
     variables: &Variables,
@@ -45,7 +52,8 @@ pub(crate) async fn with_credentials(
     }
     search.skip(WEB_IDENTITY, "not set");
 
-    let profile_files = CredentialFiles::of(Profile::files(variables).into_iter().flatten());
+    // The versions of the files are noted before the profile is read, so that no change is missed.
+    let profile_files = CredentialFiles::of(Profile::files(variables));
     match Profile::read(variables)? {
         Some(profile) => match profile_credentials(&profile, variables, &search).await? {
             Some(provider) => {
@@ -62,6 +70,7 @@ pub(crate) async fn with_credentials(
         return Ok(builder);
     }
     if variables.has(CONTAINER_FULL) {
+        // object_store supports the full URI only together with a token file. The aws command needs none.
         let provider =
             fetch_by_command(None, variables).await.map_err(|error| search.failed_at(CONTAINER_FULL, error))?;
         return Ok(builder.with_credentials(provider));
@@ -76,14 +85,14 @@ async fn with_instance_credentials(
     variables: &Variables,
     mut search: CredentialSearch,
 ) -> Result<AmazonS3Builder> {
-    let off = "AWS_EC2_METADATA_DISABLED";
-    if variables.get(off).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+    if variables.get("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         search.skip(metadata::PLACE, "disabled by AWS_EC2_METADATA_DISABLED");
         return Err(search.exhausted(ADVICE));
     }
 
-    let configured = builder.get_config_value(&AmazonS3ConfigKey::MetadataEndpoint);
-    let endpoint = configured.or_else(|| variables.get("AWS_EC2_METADATA_SERVICE_ENDPOINT").map(str::to_owned));
+    let endpoint = builder
+        .get_config_value(&AmazonS3ConfigKey::MetadataEndpoint)
+        .or_else(|| variables.get("AWS_EC2_METADATA_SERVICE_ENDPOINT").map(str::to_owned));
     let builder = match &endpoint {
         Some(endpoint) => builder.with_metadata_endpoint(endpoint.trim_end_matches('/')),
         None => builder,
@@ -103,12 +112,13 @@ pub(super) async fn named_profile_credentials(name: &str, setting: &str, variabl
     provider.ok_or_else(|| format!("the AWS profile {name:?} has no credential settings; check {setting}").into())
 }
 
+/// Returns `None` if the profile has no credential settings.
 async fn profile_credentials(
     profile: &Profile,
     variables: &Variables,
     search: &CredentialSearch,
 ) -> Result<Option<Provider>> {
-    let found = match profile.credential_source() {
+    let provider = match profile.credential_source() {
         CredentialSource::None => return Ok(None),
         CredentialSource::Keys { id, secret, token } => {
             let token = token.map(str::to_owned);
@@ -118,10 +128,11 @@ async fn profile_credentials(
         CredentialSource::Process(line) => fetch_by_process(line, variables).await,
         CredentialSource::Command => fetch_by_command(Some(&profile.name), variables).await,
     };
-    found.map(Some).map_err(|error| search.failed_at(&format!("the AWS profile {:?}", profile.name), error))
+    let provider = provider.map_err(|error| search.failed_at(&format!("the AWS profile {:?}", profile.name), error))?;
+    Ok(Some(provider))
 }
 
-/// Runs a program of the user's own, which prints the same JSON as the AWS command.
+/// Starts a provider that runs a profile's `credential_process`, a shell command line that prints credentials.
 async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider> {
     let source = (line.to_owned(), variables.clone());
     Ok(RenewingProvider::start_with(source, |(line, variables)| run_process(line, variables)).await?)
@@ -137,7 +148,7 @@ async fn run_process(line: String, variables: Variables) -> Result<NewCredential
     parse_printed(&output).map_err(|error| error.context("the output of its credential_process is invalid"))
 }
 
-/// Runs the AWS command, which knows single sign-on, assumed roles and the service of containers.
+/// Starts a provider that runs the aws command, which supports single sign-on, assumed roles and container credentials.
 async fn fetch_by_command(profile: Option<&str>, variables: &Variables) -> Result<Provider> {
     let source = (profile.map(str::to_owned), variables.clone());
     Ok(RenewingProvider::start_with(source, |(profile, variables)| run_command(profile, variables)).await?)
@@ -159,7 +170,7 @@ async fn run_command(profile: Option<String>, variables: Variables) -> Result<Ne
     parse_printed(&output).map_err(|error| error.context("the output of the aws command is invalid"))
 }
 
-/// What a `credential_process` prints.
+/// The JSON that a `credential_process` or `aws configure export-credentials` prints.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct PrintedCredential {
@@ -171,7 +182,7 @@ struct PrintedCredential {
     expiration: Option<String>,
 }
 
-/// Parses the credential that a program has printed. No error repeats the text.
+/// Parses the credential that a program has printed. The output is secret, so no error quotes it.
 fn parse_printed(output: &str) -> Result<NewCredential<AwsCredential>> {
     let printed: PrintedCredential = serde_json::from_str(output)
         .map_err(|error| format!("unexpected content at line {}, column {}", error.line(), error.column()))?;
@@ -182,9 +193,9 @@ fn parse_printed(output: &str) -> Result<NewCredential<AwsCredential>> {
     let lifetime = match printed.expiration.as_deref() {
         None | Some("") => None,
         Some(text) => {
-            let end = DateTime::parse_from_rfc3339(text)
+            let expiry = DateTime::parse_from_rfc3339(text)
                 .map_err(|_| "its Expiration is not a timestamp such as 2026-01-31T12:00:00Z")?;
-            Some(lifetime_until(end.into()))
+            Some(lifetime_until(expiry.into()))
         }
     };
     if lifetime == Some(Duration::ZERO) {

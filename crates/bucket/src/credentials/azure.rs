@@ -1,4 +1,5 @@
-//! Credentials for Azure Blob Storage: the environment with workload identity, the az command, the machine's identity.
+//! Finds credentials for Azure Blob Storage. It tries environment variables (including workload identity), then the
+//! az command, and then the machine's managed identity.
 
 use std::time::{Duration, SystemTime};
 
@@ -16,12 +17,13 @@ use crate::setup_error;
 const ADVICE: &str = "log in with `az login`";
 const COMMAND_ARGS: [&str; 6] =
     ["account", "get-access-token", "--resource", "https://storage.azure.com/", "--output", "json"];
-/// The variable that Azure's own libraries use.
+/// The variable with another address of the metadata service. Azure's own libraries use the same one.
 pub(super) const METADATA_HOST: &str = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
-/// Old versions of the az command tell the end of a token in local time only. No token is valid for less.
+/// The shortest lifetime of a token. It is assumed for old versions of the az command, which print no `expires_on`.
 const SHORTEST_LIFETIME: Duration = Duration::from_secs(300);
 
-/// Adds the credentials that the builder does not find by itself, and sets `files` to those that they come from.
+/// Returns a builder that has credentials. It is unchanged if object_store finds them by itself.
+/// If the credentials come from files, `files` is set to these, so that the caller can watch them for changes.
 pub(crate) async fn with_credentials(
     builder: MicrosoftAzureBuilder,
     variables: &Variables,
@@ -39,7 +41,7 @@ pub(crate) async fn with_credentials(
     search.skip("AZURE_… variables", "no key, token, secret or federated token");
     match RenewingProvider::start_with(variables.clone(), fetch_by_command).await {
         Ok(provider) => return Ok(builder.with_credentials(provider)),
-        // On a machine of Azure the command may be installed without a login.
+        // The search goes on: an Azure machine may have the command without a login, and still have an identity.
         Err(reason) => search.skip("the az command", &reason.to_string()),
     }
 
@@ -55,14 +57,15 @@ pub(crate) async fn with_credentials(
     Ok(builder.with_credentials(provider))
 }
 
-/// Whether the environment has credentials.
+/// Whether the builder's settings already say how to authenticate, so that no search is needed.
 fn is_complete(builder: &MicrosoftAzureBuilder) -> bool {
     use AzureConfigKey as Key;
-    let given = [Key::AccessKey, Key::Token, Key::SasKey, Key::ClientSecret, Key::FederatedTokenFile];
-    let chosen = [Key::CredentialType, Key::MsiEndpoint, Key::FabricTokenServiceUrl];
-    let switched = [Key::SkipSignature, Key::UseEmulator, Key::UseAzureCli];
-    given.iter().chain(&chosen).any(|key| builder.get_config_value(key).is_some())
-        || switched.iter().any(|key| builder.get_config_value(key).as_deref() == Some("true"))
+
+    let credential_keys = [Key::AccessKey, Key::Token, Key::SasKey, Key::ClientSecret, Key::FederatedTokenFile];
+    let source_keys = [Key::CredentialType, Key::MsiEndpoint, Key::FabricTokenServiceUrl];
+    let flag_keys = [Key::SkipSignature, Key::UseEmulator, Key::UseAzureCli];
+    credential_keys.iter().chain(&source_keys).any(|key| builder.get_config_value(key).is_some())
+        || flag_keys.iter().any(|key| builder.get_config_value(key).as_deref() == Some("true"))
 }
 
 #[derive(Deserialize)]

@@ -36,7 +36,8 @@ pub(super) async fn run_shell(variables: &Variables, line: &str) -> Result<Strin
 }
 
 async fn output(variables: &Variables, mut command: Command) -> Result<String, CommandError> {
-    // The program must not inherit the variables of another store, which `env_prefix` has left out.
+    // The program gets its `AWS_…` variables from `variables` alone. If the URL has an `env_prefix`, those of this
+    // process belong to another store.
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(b"AWS_") {
             command.env_remove(name);
@@ -44,22 +45,21 @@ async fn output(variables: &Variables, mut command: Command) -> Result<String, C
     }
 
     command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).envs(&*variables.0);
-    let running = command.spawn().map_err(|error| match error.kind() {
+    let child = command.spawn().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => CommandError::NotInstalled,
         _ => CommandError::Failed(error.to_string()),
     })?;
 
-    let failed = |reason: String| Err(CommandError::Failed(reason));
-    match tokio::time::timeout(TIMEOUT, running.wait_with_output()).await {
-        Err(_) => failed(format!("it timed out after {} s", TIMEOUT.as_secs())),
-        Ok(Err(error)) => failed(error.to_string()),
-        Ok(Ok(ended)) if ended.status.success() => {
-            String::from_utf8(ended.stdout).or_else(|_| failed("its output is not UTF-8".to_owned()))
-        }
-        Ok(Ok(ended)) => {
-            failed(error_line(&ended.stderr).unwrap_or_else(|| format!("it failed with {}", ended.status)))
-        }
+    let output = tokio::time::timeout(TIMEOUT, child.wait_with_output())
+        .await
+        .map_err(|_| CommandError::Failed(format!("it timed out after {} s", TIMEOUT.as_secs())))?
+        .map_err(|error| CommandError::Failed(error.to_string()))?;
+
+    if !output.status.success() {
+        let reason = error_line(&output.stderr).unwrap_or_else(|| format!("it failed with {}", output.status));
+        return Err(CommandError::Failed(reason));
     }
+    String::from_utf8(output.stdout).map_err(|_| CommandError::Failed("its output is not UTF-8".to_owned()))
 }
 
 /// The first line with the word error, or else the last one.

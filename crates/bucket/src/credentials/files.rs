@@ -1,4 +1,8 @@
 //! Reloads credentials when the files that they come from change.
+//!
+//! The store gets its credentials through a [`CurrentProvider`]. A [`Reloader`] task polls the files. After a change it
+//! reads the credentials again, tests them against the bucket, and only then puts them into the provider. While that
+//! fails, the old credentials stay in use, and the task keeps trying.
 
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
@@ -25,6 +29,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
 type OpenStore<B> = Box<dyn Fn(B) -> Result<Arc<dyn ObjectStore>> + Send + Sync>;
+/// The pause after a failed reload grows from 1 s to 10 s.
+type ReloadBackoff = Backoff<1_000, 10_000>;
 
 /// The files that credentials were read from. Their versions are taken before the read, so that no change is missed.
 #[derive(Default, PartialEq)]
@@ -43,26 +49,35 @@ struct FileVersion {
 
 impl FileVersion {
     fn of(path: &Path) -> Option<Self> {
-        // A pipe cannot be read again.
+        // Only regular files are watched: a pipe cannot be read a second time.
         let file = path.metadata().ok().filter(|file| file.is_file())?;
         Some(Self { inode: file.ino(), size: file.len(), modified: file.modified().ok()? })
     }
 }
 
 impl CredentialFiles {
+    /// Notes the current versions of these files.
     pub(super) fn of(paths: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
         let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
         Self { versions: paths.iter().map(|path| FileVersion::of(path)).collect(), paths }
     }
+
+    fn have_changed(&self) -> bool {
+        Self::of(&self.paths) != *self
+    }
 }
 
-/// What object_store's builders for the three clouds have in common.
+/// The operations that object_store's builders for the three clouds have in common.
 #[async_trait]
 pub(crate) trait StoreBuilder: Clone + Send + Sync + 'static {
     type Credential: Send + Sync + 'static;
 
+    /// Searches the cloud's standard places for credentials. If they come from files, sets `files` to these.
     async fn find_credentials(self, variables: &Variables, files: &mut CredentialFiles) -> Result<Self>;
+
+    /// Builds a store only to get its credential provider.
     fn build_provider(self) -> Result<Provider<Self::Credential>>;
+
     fn with_provider(self, provider: Provider<Self::Credential>) -> Self;
 }
 
@@ -95,7 +110,8 @@ store_builder!(google, GoogleCloudStorageBuilder, GcpCredential);
 /// Adds the cloud's standard credentials to `builder`. If they come from files, a task reloads them whenever the files change,
 /// for as long as the store is in use.
 ///
-/// `open` has to build the same kind of store as the caller does: other kinds send requests that need other rights.
+/// `open` builds the stores with which new credentials are tested. It has to build the same kind of store as the caller
+/// does, because other kinds send requests that need other rights.
 pub(crate) async fn with_current_credentials<B: StoreBuilder>(
     builder: B,
     variables: &Variables,
@@ -103,16 +119,17 @@ pub(crate) async fn with_current_credentials<B: StoreBuilder>(
     open: impl Fn(B) -> Result<Arc<dyn ObjectStore>> + Send + Sync + 'static,
 ) -> Result<B> {
     let mut files = CredentialFiles::default();
-    let first = builder.clone().find_credentials(variables, &mut files).await?;
+    let builder_with_credentials = builder.clone().find_credentials(variables, &mut files).await?;
     if files.paths.is_empty() {
-        return Ok(first);
+        return Ok(builder_with_credentials);
     }
 
-    let provider = first.clone().build_provider()?;
-    let current = Arc::new(CurrentProvider(RwLock::new(provider)));
+    let first_provider = builder_with_credentials.clone().build_provider()?;
+    let current_provider = Arc::new(CurrentProvider(RwLock::new(first_provider)));
+
     let reloader = Reloader { builder, variables: variables.clone(), check, open: Box::new(open), files };
-    tokio::spawn(essential("credentials", reloader.run(Arc::downgrade(&current))));
-    Ok(first.with_provider(current))
+    tokio::spawn(essential("credentials", reloader.run(Arc::downgrade(&current_provider))));
+    Ok(builder_with_credentials.with_provider(current_provider))
 }
 
 /// Delegates to a provider that the [`Reloader`] can replace.
@@ -135,27 +152,32 @@ impl<C: Send + Sync + 'static> CredentialProvider for CurrentProvider<C> {
 }
 
 struct Reloader<B> {
+    /// The store's settings as they were before the search for credentials.
     builder: B,
     variables: Variables,
     check: RightsCheck,
     open: OpenStore<B>,
+    /// The files of the credentials in use. A failed reload leaves the old versions here, and is therefore retried.
     files: CredentialFiles,
 }
 
 impl<B: StoreBuilder> Reloader<B> {
-    async fn run(mut self, current: Weak<CurrentProvider<B::Credential>>) {
-        let mut backoff = Backoff::<1_000, 10_000>::default();
+    /// Polls the files until the store, which owns the provider, is dropped.
+    async fn run(mut self, weak_provider: Weak<CurrentProvider<B::Credential>>) {
+        let mut backoff = ReloadBackoff::default();
+        // A failure that repeats is logged only once.
         let mut last_reason = String::new();
+
         loop {
             sleep(CHECK_INTERVAL).await;
-            let Some(current) = current.upgrade() else { return };
-            if CredentialFiles::of(&self.files.paths) == self.files {
+            let Some(current_provider) = weak_provider.upgrade() else { return };
+            if !self.files.have_changed() {
                 continue;
             }
 
-            match self.reload(current.clone()).await {
-                Ok(provider) => {
-                    *current.0.write().await = provider;
+            match self.reload(current_provider.clone()).await {
+                Ok(new_provider) => {
+                    *current_provider.0.write().await = new_provider;
                     tracing::info!(files = ?self.files.paths, "bucket credentials reloaded");
                     backoff.reset();
                     last_reason.clear();
@@ -177,20 +199,21 @@ impl<B: StoreBuilder> Reloader<B> {
     }
 
     /// Reads the credentials again, and returns their provider if they pass the [`RightsCheck`].
-    async fn reload(&mut self, current: Provider<B::Credential>) -> Result<Provider<B::Credential>> {
+    async fn reload(&mut self, old_provider: Provider<B::Credential>) -> Result<Provider<B::Credential>> {
         let mut files = CredentialFiles::default();
         let builder = self.builder.clone().find_credentials(&self.variables, &mut files).await?;
+        // Other paths mean that the search has ended at another source, such as the machine's identity.
         if files.paths != self.files.paths {
             return Err("the files are missing or have no credentials".into());
         }
 
         // Test the new credentials against the store: a file may be half written, and a new key may not be valid yet.
-        let provider = builder.clone().build_provider()?;
-        let new_store = (self.open)(builder.clone().with_provider(provider.clone()))?;
-        let old_store = (self.open)(builder.with_provider(current))?;
+        let new_provider = builder.clone().build_provider()?;
+        let new_store = (self.open)(builder.clone().with_provider(new_provider.clone()))?;
+        let old_store = (self.open)(builder.with_provider(old_provider))?;
         self.check.run(&*new_store, &*old_store).await?;
 
         self.files = files;
-        Ok(provider)
+        Ok(new_provider)
     }
 }

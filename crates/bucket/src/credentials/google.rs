@@ -1,4 +1,5 @@
-//! Credentials for Google Cloud Storage: application-default credentials, or the machine's identity.
+//! Finds credentials for Google Cloud Storage. It tries `GOOGLE_…` variables, then the application-default credentials,
+//! and then the machine's identity.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,19 +17,17 @@ use crate::setup_error;
 
 const ADVICE: &str = "log in with `gcloud auth application-default login`";
 const COMMAND_ARGS: [&str; 3] = ["auth", "application-default", "print-access-token"];
-/// The gcloud command does not tell how long its token is valid. It is an hour, of which a part may have passed.
+/// The assumed lifetime of a token from gcloud, which prints no expiry. A token lasts an hour, but may not be new.
 const LIFETIME: Duration = Duration::from_secs(600);
 
-/// Adds the credentials that the builder does not find by itself, and sets `files` to those that they come from.
+/// Returns a builder that has credentials. It is unchanged if object_store finds them by itself.
+/// If the credentials come from files, `files` is set to these, so that the caller can watch them for changes.
 pub(crate) async fn with_credentials(
     builder: GoogleCloudStorageBuilder,
     variables: &Variables,
     files: &mut CredentialFiles,
 ) -> Result<GoogleCloudStorageBuilder> {
-    let accounts = variables.options("GOOGLE_");
-    let accounts =
-        accounts.filter(|(key, _)| matches!(key, GoogleConfigKey::ServiceAccount | GoogleConfigKey::ServiceAccountKey));
-    if let Some((GoogleConfigKey::ServiceAccount, path)) = accounts.last() {
+    if let Some(path) = account_file_path(variables) {
         *files = CredentialFiles::of([path]);
         return with_account_file(builder, Path::new(path));
     }
@@ -52,23 +51,38 @@ pub(crate) async fn with_credentials(
     Ok(builder.with_credentials(provider))
 }
 
+/// The path of the service account's key file, if the variables name one. Several variables can set the account, as a
+/// path or as the key itself. The last one in alphabetical order counts.
+fn account_file_path(variables: &Variables) -> Option<&str> {
+    let mut path = None;
+    for (key, value) in variables.options("GOOGLE_") {
+        match key {
+            GoogleConfigKey::ServiceAccount => path = Some(value),
+            GoogleConfigKey::ServiceAccountKey => path = None,
+            _ => {}
+        }
+    }
+    path
+}
+
 /// The file with the application-default credentials: the one that the variable names, or else gcloud's, if it exists.
 fn application_credentials_path(variables: &Variables) -> Option<PathBuf> {
-    if let Some(named) = variables.get("GOOGLE_APPLICATION_CREDENTIALS") {
-        return Some(PathBuf::from(named));
+    if let Some(path) = variables.get("GOOGLE_APPLICATION_CREDENTIALS") {
+        return Some(PathBuf::from(path));
     }
 
-    let usual = match variables.get("CLOUDSDK_CONFIG") {
+    let gcloud_path = match variables.get("CLOUDSDK_CONFIG") {
         Some(folder) => Some(Path::new(folder).join("application_default_credentials.json")),
         None => variables.at_home(".config/gcloud/application_default_credentials.json"),
     };
-    usual.filter(|path| path.exists())
+    gcloud_path.filter(|path| path.exists())
 }
 
-/// Whether the environment has credentials.
+/// Whether the builder's settings already say how to authenticate, so that no search is needed.
 fn is_complete(builder: &GoogleCloudStorageBuilder) -> bool {
-    let given = [GoogleConfigKey::ServiceAccount, GoogleConfigKey::ServiceAccountKey, GoogleConfigKey::BearerToken];
-    given.iter().any(|key| builder.get_config_value(key).is_some())
+    let credential_keys =
+        [GoogleConfigKey::ServiceAccount, GoogleConfigKey::ServiceAccountKey, GoogleConfigKey::BearerToken];
+    credential_keys.iter().any(|key| builder.get_config_value(key).is_some())
         || builder.get_config_value(&GoogleConfigKey::SkipSignature).as_deref() == Some("true")
 }
 
@@ -79,18 +93,19 @@ pub(crate) fn with_account_file(builder: GoogleCloudStorageBuilder, path: &Path)
     Ok(builder.with_service_account_key(normalized_account(&text)?))
 }
 
-/// The JSON of a service account with its private key as regular PEM: object_store's errors would quote a damaged one.
+/// Validates the private key in a service account's JSON, and returns the JSON with the key rewritten as regular PEM.
+/// A damaged key must not reach object_store, whose error would quote it.
 pub(crate) fn normalized_account(json: &str) -> Result<String> {
     let unusable =
         |reason: String| SetupError::Invalid(reason).context("the key of the Google service account cannot be used");
     let mut account: serde_json::Map<String, serde_json::Value> = serde_json::from_str(json)
         .map_err(|error| unusable(format!("it is not a valid JSON key file (line {})", error.line())))?;
 
-    // Emulators take any key, also none.
-    let unsigned = account.get("disable_oauth").and_then(serde_json::Value::as_bool) == Some(true);
-    if !unsigned && let Some(serde_json::Value::String(key)) = account.get_mut("private_key") {
-        let parsed = pem::private_key(key).map_err(|error| unusable(error.to_string()))?;
-        *key = pem::private_key_text(&parsed);
+    // `disable_oauth` is for emulators, which need no valid key.
+    let is_for_emulator = account.get("disable_oauth").and_then(serde_json::Value::as_bool) == Some(true);
+    if !is_for_emulator && let Some(serde_json::Value::String(key)) = account.get_mut("private_key") {
+        let parsed_key = pem::private_key(key).map_err(|error| unusable(error.to_string()))?;
+        *key = pem::private_key_text(&parsed_key);
     }
     serde_json::to_string(&account).map_err(|error| unusable(error.to_string()))
 }
@@ -111,15 +126,15 @@ async fn with_credentials_file(
         .map_err(|error| format!("{place} cannot be used: unexpected content at line {}", error.line()))?;
 
     match &*kind {
-        "service_account" => return Ok(builder.with_service_account_key(normalized_account(&text)?)),
-        "authorized_user" => return Ok(builder.with_application_credentials(path.display().to_string())),
-        _ => {}
+        "service_account" => Ok(builder.with_service_account_key(normalized_account(&text)?)),
+        "authorized_user" => Ok(builder.with_application_credentials(path.display().to_string())),
+        // Other types, such as a federated or an impersonated identity, need the gcloud command.
+        _ => {
+            let provider = command_credentials(variables).await;
+            let provider = provider.map_err(|error| error.context(format!("{place} ({kind}) cannot be used")))?;
+            Ok(builder.with_credentials(provider))
+        }
     }
-
-    // Other types, such as a federated or an impersonated identity, need the gcloud command.
-    let provider = command_credentials(variables).await;
-    let provider = provider.map_err(|error| error.context(format!("{place} ({kind}) cannot be used")))?;
-    Ok(builder.with_credentials(provider))
 }
 
 /// The application-default credentials, from the gcloud command.

@@ -11,7 +11,7 @@ use super::CredentialSearch;
 use crate::error::Result;
 use crate::read::reason;
 
-/// What errors call the service.
+/// The name of the service in error messages.
 pub(super) const PLACE: &str = "the instance's metadata service";
 /// The address of the service, which is the same on all three clouds.
 pub(super) const ADDRESS: &str = "169.254.169.254:80";
@@ -20,8 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
 
-/// Tries the instance's identity, which is the last place of a search. It fetches a credential, so that a machine without
-/// an identity gets an error that says so. `endpoint` is where `provider` sends its requests, if not to the usual address.
+/// Returns `provider` if it can fetch a credential of the instance's identity. Otherwise the search for credentials has
+/// failed, because this is its last step. `endpoint` is the address that `provider` uses, if that is not the usual one.
 pub(super) async fn instance_identity<C>(
     endpoint: Option<&str>,
     provider: &Provider<C>,
@@ -47,6 +47,7 @@ pub(super) async fn is_reachable(endpoint: Option<&str>) -> bool {
     matches!(timeout(TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
+/// Turns a URL or a host name into `host:port`. The default port is 80.
 fn socket_address(endpoint: &str) -> String {
     let host = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest);
     let host = host.split('/').next().unwrap_or_default();

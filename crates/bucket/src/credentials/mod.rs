@@ -1,6 +1,8 @@
-//! Finds credentials for an object store. object_store knows static keys, workload identity and the identity of an instance; users
-//! also have profiles, single sign-on and assumed roles. Simple profiles are read from the files of the cloud's own command; for the
-//! rest that command is run, so that Lockgate logs in as it does.
+//! Finds credentials for an object store.
+//!
+//! object_store supports static keys, workload identity and the identity of an instance. This module adds profiles,
+//! single sign-on and assumed roles. It reads simple profiles from their files. For the rest it runs the cloud's own
+//! command (`aws`, `az` or `gcloud`), and so gets the same credentials as that command.
 //!
 //! The instance's metadata service comes last: on other machines it takes a timeout to find that there is none.
 
@@ -60,14 +62,17 @@ impl Variables {
     pub fn of_process() -> Self {
         let mut variables = BTreeMap::new();
         for (name, value) in std::env::vars_os() {
-            if let (Ok(name), Ok(value)) = (name.into_string(), value.into_string()) {
+            if let Ok(name) = name.into_string()
+                && let Ok(value) = value.into_string()
+            {
                 variables.insert(name, value);
             }
         }
         Self(Arc::new(variables))
     }
 
-    /// Empty variables count as not set. Some files of variables leave an end of line in them, which no header may have.
+    /// The value of a variable, or `None` if it is unset or empty. The value is trimmed, because some environment files
+    /// leave a line break in it, which is not allowed in an HTTP header.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
@@ -76,27 +81,28 @@ impl Variables {
         self.get(name).is_some()
     }
 
-    /// The first of these that is set, and its value.
+    /// The name and the value of the first of these variables that is set.
     fn first(&self, names: &[&'static str]) -> Option<(&'static str, &str)> {
         names.iter().find_map(|&name| Some((name, self.get(name)?)))
     }
 
+    /// A copy in which one more variable is set.
     fn with(&self, name: &str, value: &str) -> Self {
         let mut variables = (*self.0).clone();
         variables.insert(name.to_owned(), value.to_owned());
         Self(Arc::new(variables))
     }
 
-    /// The variables for a URL with `env_prefix`, where `<prefix>AWS_…` stand for `AWS_…`. The plain ones are left out, or one
-    /// store would get the session token or the endpoint of the other.
+    /// The variables for a URL with `env_prefix`: each `<prefix>AWS_…` is renamed to `AWS_…`. The original `AWS_…`
+    /// variables are left out, except for [`SHARED_AWS_VARIABLES`], because they belong to another store.
     pub(super) fn with_aws_prefix(&self, prefix: &str) -> Result<Self, SetupError> {
         let mut variables = BTreeMap::new();
         for (name, value) in self.0.iter() {
-            if let Some(plain) = name.strip_prefix(prefix)
-                && plain.starts_with("AWS_")
+            if let Some(unprefixed_name) = name.strip_prefix(prefix)
+                && unprefixed_name.starts_with("AWS_")
                 && self.has(name)
             {
-                variables.insert(plain.to_owned(), value.clone());
+                variables.insert(unprefixed_name.to_owned(), value.clone());
             }
         }
         if variables.is_empty() {
@@ -114,10 +120,13 @@ impl Variables {
         Ok(Self(Arc::new(variables)))
     }
 
-    /// What object_store takes from variables that begin with `prefix`.
+    /// The variables that begin with `prefix` and are settings of object_store, as config keys `K` with their values.
     pub(super) fn options<K: FromStr>(&self, prefix: &str) -> impl Iterator<Item = (K, &str)> {
-        let named = self.0.keys().filter(move |name| name.starts_with(prefix));
-        named.filter_map(|name| Some((name.to_ascii_lowercase().parse().ok()?, self.get(name)?)))
+        let names = self.0.keys().filter(move |name| name.starts_with(prefix));
+        names.filter_map(|name| {
+            let config_key = name.to_ascii_lowercase().parse().ok()?;
+            Some((config_key, self.get(name)?))
+        })
     }
 
     /// A path below the home folder, if `HOME` is set.
@@ -139,7 +148,7 @@ impl<const N: usize> From<[(&str, &str); N]> for Variables {
     }
 }
 
-/// Where credentials were looked for, for the message that there are none.
+/// The places that were searched for credentials without success, each with its reason. Error messages list them.
 #[derive(Default)]
 struct CredentialSearch(Vec<String>);
 

@@ -1,4 +1,4 @@
-//! A profile of the AWS command line: what `~/.aws/config` and `~/.aws/credentials` say under its name.
+//! A profile of the AWS command line: the settings under one name in `~/.aws/config` and `~/.aws/credentials`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -58,25 +58,24 @@ impl Profile {
         })
     }
 
-    /// The config file and the credentials file.
-    pub(super) fn files(variables: &Variables) -> [Option<PathBuf>; 2] {
-        [("AWS_CONFIG_FILE", ".aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")]
-            .map(|(variable, usual)| variables.get(variable).map(PathBuf::from).or_else(|| variables.at_home(usual)))
+    /// The paths of the files that may contain profiles.
+    pub(super) fn files(variables: &Variables) -> Vec<PathBuf> {
+        [config_path(variables), credentials_path(variables)].into_iter().flatten().collect()
     }
 
+    /// Merges the profile's sections of both files. Returns `None` if neither file has one.
     fn find(name: &str, variables: &Variables) -> Result<Option<Self>> {
-        let [config, credentials] = Self::files(variables);
         let config_section = if name == "default" { name.to_owned() } else { format!("profile {name}") };
-
-        let mut found = None;
-        // Settings in the credentials file override those in the config file.
-        for (path, section) in [(config, config_section.as_str()), (credentials, name)] {
-            let Some(path) = path else { continue };
-            if let Some(settings) = parse_section(&read_optional(&path)?, section) {
-                found.get_or_insert_with(BTreeMap::new).extend(settings);
-            }
+        let config_settings = read_section(config_path(variables), &config_section)?;
+        let credential_settings = read_section(credentials_path(variables), name)?;
+        if config_settings.is_none() && credential_settings.is_none() {
+            return Ok(None);
         }
-        Ok(found.map(|settings| Self { name: name.to_owned(), settings }))
+
+        // Settings in the credentials file override those in the config file.
+        let mut settings = config_settings.unwrap_or_default();
+        settings.extend(credential_settings.unwrap_or_default());
+        Ok(Some(Self { name: name.to_owned(), settings }))
     }
 
     pub(super) fn region(&self) -> Option<&str> {
@@ -88,7 +87,9 @@ impl Profile {
         if COMMAND_SETTINGS.iter().any(|key| self.settings.contains_key(*key)) {
             return CredentialSource::Command;
         }
-        if let (Some(id), Some(secret)) = (get("aws_access_key_id"), get("aws_secret_access_key")) {
+        if let Some(id) = get("aws_access_key_id")
+            && let Some(secret) = get("aws_secret_access_key")
+        {
             return CredentialSource::Keys { id, secret, token: get("aws_session_token") };
         }
         match get("credential_process") {
@@ -96,6 +97,21 @@ impl Profile {
             None => CredentialSource::None,
         }
     }
+}
+
+fn config_path(variables: &Variables) -> Option<PathBuf> {
+    variables.get("AWS_CONFIG_FILE").map(PathBuf::from).or_else(|| variables.at_home(".aws/config"))
+}
+
+fn credentials_path(variables: &Variables) -> Option<PathBuf> {
+    variables.get("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from).or_else(|| variables.at_home(".aws/credentials"))
+}
+
+/// Returns the settings of a section, or `None` if there is no such file or section.
+fn read_section(path: Option<PathBuf>, section: &str) -> Result<Option<BTreeMap<String, String>>> {
+    let Some(path) = path else { return Ok(None) };
+    let text = read_optional(&path)?;
+    Ok(parse_section(&text, section))
 }
 
 /// The text of a file, which is empty when the file does not exist.
@@ -106,29 +122,37 @@ fn read_optional(path: &Path) -> Result<String> {
     }
 }
 
-/// Returns the settings of a section, or `None` if the text has no such section. Indented lines are skipped: they belong
-/// to the setting above them, which is none of ours.
+/// Returns the settings of a section, or `None` if the text has no such section.
 fn parse_section(text: &str, name: &str) -> Option<BTreeMap<String, String>> {
-    let mut found: Option<BTreeMap<_, _>> = None;
-    let mut inside = false;
+    let mut settings = BTreeMap::new();
+    let mut has_section = false;
+    let mut is_in_section = false;
+
     for line in text.lines().map(str::trim_end) {
+        // Skip comments, and indented lines: they are nested settings, of which none concerns credentials.
         if line.starts_with(['#', ';', ' ', '\t']) {
             continue;
         }
 
-        if let Some(section) = line.strip_prefix('[').and_then(|rest| rest.split(']').next()) {
-            let words: Vec<_> = section.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
-            inside = words.join(" ") == name;
-            if inside {
-                found.get_or_insert_default();
+        if let Some(section) = section_name(line) {
+            is_in_section = section == name;
+            if is_in_section {
+                has_section = true;
             }
-        } else if inside && let Some((key, value)) = line.split_once('=') {
+        } else if is_in_section && let Some((key, value)) = line.split_once('=') {
             let key = key.trim().to_ascii_lowercase();
             let value = value.trim().to_owned();
-            found.get_or_insert_default().insert(key, value);
+            settings.insert(key, value);
         }
     }
-    found
+    has_section.then_some(settings)
+}
+
+/// The name in a heading such as `[profile  "dev"]`, without quotes and extra spaces. `None` for other lines.
+fn section_name(line: &str) -> Option<String> {
+    let section = line.strip_prefix('[')?.split(']').next()?;
+    let words: Vec<_> = section.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
+    Some(words.join(" "))
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ impl<C> NewCredential<C> {
 
 type Fetch<C> = Box<dyn Fn() -> BoxFuture<'static, Result<NewCredential<C>>> + Send + Sync>;
 
+/// Caches a credential. The first request after its renewal time fetches a new one, while other requests wait.
 pub(super) struct RenewingProvider<C> {
     fetch: Fetch<C>,
     cached: Mutex<CachedCredential<C>>,
@@ -38,6 +39,7 @@ pub(super) struct RenewingProvider<C> {
 
 struct CachedCredential<C> {
     credential: Arc<C>,
+    /// Both times are `None` if the credential does not expire.
     expires_at: Option<Instant>,
     renew_at: Option<Instant>,
 }
@@ -91,6 +93,7 @@ impl<C: Send + Sync + 'static> CredentialProvider for RenewingProvider<C> {
                         source: reason.to_string().into(),
                     });
                 }
+                // The old credential is still valid, and stays in use.
                 Err(reason) => {
                     tracing::warn!(
                         target: "lockgate_client::bucket::credentials::renewing",

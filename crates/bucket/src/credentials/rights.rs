@@ -1,4 +1,4 @@
-//! Tries new credentials before they replace working ones. Only the store knows what a key may do.
+//! Tests new credentials with real requests before they replace working ones, since only the store knows their rights.
 
 use futures_util::TryStreamExt;
 use object_store::path::Path;
@@ -15,7 +15,9 @@ pub(crate) enum StoreUser {
 }
 
 pub(crate) enum RightsCheck {
+    /// Lists the folder `probes`, and writes, reads and deletes the test object `probe` in it.
     Broker { probes: Path, probe: Path },
+    /// Lists the folder `public`, and reads its first object.
     Client { public: Path },
 }
 
@@ -33,27 +35,34 @@ impl RightsCheck {
         }
     }
 
-    /// Fails if the credentials of `new` must not replace those of `old`.
-    pub(super) async fn run(&self, new: &dyn ObjectStore, old: &dyn ObjectStore) -> Result<()> {
+    /// Fails if the credentials of `new_store` must not replace those of `old_store`.
+    pub(super) async fn run(&self, new_store: &dyn ObjectStore, old_store: &dyn ObjectStore) -> Result<()> {
         match self {
-            Self::Broker { probes, probe } => check_broker(new, old, probes, probe).await,
-            Self::Client { public } => check_client(new, old, public).await,
+            Self::Broker { probes, probe } => check_broker(new_store, old_store, probes, probe).await,
+            Self::Client { public } => check_client(new_store, old_store, public).await,
         }
     }
 }
 
-async fn check_broker(new: &dyn ObjectStore, old: &dyn ObjectStore, probes: &Path, probe: &Path) -> Result<()> {
-    new.list(Some(probes)).try_next().await.map_err(|error| refusal("list", probes, error))?;
-    new.put(probe, "probe".into()).await.map_err(|error| refusal("write", probe, error))?;
+async fn check_broker(
+    new_store: &dyn ObjectStore,
+    old_store: &dyn ObjectStore,
+    folder: &Path,
+    probe: &Path,
+) -> Result<()> {
+    new_store.list(Some(folder)).try_next().await.map_err(|error| refusal("list", folder, error))?;
+    new_store.put(probe, "probe".into()).await.map_err(|error| refusal("write", probe, error))?;
 
-    let read = new.get(probe).await;
-    let deleted = delete(new, probe).await;
-    read.map_err(|error| refusal("read", probe, error))?;
+    // The probe is deleted even if it cannot be read.
+    let read_result = new_store.get(probe).await;
+    let delete_result = delete(new_store, probe).await;
+    read_result.map_err(|error| refusal("read", probe, error))?;
 
-    // A broker works without deletions. So such keys are better than expired ones, and no worse than others like them.
-    if let Err(error) = deleted {
+    // A broker can work without deleting. So new credentials that cannot delete are refused only if the old ones can.
+    if let Err(error) = delete_result {
         let error = refusal("delete", probe, error);
-        if delete(old, probe).await.is_ok() {
+        let old_credentials_can_delete = delete(old_store, probe).await.is_ok();
+        if old_credentials_can_delete {
             return Err(error);
         }
         tracing::warn!(%error, "bucket refuses deletions");
@@ -61,13 +70,14 @@ async fn check_broker(new: &dyn ObjectStore, old: &dyn ObjectStore, probes: &Pat
     Ok(())
 }
 
-async fn check_client(new: &dyn ObjectStore, old: &dyn ObjectStore, public: &Path) -> Result<()> {
-    let first = new.list(Some(public)).try_next().await.map_err(|error| refusal("list", public, error))?;
+async fn check_client(new_store: &dyn ObjectStore, old_store: &dyn ObjectStore, folder: &Path) -> Result<()> {
+    let first_object = new_store.list(Some(folder)).try_next().await.map_err(|error| refusal("list", folder, error))?;
 
-    // A client may have the right to other objects only.
-    if let Some(object) = first
-        && let Err(error) = new.get(&object.location).await
-        && old.get(&object.location).await.is_ok()
+    // A client need not have the right to read this particular object. So new credentials that cannot read it are
+    // refused only if the old ones can.
+    if let Some(object) = first_object
+        && let Err(error) = new_store.get(&object.location).await
+        && old_store.get(&object.location).await.is_ok()
     {
         return Err(refusal("read", &object.location, error));
     }
@@ -78,7 +88,7 @@ async fn delete(store: &dyn ObjectStore, path: &Path) -> object_store::Result<()
     match store.delete(path).await {
         // A repeated request does not find the object that its first attempt has deleted.
         Err(Error::NotFound { .. }) => Ok(()),
-        deleted => deleted,
+        result => result,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Requests to the services that exchange one credential for another. Their errors contain neither.
+//! Requests to the services that exchange one credential for another. No error contains a credential.
 
 use std::time::Duration;
 
@@ -30,24 +30,27 @@ impl TokenClient {
         StoreHttpConnector.connect(&ClientOptions::default()).map(Self).map_err(setup_error)
     }
 
-    /// A client for the metadata service, without a proxy. The connector recognizes it by object_store's timeout for such clients.
+    /// A client for the metadata service, which uses no proxy. [`StoreHttpConnector`] makes such a client if the
+    /// connect timeout is one second, because that is how object_store asks for one.
     pub(super) fn for_metadata() -> Result<Self> {
         let options = ClientOptions::default().with_connect_timeout(Duration::from_secs(1));
         StoreHttpConnector.connect(&options).map(Self).map_err(setup_error)
     }
 
-    /// The body of a successful response. `secrets` are those in the request, which an error response may repeat.
+    /// Sends a request, and returns the body of a successful response. `secrets` lists the secrets in the request. They
+    /// are redacted from an error response, which may repeat them.
     pub(super) async fn text(&self, request: &HttpRequest, secrets: &[&str]) -> Result<String> {
         let host = request.uri().host().unwrap_or_default();
-        let sent = send_with_retries(&self.0, request).await;
-        let TextResponse { status, body } =
-            sent.map_err(|source| SetupError::Unreachable { host: host.to_owned(), source })?;
+        let TextResponse { status, mut body } = send_with_retries(&self.0, request)
+            .await
+            .map_err(|source| SetupError::Unreachable { host: host.to_owned(), source })?;
         if status.is_success() {
             return Ok(body);
         }
 
-        let secrets = secrets.iter().filter(|secret| !secret.is_empty());
-        let body = secrets.fold(body, |body, secret| body.replace(secret, "…"));
+        for secret in secrets.iter().filter(|secret| !secret.is_empty()) {
+            body = body.replace(secret, "…");
+        }
         Err(SetupError::Refused { host: host.to_owned(), status, reason: response_reason(status, &body) })
     }
 
@@ -82,6 +85,7 @@ pub(super) fn form_request(url: &str, fields: &[(&str, &str)]) -> Result<HttpReq
     with_body(Request::post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded"), body)
 }
 
+/// Completes a request with its body. Fails if a header is invalid, or the URL is not one for HTTP or HTTPS.
 pub(super) fn with_body(request: Builder, body: String) -> Result<HttpRequest> {
     let request: HttpRequest = request.body(body.into()).map_err(|error| format!("invalid URL or token: {error}"))?;
     match request.uri().scheme_str() {
@@ -99,7 +103,8 @@ pub(super) fn checked_token(token: &str) -> Result<String> {
     }
 }
 
-/// Parses JSON with errors that show none of the text. serde_json's own errors quote it.
+/// Parses JSON with secrets. Unlike serde_json's errors, the error does not quote the text. It is a phrase that
+/// completes a sentence such as "the response has …".
 pub(super) fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_json::from_str(text).map_err(|error| {
         let message = error.to_string();

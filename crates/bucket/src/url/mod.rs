@@ -21,7 +21,7 @@ use super::credentials::rights::StoreUser;
 use super::credentials::{CredentialChain, Variables, terraform};
 use super::{AwsIdentity, Bucket, ReadError, azure, google, s3, setup_error};
 
-/// What is wrong with a cluster URL, or why its store cannot be used: one sentence that says where and what to do.
+/// A cluster URL is invalid, or its store cannot be used. The reason is one sentence that includes the remedy.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{url}: {reason}")]
 pub struct UrlError {
@@ -34,7 +34,7 @@ pub struct UrlError {
 /// Why a store cannot be opened.
 #[derive(Debug)]
 pub(super) enum OpenError {
-    /// The bucket or folder is not there; it may still be made.
+    /// The bucket or folder does not exist or cannot be reached. A later attempt may succeed.
     Missing(String),
     Permanent(String),
 }
@@ -51,6 +51,7 @@ pub struct ClusterUrl {
     text: String,
     location: StoreLocation,
     prefix: Path,
+    /// The profile or role that a client falls back to if the standard credentials do not work.
     aws: Option<Arc<AwsIdentity>>,
 }
 
@@ -75,8 +76,8 @@ impl ClusterUrl {
         Self { aws, ..self }
     }
 
-    /// Prepares the store for a broker, with the standard credentials. Makes nothing there, except for a probe object when
-    /// the credentials' files change.
+    /// Prepares the store for a broker, with the standard credentials. This creates no object. Only when the
+    /// credentials' files change later is a probe object written, to test the new credentials.
     pub async fn open(&self) -> Result<Bucket, UrlError> {
         self.open_with(&Variables::of_process(), CredentialChain::Standard(StoreUser::Broker)).await
     }
@@ -88,30 +89,33 @@ impl ClusterUrl {
     }
 
     pub(super) async fn open_as_client_with(&self, name: &str, variables: &Variables) -> Result<Bucket, UrlError> {
-        let standard = self.open_with(variables, CredentialChain::Standard(StoreUser::Client)).await;
+        let standard_result = self.open_with(variables, CredentialChain::Standard(StoreUser::Client)).await;
         if !self.has_terraform_credentials(variables) {
-            return standard;
+            return standard_result;
         }
 
-        // The standard credentials may still work later: a new permission takes a while to apply.
-        let (before, transient) = match standard {
+        let standard_error = match standard_result {
             Ok(bucket) => match bucket.text(name).await {
                 Err(ReadError::Denied(reason) | ReadError::Failed(reason)) => {
-                    (format!("the standard credentials cannot read {name}: {reason}"), true)
+                    // The error is transient, because a new permission takes a while to apply.
+                    self.transient_error(format!("the standard credentials cannot read {name}: {reason}"))
                 }
-                _ => return Ok(bucket),
+                // These results all show that the standard credentials have access.
+                Ok(_) | Err(ReadError::Missing | ReadError::Unusable(_)) => return Ok(bucket),
             },
+            // The bucket is missing or unreachable, so other credentials would not help.
             Err(error) if error.transient => return Err(error),
-            Err(error) => (error.reason, false),
+            Err(error) => error,
         };
 
-        self.open_with(variables, CredentialChain::Terraform).await.map_err(|error| {
-            if error.reason == before {
-                error
-            } else {
-                self.error(format!("{}. Before that: {before}", error.reason), transient)
+        match self.open_with(variables, CredentialChain::Terraform).await {
+            Ok(bucket) => Ok(bucket),
+            Err(terraform_error) if terraform_error.reason == standard_error.reason => Err(terraform_error),
+            Err(terraform_error) => {
+                let reason = format!("{}. Before that: {}", terraform_error.reason, standard_error.reason);
+                Err(UrlError { reason, ..standard_error })
             }
-        })
+        }
     }
 
     fn has_terraform_credentials(&self, variables: &Variables) -> bool {
@@ -124,8 +128,27 @@ impl ClusterUrl {
     }
 
     pub(super) async fn open_with(&self, variables: &Variables, chain: CredentialChain) -> Result<Bucket, UrlError> {
-        let variables = &self.own_variables(variables)?;
-        let store: Result<Arc<dyn ObjectStore>, OpenError> = match &self.location {
+        let variables = self.own_variables(variables)?;
+        let store = self.open_store(&variables, chain).await.map_err(|error| match error {
+            OpenError::Missing(reason) => self.transient_error(reason),
+            OpenError::Permanent(reason) => match self.env_prefix() {
+                Some(prefix) => {
+                    self.permanent_error(format!("{reason}; this URL reads {prefix}AWS_… in place of AWS_…"))
+                }
+                None => self.permanent_error(reason),
+            },
+        })?;
+
+        let local = matches!(self.location, StoreLocation::File { .. });
+        Ok(Bucket { store, prefix: self.prefix.clone(), url: self.text.clone(), local })
+    }
+
+    async fn open_store(
+        &self,
+        variables: &Variables,
+        chain: CredentialChain,
+    ) -> Result<Arc<dyn ObjectStore>, OpenError> {
+        match &self.location {
             StoreLocation::S3 { bucket, region, endpoint, .. } => {
                 let (user, identity) = match chain {
                     CredentialChain::Standard(user) => (user, None),
@@ -139,8 +162,9 @@ impl ClusterUrl {
                     variables,
                     user,
                     identity,
-                );
-                builder.await.and_then(|builder| Ok(s3::open(builder, &self.prefix, variables)?))
+                )
+                .await?;
+                Ok(s3::open(builder, &self.prefix, variables)?)
             }
             StoreLocation::Azure { account, container, endpoint } => {
                 azure::open(account, container, endpoint.as_deref(), &self.prefix, variables, chain).await
@@ -149,17 +173,7 @@ impl ClusterUrl {
                 google::open(bucket, endpoint.as_deref(), &self.prefix, variables, chain).await
             }
             StoreLocation::File { path } => open_folder(path),
-        };
-
-        let store = store.map_err(|error| match error {
-            OpenError::Missing(reason) => self.error(reason, true),
-            OpenError::Permanent(reason) => match self.env_prefix() {
-                Some(prefix) => self.error(format!("{reason}; this URL reads {prefix}AWS_… in place of AWS_…"), false),
-                None => self.error(reason, false),
-            },
-        })?;
-        let local = matches!(self.location, StoreLocation::File { .. });
-        Ok(Bucket { store, prefix: self.prefix.clone(), url: self.text.clone(), local })
+        }
     }
 
     fn env_prefix(&self) -> Option<&str> {
@@ -169,25 +183,29 @@ impl ClusterUrl {
         }
     }
 
-    /// The variables as this URL's store sees them.
+    /// Applies this URL's `env_prefix` to the variables, if it has one.
     fn own_variables(&self, variables: &Variables) -> Result<Variables, UrlError> {
         match self.env_prefix() {
-            Some(prefix) => variables.with_aws_prefix(prefix).map_err(|error| self.error(error.to_string(), false)),
+            Some(prefix) => variables.with_aws_prefix(prefix).map_err(|error| self.permanent_error(error.to_string())),
             None => Ok(variables.clone()),
         }
     }
 
-    /// Prepares copies from `source` to `target`, the bucket of this URL, if one service has both.
+    /// Prepares server-side copies from `source` to `target`, which is the opened bucket of this URL. Returns `None` if
+    /// the store cannot make them, such as when the buckets are in different services.
     pub async fn copier(&self, target: &Bucket, source: &Self) -> Option<StoreCopier> {
         use StoreLocation::{Azure, Google, S3};
 
-        // A store copies with one identity. Other variables may also name another service, which has a bucket of the same name.
+        // Different prefixes mean different credentials, but a copy is one request with one identity. They may also
+        // mean different services, and the target's service could have an unrelated bucket with the source's name.
         if self.env_prefix() != source.env_prefix() {
             return None;
         }
 
-        let source = match (&source.location, &self.location) {
-            (S3 { bucket: from, endpoint: other, .. }, S3 { bucket, region, endpoint, .. }) if endpoint == other => {
+        match (&source.location, &self.location) {
+            (S3 { bucket: source_bucket, endpoint: source_endpoint, .. }, S3 { bucket, region, endpoint, .. })
+                if endpoint == source_endpoint =>
+            {
                 let variables = self.own_variables(&Variables::of_process()).ok()?;
                 let builder = s3::configure(
                     bucket,
@@ -197,29 +215,40 @@ impl ClusterUrl {
                     &variables,
                     StoreUser::Client,
                     None,
-                );
-                return Some(StoreCopier { store: s3::open_copier(builder.await.ok()?, from)?, source: None });
+                )
+                .await
+                .ok()?;
+                let store = s3::open_copier(builder, source_bucket)?;
+                Some(StoreCopier { store, source: None })
             }
-            (Google { bucket, endpoint: other }, Google { endpoint, .. }) if endpoint == other => {
-                CopySource { header: GOOGLE_HEADER, value: bucket.clone() }
+            (Google { bucket: source_bucket, endpoint: source_endpoint }, Google { endpoint, .. })
+                if endpoint == source_endpoint =>
+            {
+                let copy_source = CopySource { header: GOOGLE_HEADER, value: source_bucket.clone() };
+                Some(StoreCopier { store: target.store.clone(), source: Some(copy_source) })
             }
-            (Azure { account, container, endpoint: None }, Azure { endpoint: None, .. }) => CopySource {
-                header: AZURE_HEADER,
-                value: format!("https://{account}.blob.core.windows.net/{container}"),
-            },
-            _ => return None,
-        };
-        Some(StoreCopier { store: target.store.clone(), source: Some(source) })
+            (Azure { account, container, endpoint: None }, Azure { endpoint: None, .. }) => {
+                let source_url = format!("https://{account}.blob.core.windows.net/{container}");
+                let copy_source = CopySource { header: AZURE_HEADER, value: source_url };
+                Some(StoreCopier { store: target.store.clone(), source: Some(copy_source) })
+            }
+            _ => None,
+        }
     }
 
     /// Creates the folder of `file:///path` if it is missing, with access for the broker's user only. Buckets have to exist.
     pub fn make_folder(&self) -> Result<(), UrlError> {
         let StoreLocation::File { path } = &self.location else { return Ok(()) };
-        create_private_folder(path).map_err(|error| self.error(format!("the folder cannot be created: {error}"), false))
+        create_private_folder(path)
+            .map_err(|error| self.permanent_error(format!("the folder cannot be created: {error}")))
     }
 
-    fn error(&self, reason: String, transient: bool) -> UrlError {
-        UrlError { url: self.text.clone(), reason, transient }
+    fn transient_error(&self, reason: String) -> UrlError {
+        UrlError { url: self.text.clone(), reason, transient: true }
+    }
+
+    fn permanent_error(&self, reason: String) -> UrlError {
+        UrlError { url: self.text.clone(), reason, transient: false }
     }
 }
 
@@ -229,7 +258,7 @@ fn create_private_folder(path: &std::path::Path) -> io::Result<()> {
     }
     match std::fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        created => created,
+        result => result,
     }
 }
 

@@ -24,7 +24,7 @@ impl FromStr for ClusterUrl {
     }
 }
 
-/// A URL that is refused must not show a password before its host, or a signature behind its `?`, in a log.
+/// Makes a refused URL safe to log: hides a password before its host, and a query that may contain a signature.
 pub(super) fn redact_secrets(text: &str) -> String {
     let Some((address, query)) = text.split_once('?') else { return redact_user(text) };
     let has_only_known_options =
@@ -54,6 +54,7 @@ fn describe_malformed(text: &str) -> &'static str {
     }
 }
 
+/// Returns the store that the URL names, and the prefix of the cluster's objects in it.
 fn parse(text: &str) -> Result<(StoreLocation, Path), &'static str> {
     let url = Url::parse(text).map_err(|_| describe_malformed(text))?;
     if !url.username().is_empty() || url.password().is_some() {
@@ -69,32 +70,48 @@ fn parse(text: &str) -> Result<(StoreLocation, Path), &'static str> {
     let host = url.host_str().unwrap_or_default().to_owned();
     let path = url.path().trim_matches('/');
     match url.scheme() {
-        "s3" if host.is_empty() => Err("the bucket is missing; write s3://bucket/prefix"),
-        "s3" => {
-            let UrlOptions { region, endpoint, env_prefix } = options;
-            Ok((StoreLocation::S3 { bucket: host, region, endpoint, env_prefix }, parse_prefix(path)?))
-        }
+        "s3" => parse_s3(host, path, options),
         _ if options.region.is_some() => Err("only s3:// has a region; leave it out"),
         _ if options.env_prefix.is_some() => Err("only s3:// has an env_prefix; leave it out"),
-        "gs" if host.is_empty() => Err("the bucket is missing; write gs://bucket/prefix"),
-        "gs" => Ok((StoreLocation::Google { bucket: host, endpoint: options.endpoint }, parse_prefix(path)?)),
-        "az" => {
-            let (container, prefix) = path.split_once('/').unwrap_or((path, ""));
-            if host.is_empty() || container.is_empty() {
-                return Err("the account or the container is missing; write az://account/container/prefix");
-            }
-            let location =
-                StoreLocation::Azure { account: host, container: container.to_owned(), endpoint: options.endpoint };
-            Ok((location, parse_prefix(prefix)?))
-        }
+        "gs" => parse_google(host, path, options),
+        "az" => parse_azure(host, path, options),
         "file" if options.endpoint.is_some() => Err("file:// has no endpoint; leave it out"),
-        "file" if host.is_empty() && !path.is_empty() => {
-            let path = url.to_file_path().map_err(|()| "the path is not absolute; write file:///path")?;
-            Ok((StoreLocation::File { path }, Path::default()))
-        }
-        "file" => Err(THREE_SLASHES),
+        "file" if !host.is_empty() || path.is_empty() => Err(THREE_SLASHES),
+        "file" => parse_file(&url),
         _ => Err(SCHEMES),
     }
+}
+
+fn parse_s3(bucket: String, path: &str, options: UrlOptions) -> Result<(StoreLocation, Path), &'static str> {
+    if bucket.is_empty() {
+        return Err("the bucket is missing; write s3://bucket/prefix");
+    }
+
+    let UrlOptions { region, endpoint, env_prefix } = options;
+    Ok((StoreLocation::S3 { bucket, region, endpoint, env_prefix }, parse_prefix(path)?))
+}
+
+fn parse_google(bucket: String, path: &str, options: UrlOptions) -> Result<(StoreLocation, Path), &'static str> {
+    if bucket.is_empty() {
+        return Err("the bucket is missing; write gs://bucket/prefix");
+    }
+    Ok((StoreLocation::Google { bucket, endpoint: options.endpoint }, parse_prefix(path)?))
+}
+
+fn parse_azure(account: String, path: &str, options: UrlOptions) -> Result<(StoreLocation, Path), &'static str> {
+    let (container, prefix) = path.split_once('/').unwrap_or((path, ""));
+    if account.is_empty() || container.is_empty() {
+        return Err("the account or the container is missing; write az://account/container/prefix");
+    }
+
+    let location = StoreLocation::Azure { account, container: container.to_owned(), endpoint: options.endpoint };
+    Ok((location, parse_prefix(prefix)?))
+}
+
+/// The whole path names the store, so the prefix is empty.
+fn parse_file(url: &Url) -> Result<(StoreLocation, Path), &'static str> {
+    let path = url.to_file_path().map_err(|()| "the path is not absolute; write file:///path")?;
+    Ok((StoreLocation::File { path }, Path::default()))
 }
 
 fn parse_prefix(path: &str) -> Result<Path, &'static str> {
@@ -118,9 +135,10 @@ impl UrlOptions {
                 "env_prefix" => &mut options.env_prefix,
                 _ => return Err("the only supported query parameters are region, endpoint and env_prefix"),
             };
-            if value.is_empty() || option.replace(value.into_owned()).is_some() {
+            if value.is_empty() || option.is_some() {
                 return Err("a query parameter is empty or repeated");
             }
+            *option = Some(value.into_owned());
         }
 
         if options.endpoint.as_deref().is_some_and(|endpoint| !is_endpoint(endpoint)) {
@@ -142,7 +160,8 @@ fn is_endpoint(text: &str) -> bool {
     matches!(url.scheme(), "http" | "https") && url.has_host() && !has_credentials && !has_suffix
 }
 
-/// No key has this form, so one that was pasted here by mistake does not reach a log.
+/// Whether the text has a form such as `BACKUP_`. The prefix appears in messages, so the form is strict enough to
+/// refuse an access key that was pasted here by mistake.
 fn is_env_prefix(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_uppercase())
         && text.ends_with('_')

@@ -1,12 +1,16 @@
-//! `lockgate backup restore-topic`: reads a topic from a restore point, and produces it into a new one.
+//! `lockgate backup restore-topic`: reads a topic from a restore point, and produces its records into a new topic.
 //!
-//! Invariant: the n-th committed record of a partition gets the offset n and the sequence number n, and all runs share
-//! one producer id. So the new topic's end offsets say where to continue, and brokers refuse what another run has sent
-//! already. The *marker* is a note in the new topic's configs, by which a later run finds the point and the producer id.
+//! An interrupted restore continues when the command is run again. Two things make that possible:
+//!
+//! - The first run stores a *marker* in the new topic's configs. It identifies the restore point, and has the producer
+//!   id that all runs use.
+//! - The n-th committed record of a partition always gets the offset n and the sequence number n. So the new topic's
+//!   end offsets say where to continue, and brokers refuse records that another run has sent already.
 
 mod partition;
 mod target;
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -29,47 +33,42 @@ const MAX_PARALLEL_PARTITIONS: usize = 64;
 /// How long a request is repeated. It is the `delivery.timeout.ms` of Kafka's producer, and outlasts a failover.
 const RETRY_TIME: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How many other points are searched for a topic that the chosen one lacks. A cluster has no more.
+/// How many other points are searched for a topic that the chosen one lacks. A cluster never has more points than this.
 const SEARCHED_POINTS: usize = 100;
 
+/// A partition that was opened in the restore point, and the report for its result.
+struct PartitionJob<'a> {
+    partition: SourcePartition,
+    report: &'a mut RestoredPartition,
+}
+
 pub(super) async fn run(restore: &TopicRestore) -> CliResult<TopicRestoreReport> {
-    let from = open_points(&restore.transfer.from).await?;
-    let marker = Marker::read(restore).await?;
-    let point = choose_point(restore, &from, marker).await?;
-    let source = match PointTopic::open(&from, &point, &restore.topic).await.map_err(failed)? {
+    let point_store = open_points(&restore.transfer.from).await?;
+    let existing_marker = Marker::read(restore).await?;
+    let point = choose_point(restore, &point_store, existing_marker).await?;
+    let source = match PointTopic::open(&point_store, &point, &restore.topic).await.map_err(failed)? {
         Some(source) if !source.is_empty() => source,
-        _ => return Err(CliError::Text(explain_absence(restore, &from, &point).await?)),
+        _ => return Err(CliError::Text(explain_absence(restore, &point_store, &point).await?)),
     };
 
     let mut reports = Vec::new();
-    let mut readable = Vec::new();
     for index in 0..source.topic.partitions {
         reports.push(RestoredPartition { partition: index, ..RestoredPartition::default() });
     }
-    for report in &mut reports {
-        match source.partition(report.partition).await {
-            Ok(partition) => {
-                report.start_offset = partition.stored.log_start;
-                report.end_offset = partition.stored.end();
-                restore.transfer.progress.send_modify(|progress| progress.total_bytes += partition.stored.bytes());
-                readable.push((partition, report));
-            }
-            Err(error) => report.error = Some(failed(error).to_string()),
-        }
-    }
+    let jobs = open_partitions(restore, &source, &mut reports).await;
 
-    let marker = match marker {
+    let marker = match existing_marker {
         Some(marker) => marker,
         None => Marker::create_topic(restore, &point, source.topic.partitions).await?,
     };
     if !restore.dry_run {
         eprintln!("Restoring {} from the point {} into {}.", restore.topic, point.id, restore.new_topic);
         let target = TargetTopic::open(restore, marker).await?;
-        restore_partitions(&target, &source, readable).await;
+        restore_partitions(&target, &source, jobs).await;
     }
 
     Ok(TopicRestoreReport {
-        point: from.status(&point),
+        point: point_store.status(&point),
         topic: restore.topic.clone(),
         new_topic: restore.new_topic.clone(),
         original_configs: source.topic.configs.clone(),
@@ -77,77 +76,114 @@ pub(super) async fn run(restore: &TopicRestore) -> CliResult<TopicRestoreReport>
     })
 }
 
-/// Restores as many partitions at a time as the memory allows. Each one's result goes into its report.
-async fn restore_partitions(
-    target: &TargetTopic<'_>,
+/// Opens the partition of each report, and adds its size to the progress total. A partition that cannot be opened gets
+/// an error in its report instead of a job.
+async fn open_partitions<'a>(
+    restore: &TopicRestore,
     source: &PointTopic,
-    partitions: Vec<(SourcePartition, &mut RestoredPartition)>,
-) {
-    let restore = target.restore;
-    let waiting = Mutex::new(partitions.into_iter());
+    reports: &'a mut [RestoredPartition],
+) -> Vec<PartitionJob<'a>> {
+    let mut jobs = Vec::new();
+    for report in reports {
+        match source.partition(report.partition).await {
+            Ok(partition) => {
+                report.start_offset = partition.stored.log_start;
+                report.end_offset = partition.stored.end();
+                restore.transfer.progress.send_modify(|progress| progress.total_bytes += partition.stored.bytes());
+                jobs.push(PartitionJob { partition, report });
+            }
+            Err(error) => report.error = Some(failed(error).to_string()),
+        }
+    }
+    jobs
+}
+
+/// Restores as many partitions at a time as the memory allows. Each one's result goes into its report.
+async fn restore_partitions(target: &TargetTopic<'_>, source: &PointTopic, jobs: Vec<PartitionJob<'_>>) {
+    let queue = Mutex::new(VecDeque::from(jobs));
+    let worker_count = (target.restore.transfer.memory_mib / PARTITION_MIB).min(MAX_PARALLEL_PARTITIONS);
 
     let mut workers = Vec::new();
-    for _ in 0..(restore.transfer.memory_mib / PARTITION_MIB).min(MAX_PARALLEL_PARTITIONS) {
-        workers.push(async {
-            // A connection carries one request at a time.
-            let admin = Admin::new(restore.admin.profile().clone());
-            loop {
-                let Some((partition, report)) = waiting.lock().next() else { break };
-                if let Err(error) = PartitionRestore::new(&admin, target, &partition, report).run(source).await {
-                    report.error = Some(error.to_string());
-                }
-            }
-        });
+    for _ in 0..worker_count {
+        workers.push(run_worker(target, source, &queue));
     }
     join_all(workers).await;
 }
 
-/// A repeated command continues with the point that it began with, although there may be newer ones by now.
-async fn choose_point(restore: &TopicRestore, from: &PointStore, marker: Option<Marker>) -> CliResult<RestorePoint> {
-    let id = restore.transfer.id.as_deref();
-    let Some(marker) = marker else { return from.choose(id).await.map_err(failed) };
+/// Restores one partition after another, until the queue is empty.
+async fn run_worker(target: &TargetTopic<'_>, source: &PointTopic, queue: &Mutex<VecDeque<PartitionJob<'_>>>) {
+    // Each worker has its own client, because a connection carries only one request at a time.
+    let admin = Admin::new(target.restore.admin.profile().clone());
+    loop {
+        let Some(PartitionJob { partition, report }) = queue.lock().pop_front() else { break };
+        if let Err(error) = PartitionRestore::new(&admin, target, &partition, report).run(source).await {
+            report.error = Some(error.to_string());
+        }
+    }
+}
+
+/// Chooses the point to restore from. If an earlier run has left a marker, that is the point that the run began with,
+/// although there may be newer ones by now.
+async fn choose_point(
+    restore: &TopicRestore,
+    point_store: &PointStore,
+    marker: Option<Marker>,
+) -> CliResult<RestorePoint> {
+    let requested_id = restore.transfer.id.as_deref();
+    let Some(marker) = marker else { return point_store.choose(requested_id).await.map_err(failed) };
 
     // The points are sorted from the oldest to the newest.
-    let mut points = from.read_valid().await.map_err(failed)?.into_iter();
-    let begun_from = points.find(|point| marker.is_of(point, &restore.topic) && id.is_none_or(|id| id == point.id));
-    let newest_after_it = points.next_back();
+    let mut points = point_store.read_valid().await.map_err(failed)?;
+    let marked_index = points
+        .iter()
+        .position(|point| marker.is_of(point, &restore.topic) && requested_id.is_none_or(|id| id == point.id));
+    let Some(marked_index) = marked_index else {
+        return Err(CliError::Text(format!(
+            "The topic {} exists, and was restored from another topic or point; choose a new name with --as.",
+            restore.new_topic
+        )));
+    };
 
-    if let Some(point) = begun_from {
-        if id.is_none()
-            && let Some(newest) = newest_after_it
-        {
-            eprintln!(
-                "warning: {} was begun from the point {}. To restore the newer {}, choose a new name with --as.",
-                restore.new_topic, point.id, newest.id
-            );
-        }
-        return Ok(point);
+    let newer_points = &points[marked_index + 1..];
+    if requested_id.is_none()
+        && let Some(newest_point) = newer_points.last()
+    {
+        eprintln!(
+            "warning: {} was begun from the point {}. To restore the newer {}, choose a new name with --as.",
+            restore.new_topic, points[marked_index].id, newest_point.id
+        );
     }
-
-    Err(CliError::Text(format!(
-        "The topic {} exists, and was restored from another topic or point; choose a new name with --as.",
-        restore.new_topic
-    )))
+    Ok(points.remove(marked_index))
 }
 
-/// Says that the point has nothing of the topic, and names the newest one that has.
-async fn explain_absence(restore: &TopicRestore, from: &PointStore, chosen: &RestorePoint) -> CliResult<String> {
-    let absent = format!("The restore point {} has no records of a topic {}", chosen.id, restore.topic);
-    let mut others = from.read_valid().await.map_err(failed)?;
-    others.retain(|other| other.id != chosen.id);
+/// The error message for a point without records of the topic. It names the newest point that has some.
+async fn explain_absence(
+    restore: &TopicRestore,
+    point_store: &PointStore,
+    chosen_point: &RestorePoint,
+) -> CliResult<String> {
+    let problem = format!("The restore point {} has no records of a topic {}", chosen_point.id, restore.topic);
+    let mut other_points = point_store.read_valid().await.map_err(failed)?;
+    other_points.retain(|point| point.id != chosen_point.id);
 
-    let mut searched = 0;
-    for point in others.iter().rev().take(SEARCHED_POINTS) {
-        let Ok(found) = PointTopic::open(from, point, &restore.topic).await else { continue };
-        if found.is_some_and(|topic| !topic.is_empty()) {
-            return Ok(format!("{absent}. Use the newest point that has some: `{}`.", restore.command(&point.id)));
+    let mut searched_count = 0;
+    for point in other_points.iter().rev().take(SEARCHED_POINTS) {
+        let Ok(topic) = PointTopic::open(point_store, point, &restore.topic).await else {
+            // A point that cannot be read does not count as searched.
+            continue;
+        };
+        if topic.is_some_and(|topic| !topic.is_empty()) {
+            return Ok(format!("{problem}. Use the newest point that has some: `{}`.", restore.command(&point.id)));
         }
-        searched += 1;
+        searched_count += 1;
     }
-    Ok(format!("{absent}. None were found in {searched} of {} other points; check the name and --from.", others.len()))
+    Ok(format!(
+        "{problem}. None were found in {searched_count} of {} other points; check the name and --from.",
+        other_points.len()
+    ))
 }
 
-/// Repeats a request while waiting may help.
+/// Retries a request after transient errors, for up to [`RETRY_TIME`].
 async fn retry<T>(mut request: impl AsyncFnMut() -> lockgate_client::Result<T>) -> lockgate_client::Result<T> {
     let began = Instant::now();
     loop {
@@ -158,7 +194,7 @@ async fn retry<T>(mut request: impl AsyncFnMut() -> lockgate_client::Result<T>) 
     }
 }
 
-/// The result of a request about one item.
+/// Extracts the single result from the response to a request that named one topic or partition.
 fn only<K, T>(results: impl IntoIterator<Item = (K, lockgate_client::Result<T>)>) -> lockgate_client::Result<T> {
     match results.into_iter().next() {
         Some((_, result)) => result,

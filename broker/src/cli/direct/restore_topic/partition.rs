@@ -1,4 +1,9 @@
-//! Restores one partition, and compares the result with the point.
+//! Restores one partition from a restore point (the *source*) into the new topic.
+//!
+//! Every run reads the source from its start and counts the committed records. The new topic's end offset,
+//! `restored_before`, says how many of them earlier runs have restored. These are skipped, except that the last one is
+//! compared with the new topic. The remaining records are packed into new batches and produced. At the end, the new
+//! topic must have exactly the counted number of records.
 
 use std::slice;
 
@@ -15,7 +20,7 @@ use lockgate_log::store::committed::BatchBuilder;
 use super::target::TargetTopic;
 use super::{RETRY_PAUSE, failed, only, retry};
 
-/// How often a batch is sent again that is refused as too large, since a leader applies a raised limit a moment later.
+/// How often a batch that is refused as too large is retried. A raised size limit takes a moment to reach the leader.
 const SIZE_RETRIES: usize = 20;
 
 pub(super) struct PartitionRestore<'a> {
@@ -23,11 +28,13 @@ pub(super) struct PartitionRestore<'a> {
     target: &'a TargetTopic<'a>,
     source: &'a SourcePartition,
     report: &'a mut RestoredPartition,
+    /// The partition of the new topic.
     partition: TopicPartition,
     leader: PartitionLeader,
     /// The number of committed records that were read so far, including those in `batch`. It is also the offset that the
     /// next record gets in the new topic.
     count: i64,
+    /// The records that were read and are not sent yet.
     batch: BatchBuilder,
 }
 
@@ -49,26 +56,26 @@ impl<'a> PartitionRestore<'a> {
 
         // The next batches are read while the current ones are sent.
         let mut reader = topic.read(self.source);
-        let mut next = reader.next_batches().await;
-        while let Ok(Some(batches)) = next {
-            let (read, added) = tokio::join!(reader.next_batches(), self.add_batches(&batches));
-            added?;
-            next = read;
+        let mut read_result = reader.next_batches().await;
+        while let Ok(Some(batches)) = read_result {
+            let (next_read_result, add_result) = tokio::join!(reader.next_batches(), self.add_batches(&batches));
+            add_result?;
+            read_result = next_read_result;
         }
 
         // The last batch is sent even after a failed read, to save the records before a damaged object.
         self.send().await?;
-        if let Err(error) = next {
+        if let Err(error) = read_result {
             return Err(CliError::Text(format!("stopped after {} records: {}", self.count, failed(error))));
         }
         self.report.records = Some(self.count);
 
-        let end = self.offset(OffsetSpec::Latest).await?;
-        if end != self.count {
-            return Err(self.changed(&format!("it has {end} records instead of {}", self.count)));
+        let end_offset = self.offset(OffsetSpec::Latest).await?;
+        if end_offset != self.count {
+            return Err(self.changed(&format!("it has {end_offset} records instead of {}", self.count)));
         }
         self.check_log_start().await?;
-        self.report.restored = Some(end);
+        self.report.restored = Some(end_offset);
         Ok(())
     }
 
@@ -83,6 +90,7 @@ impl<'a> PartitionRestore<'a> {
         Ok(())
     }
 
+    /// Counts the committed records of one source batch, and restores those that the new topic lacks.
     async fn add_records(&mut self, header: &BatchHeader, batch: &[u8]) -> CliResult {
         let log_start = self.source.stored.log_start;
         let restored_before = self.report.restored_before;
@@ -92,26 +100,26 @@ impl<'a> PartitionRestore<'a> {
             return Ok(());
         }
 
-        // A batch that an earlier run has restored is only counted. The batch with the last restored record is still
-        // read, so that this record can be compared.
-        if header.base_offset >= log_start && self.count + batch_records < restored_before {
+        // A batch that an earlier run has restored is counted without decoding it. That is not possible if some of its
+        // records are deleted, or if it has the last restored record, which has to be compared.
+        let has_no_deleted_records = header.base_offset >= log_start;
+        let ends_before_last_restored_record = self.count + batch_records < restored_before;
+        if has_no_deleted_records && ends_before_last_restored_record {
             self.count += batch_records;
             return Ok(());
         }
 
         let mut buffer = Vec::new();
-        let plain = records::plain(header, batch, &mut buffer).map_err(unreadable)?;
-        for record in records::views(plain, header.count) {
+        let uncompressed_records = records::plain(header, batch, &mut buffer).map_err(unreadable)?;
+        for record in records::views(uncompressed_records, header.count) {
             let record = record.map_err(unreadable)?;
-            if header.offset(record.offset_delta) < log_start {
+            let is_deleted = header.offset(record.offset_delta) < log_start;
+            if is_deleted {
                 continue;
             }
 
             if self.count >= restored_before {
-                // If the record does not fit, the full batch is sent and a new one begins.
-                while !self.batch.try_add(header, &record, self.target.batch_bytes) {
-                    self.send().await?;
-                }
+                self.queue_record(header, &record).await?;
             } else if self.count + 1 == restored_before {
                 self.compare_last(header, &record).await?;
             }
@@ -120,22 +128,34 @@ impl<'a> PartitionRestore<'a> {
         Ok(())
     }
 
-    /// Checks that the new topic ends with this record. Any record of another producer would have displaced it.
-    async fn compare_last(&mut self, source: &BatchHeader, expected: &RecordView<'_>) -> CliResult {
+    /// Adds a record to the outgoing batch. If it does not fit, that batch is sent first.
+    async fn queue_record(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> CliResult {
+        loop {
+            let was_added = self.batch.try_add(header, record, self.target.batch_bytes);
+            if was_added {
+                return Ok(());
+            }
+            self.send().await?;
+        }
+    }
+
+    /// Checks that the new topic ends with this source record. If another producer has written to the topic, a
+    /// different record is at that offset.
+    async fn compare_last(&mut self, source_header: &BatchHeader, source_record: &RecordView<'_>) -> CliResult {
         let offset = self.count;
-        let fetched = retry(async || self.leader.fetch(offset).await).await?;
-        let header = BatchHeader::parse(&fetched).map_err(unreadable)?;
-        let batch = fetched.get(..header.total_len()).unwrap_or(&fetched);
+        let fetched_batches = retry(async || self.leader.fetch(offset).await).await?;
+        let header = BatchHeader::parse(&fetched_batches).map_err(unreadable)?;
+        let first_batch = fetched_batches.get(..header.total_len()).unwrap_or(&fetched_batches);
 
         let mut buffer = Vec::new();
-        let plain = records::plain(&header, batch, &mut buffer).map_err(unreadable)?;
-        for found in records::views(plain, header.count) {
-            let found = found.map_err(unreadable)?;
-            if header.offset(found.offset_delta) == offset
-                && header.timestamp(found.timestamp_delta) == source.timestamp(expected.timestamp_delta)
-                && found.key == expected.key
-                && found.value == expected.value
-                && found.headers == expected.headers
+        let uncompressed_records = records::plain(&header, first_batch, &mut buffer).map_err(unreadable)?;
+        for record in records::views(uncompressed_records, header.count) {
+            let record = record.map_err(unreadable)?;
+            if header.offset(record.offset_delta) == offset
+                && header.timestamp(record.timestamp_delta) == source_header.timestamp(source_record.timestamp_delta)
+                && record.key == source_record.key
+                && record.value == source_record.value
+                && record.headers == source_record.headers
             {
                 return Ok(());
             }
@@ -143,19 +163,32 @@ impl<'a> PartitionRestore<'a> {
         Err(self.changed(&format!("its record at offset {offset} is not the point's")))
     }
 
+    /// Sends the outgoing batch, if it has records, and begins a new one.
     async fn send(&mut self) -> CliResult {
-        let batch = std::mem::take(&mut self.batch);
-        if batch.count() == 0 {
+        let builder = std::mem::take(&mut self.batch);
+        if builder.count() == 0 {
             return Ok(());
         }
-        let expected = self.count - i64::from(batch.count());
-        let batch = Bytes::from(batch.finish(self.target.producer_id, expected).map_err(unreadable)?);
-        self.target.allow_batch(batch.len()).await?;
 
+        // The offset of the batch's first record is also its sequence number.
+        let expected_offset = self.count - i64::from(builder.count());
+        let batch = Bytes::from(builder.finish(self.target.producer_id, expected_offset).map_err(unreadable)?);
+        self.target.allow_batch(batch.len()).await?;
+        let offset = self.produce(batch).await?;
+
+        // A broker acknowledges an old duplicate with a negative offset, which cannot be checked.
+        if offset >= 0 && offset != expected_offset {
+            return Err(self.changed(&format!("a record got the offset {offset} instead of {expected_offset}")));
+        }
+        Ok(())
+    }
+
+    /// Produces a batch with retries, and returns the base offset from the broker's response.
+    async fn produce(&mut self, batch: Bytes) -> CliResult<i64> {
         let mut size_retries = 0;
-        let offset = loop {
+        loop {
             let error = match retry(async || self.leader.produce(batch.clone()).await).await {
-                Ok(offset) => break offset,
+                Ok(offset) => return Ok(offset),
                 Err(error) => error,
             };
             match error.code() {
@@ -166,15 +199,10 @@ impl<'a> PartitionRestore<'a> {
                 _ => return Err(error.into()),
             }
             tokio::time::sleep(RETRY_PAUSE).await;
-        };
-
-        // A broker acknowledges an old duplicate without an offset.
-        if offset >= 0 && offset != expected {
-            return Err(self.changed(&format!("a record got the offset {offset} instead of {expected}")));
         }
-        Ok(())
     }
 
+    /// Fails if records were deleted from the new topic's partition.
     async fn check_log_start(&self) -> CliResult {
         let start = self.offset(OffsetSpec::Earliest).await?;
         if start > 0 {
@@ -183,10 +211,14 @@ impl<'a> PartitionRestore<'a> {
         Ok(())
     }
 
+    /// Asks for the start or end offset of the new topic's partition.
     async fn offset(&self, spec: OffsetSpec) -> CliResult<i64> {
-        Ok(retry(async || only(self.admin.list_offsets(slice::from_ref(&self.partition), spec).await?)).await?)
+        let partitions = slice::from_ref(&self.partition);
+        let offset = retry(async || only(self.admin.list_offsets(partitions, spec).await?)).await?;
+        Ok(offset)
     }
 
+    /// The error for a new topic that another client has changed.
     fn changed(&self, how: &str) -> CliError {
         let topic = &self.partition.topic;
         CliError::Text(format!(

@@ -11,8 +11,8 @@ use tokio::sync::Mutex;
 
 use super::{only, retry};
 
-/// The configs that hold a [`Marker`]. They have no effect, are set in one step with the topic's creation, and brokers
-/// of all releases accept them.
+/// The two topic configs that hold a [`Marker`]. These were chosen because Lockgate ignores their values, brokers of
+/// all releases accept them, and configs are set atomically with the topic's creation.
 const SOURCE_CONFIG: &str = "flush.messages";
 const PRODUCER_CONFIG: &str = "flush.ms";
 /// Each value is stored as `MARKER_BASE` plus a number below `MARKER_VALUES`. To Kafka, such a large value means "never flush".
@@ -23,7 +23,7 @@ const MAX_BYTES_CONFIG: &str = "max.message.bytes";
 /// The most bytes of records that are packed into a batch, unless one record has more.
 const BATCH_BYTES: usize = 900 << 10;
 
-/// Whatever the cluster's defaults are, the new topic accepts each record as it is, and keeps it.
+/// These configs override the cluster's defaults, so that the new topic accepts each record unchanged and keeps it.
 const CONFIGS: [(&str, &str); 9] = [
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
@@ -36,10 +36,10 @@ const CONFIGS: [(&str, &str); 9] = [
     ("confluent.value.schema.validation", "false"),
 ];
 
-/// What a restore notes on the topic that it creates.
+/// A note in the new topic's configs, with which a later run recognizes the topic and continues the restore.
 #[derive(Clone, Copy)]
 pub(super) struct Marker {
-    /// A hash of the point and of the topic's name there.
+    /// A hash that identifies the restore point and the original topic.
     source: i64,
     producer_id: i64,
 }
@@ -48,28 +48,32 @@ impl Marker {
     /// Returns `None` if the new topic does not exist yet. Fails if no restore has created it.
     pub(super) async fn read(restore: &TopicRestore) -> CliResult<Option<Self>> {
         let configs = match describe(restore).await {
+            Ok(configs) => configs,
             Err(error) if error.is_not_found() => return Ok(None),
-            described => described.map_err(|error| refused(restore, &error))?,
+            Err(error) => return Err(refused(restore, &error)),
         };
 
-        let field = |name| {
-            let value = number(&configs, name)?.checked_sub(MARKER_BASE)?;
-            (0..MARKER_VALUES).contains(&value).then_some(value)
-        };
-        match (field(SOURCE_CONFIG), field(PRODUCER_CONFIG)) {
-            (Some(source), Some(producer_id)) => Ok(Some(Self { source, producer_id })),
-            _ => Err(CliError::Text(format!(
+        match Self::from_configs(&configs) {
+            Some(marker) => Ok(Some(marker)),
+            None => Err(CliError::Text(format!(
                 "The topic {} exists, and this command did not create it; choose a new name with --as.",
                 restore.new_topic
             ))),
         }
     }
 
+    fn from_configs(configs: &[ConfigEntry]) -> Option<Self> {
+        let source = marker_value(configs, SOURCE_CONFIG)?;
+        let producer_id = marker_value(configs, PRODUCER_CONFIG)?;
+        Some(Self { source, producer_id })
+    }
+
+    /// Whether the marker was left by a restore of this topic from this point.
     pub(super) fn is_of(self, point: &RestorePoint, topic: &str) -> bool {
         self.source == hash_source(point, topic)
     }
 
-    /// Creates the new topic. A dry run only checks that it could.
+    /// Creates the new topic with a marker, and returns the marker. A dry run only validates the request.
     pub(super) async fn create_topic(restore: &TopicRestore, point: &RestorePoint, partitions: i32) -> CliResult<Self> {
         let source = hash_source(point, &restore.topic);
         let producer_id =
@@ -81,16 +85,23 @@ impl Marker {
         let name = restore.new_topic.clone();
         let topic = NewTopic { name, partitions: Some(partitions), replication_factor: None, configs };
 
-        let created = restore.admin.create_topics(&[topic], restore.dry_run).await;
-        created.and_then(only).map_err(|error| refused(restore, &error))?;
+        let response = restore.admin.create_topics(&[topic], restore.dry_run).await;
+        response.and_then(only).map_err(|error| refused(restore, &error))?;
         Ok(Self { source, producer_id })
     }
 }
 
+/// Decodes one of a marker's two values. Returns `None` if the config is missing or has an ordinary value.
+fn marker_value(configs: &[ConfigEntry], name: &str) -> Option<i64> {
+    let value = number(configs, name)?.checked_sub(MARKER_BASE)?;
+    (0..MARKER_VALUES).contains(&value).then_some(value)
+}
+
+/// Hashes a point and a topic's name to a number below [`MARKER_VALUES`].
 fn hash_source(point: &RestorePoint, topic: &str) -> i64 {
     let hash = digest(&SHA256, format!("{} {:08x} {topic}", point.id, point.origin).as_bytes());
-    let first = hash.as_ref().first_chunk().expect("a SHA-256 has 32 bytes");
-    i64::from_be_bytes(*first).rem_euclid(MARKER_VALUES)
+    let first_eight_bytes = hash.as_ref().first_chunk().expect("a SHA-256 has 32 bytes");
+    i64::from_be_bytes(*first_eight_bytes).rem_euclid(MARKER_VALUES)
 }
 
 pub(super) struct TargetTopic<'a> {
@@ -98,6 +109,7 @@ pub(super) struct TargetTopic<'a> {
     pub(super) producer_id: i64,
     /// How many bytes of records are packed into a batch.
     pub(super) batch_bytes: usize,
+    /// The topic's current limit. It stays locked while it is raised, so that no other worker sets a lower value.
     max_message_bytes: Mutex<usize>,
 }
 
@@ -105,13 +117,13 @@ impl<'a> TargetTopic<'a> {
     pub(super) async fn open(restore: &'a TopicRestore, marker: Marker) -> CliResult<Self> {
         let configs = describe(restore).await.map_err(|error| refused(restore, &error))?;
         let max_bytes = number(&configs, MAX_BYTES_CONFIG).map_or(BATCH_BYTES, |bytes| bytes as usize);
-        // The last tenth is for the header, and for a codec that makes the records larger.
+        // Records get 90% of the topic's limit. The rest is for the batch header, and for a codec that enlarges them.
         let batch_bytes = BATCH_BYTES.min(max_bytes / 10 * 9);
         Ok(Self { restore, producer_id: marker.producer_id, batch_bytes, max_message_bytes: Mutex::new(max_bytes) })
     }
 
     /// Raises the topic's `max.message.bytes` if a batch needs that.
-    /// Copying the original topic's limit would not be enough, because it may have been higher once.
+    /// Copying the original topic's limit would not be enough: its records may date from a time with a higher limit.
     pub(super) async fn allow_batch(&self, bytes: usize) -> CliResult {
         let mut limit = self.max_message_bytes.lock().await;
         if bytes <= *limit {
@@ -122,21 +134,24 @@ impl<'a> TargetTopic<'a> {
             resource: ConfigResource::Topic(self.restore.new_topic.clone()),
             changes: vec![(MAX_BYTES_CONFIG.to_owned(), ConfigChange::Set(bytes.to_string()))],
         }];
-        let validate_only = false;
-        let altered = retry(async || only(self.restore.admin.alter_configs(&alterations, validate_only).await?)).await;
-        altered.map_err(|error| CliError::Text(format!("a record needs {MAX_BYTES_CONFIG}={bytes}: {error}")))?;
+        retry(async || only(self.restore.admin.alter_configs(&alterations, false).await?))
+            .await
+            .map_err(|error| CliError::Text(format!("a record needs {MAX_BYTES_CONFIG}={bytes}: {error}")))?;
         *limit = bytes;
         Ok(())
     }
 }
 
+/// Reads the configs of the new topic.
 async fn describe(restore: &TopicRestore) -> lockgate_client::Result<Vec<ConfigEntry>> {
     let resources = [ConfigResource::Topic(restore.new_topic.clone())];
     retry(async || only(restore.admin.describe_config_values(&resources).await?)).await
 }
 
+/// The value of a numeric config.
 fn number(configs: &[ConfigEntry], name: &str) -> Option<i64> {
-    configs.iter().find(|config| config.name == name)?.value.as_ref()?.parse().ok()
+    let config = configs.iter().find(|config| config.name == name)?;
+    config.value.as_ref()?.parse().ok()
 }
 
 fn refused(restore: &TopicRestore, error: &lockgate_client::Error) -> CliError {

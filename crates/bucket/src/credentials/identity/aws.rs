@@ -1,4 +1,4 @@
-//! The keys of an AWS identity, found as for a bucket, and the tokens that STS issues for it.
+//! The keys of an AWS identity, and the tokens that STS issues for it. The keys are found like those for a bucket.
 
 use std::fmt;
 
@@ -43,16 +43,17 @@ impl AwsKeySource {
         Self { identity, region, variables, provider: OnceCell::new() }
     }
 
-    /// The region that was set, or else `of_service`, or else that of the environment or the profile.
-    pub fn region(&self, of_service: Option<&str>) -> Result<String> {
-        let in_environment = self.variables.first(&["AWS_REGION", "AWS_DEFAULT_REGION"]).map(|(_, region)| region);
-        let region = match self.region.as_deref().or(of_service).or(in_environment) {
+    /// The first region that is known, in this order: the configured one, `service_region`, the environment's, and the
+    /// profile's.
+    pub fn region(&self, service_region: Option<&str>) -> Result<String> {
+        let environment_region = self.variables.first(&["AWS_REGION", "AWS_DEFAULT_REGION"]).map(|(_, region)| region);
+        let region = match self.region.as_deref().or(service_region).or(environment_region) {
             Some(region) => Some(region.to_owned()),
             None => self.profile()?.and_then(|profile| profile.region().map(str::to_owned)),
         };
         let region = region.ok_or("the AWS region is unknown; set it in the SASL settings, or with AWS_REGION")?;
 
-        // It becomes part of a host name.
+        // The region becomes part of a host name, so its characters are restricted.
         if !region.is_empty() && region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) {
             Ok(region)
         } else {
@@ -80,7 +81,7 @@ impl AwsKeySource {
     }
 
     async fn find_provider(&self, region: &str) -> Result<AwsCredentialProvider> {
-        // object_store finds credentials only as a part of a store. This one gets no request.
+        // object_store finds credentials only when it builds a store, so this configures a store that is never used.
         let mut builder = AmazonS3Builder::new();
         for (key, value) in self.variables.options::<AmazonS3ConfigKey>("AWS_") {
             if key != AmazonS3ConfigKey::SkipSignature {
@@ -111,7 +112,9 @@ impl AwsKeySource {
         let mut request = form_request(&sts_url(&region, &self.variables), &fields)?;
         AwsAuthorizer::new(&credential, "sts", &region).try_authorize(&mut request, None)?;
 
-        let body = TokenClient::new()?.text(&request, credential.token.as_deref().as_slice()).await?;
+        let session_token = credential.token.as_deref();
+        let secrets_to_redact = session_token.as_slice();
+        let body = TokenClient::new()?.text(&request, secrets_to_redact).await?;
         let token = xml_element(&body, "WebIdentityToken").ok_or("the response of STS has no WebIdentityToken")?;
         checked_token(token).map(Secret::new)
     }

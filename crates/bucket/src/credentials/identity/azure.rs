@@ -48,18 +48,14 @@ async fn workload_token(file: &Path, audience: &str, variables: &Variables) -> R
     TokenClient::new()?.json(&request, &[assertion.as_str()]).await
 }
 
+/// Gets a token of the managed identity of this machine or app.
 async fn managed_token(audience: &str, variables: &Variables) -> Result<TokenResponse> {
-    let query = |version| {
-        let mut query = vec![("api-version", version), ("resource", audience)];
-        if let Some(id) = variables.get(CLIENT_ID) {
-            query.push(("client_id", id));
-        }
-        query
-    };
-
-    // App Service and Container Apps have a service of their own.
-    if let (Some(url), Some(secret)) = (variables.get("IDENTITY_ENDPOINT"), variables.get("IDENTITY_HEADER")) {
-        let request = get_request(url, &query("2019-08-01"), ("X-IDENTITY-HEADER", secret))?;
+    // App Service and Container Apps have their own token service in place of the metadata service.
+    if let Some(url) = variables.get("IDENTITY_ENDPOINT")
+        && let Some(secret) = variables.get("IDENTITY_HEADER")
+    {
+        let query = managed_token_query("2019-08-01", audience, variables);
+        let request = get_request(url, &query, ("X-IDENTITY-HEADER", secret))?;
         return TokenClient::for_metadata()?.json(&request, &[secret]).await;
     }
 
@@ -69,6 +65,19 @@ async fn managed_token(audience: &str, variables: &Variables) -> Result<TokenRes
         None => format!("http://{}", metadata::ADDRESS),
     };
     let url = format!("{base}/metadata/identity/oauth2/token");
-    let request = get_request(&url, &query("2018-02-01"), ("Metadata", "true"))?;
+    let query = managed_token_query("2018-02-01", audience, variables);
+    let request = get_request(&url, &query, ("Metadata", "true"))?;
     metadata_client(host, ADVICE).await?.json(&request, &[]).await
+}
+
+fn managed_token_query<'a>(
+    api_version: &'a str,
+    audience: &'a str,
+    variables: &'a Variables,
+) -> Vec<(&'a str, &'a str)> {
+    let mut query = vec![("api-version", api_version), ("resource", audience)];
+    if let Some(id) = variables.get(CLIENT_ID) {
+        query.push(("client_id", id));
+    }
+    query
 }

@@ -1,4 +1,4 @@
-//! The identity that a cloud gives a program, for logins at brokers: tokens that name it, and AWS's keys for signatures.
+//! Lets a program log in to brokers with its cloud identity: with a token from the cloud, or by signing with AWS keys.
 
 mod aws;
 mod azure;
@@ -34,7 +34,7 @@ impl CloudIdentity {
     }
 }
 
-/// What a shell command line prints. No error shows the line or its messages, which may contain a secret.
+/// Runs a shell command line and returns its output. No error shows the line or its messages, which may hold a secret.
 pub async fn command_output(line: &Secret) -> Result<Secret> {
     match command::run_shell(&Variables::of_process(), line.expose()).await {
         Ok(output) => Ok(Secret::new(output)),
@@ -43,7 +43,8 @@ pub async fn command_output(line: &Secret) -> Result<Secret> {
     }
 }
 
-/// A client for the metadata service at `endpoint`, or else at its usual address. `advice` is for machines without one.
+/// A client for the metadata service at `endpoint`, or else at its usual address. If the service cannot be reached, the
+/// error ends with `advice`.
 async fn metadata_client(endpoint: Option<&str>, advice: &str) -> Result<TokenClient> {
     if !metadata::is_reachable(endpoint).await {
         return Err(format!("{} cannot be reached; {advice}", metadata::PLACE).into());
@@ -54,5 +55,6 @@ async fn metadata_client(endpoint: Option<&str>, advice: &str) -> Result<TokenCl
 fn get_request(url: &str, query: &[(&str, &str)], header: (&str, &str)) -> Result<HttpRequest> {
     let url = Url::parse_with_params(url, query)
         .map_err(|error| format!("the address of {} is not valid ({error})", metadata::PLACE))?;
-    with_body(Request::get(url.as_str()).header(header.0, header.1), String::new())
+    let (header_name, header_value) = header;
+    with_body(Request::get(url.as_str()).header(header_name, header_value), String::new())
 }

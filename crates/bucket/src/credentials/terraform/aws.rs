@@ -1,4 +1,5 @@
-//! The profile and the role of a provider block. Terraform does not show one provider the settings of another.
+//! Credentials from the AWS profile and role in the block of Lockgate's Terraform provider. The block has these
+//! settings itself, because Terraform does not let it read those of the provider `aws`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ const DEFAULT_SESSION_NAME: &str = "lockgate";
 /// The shortest session that STS allows, so that every role accepts it.
 const SESSION_DURATION: Duration = Duration::from_secs(900);
 
-/// The identity with which a client reads a bucket in S3, if the standard credentials may not.
+/// The identity with which a client reads a bucket in S3, if the standard credentials are missing or refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AwsIdentity {
     pub profile: Option<String>,
@@ -62,11 +63,13 @@ pub(crate) fn sts_url(region: &str, variables: &Variables) -> String {
     }
 }
 
+/// The settings for assuming a role with STS, which is repeated whenever the session is about to expire.
 struct RoleSession {
     client: TokenClient,
     url: String,
     region: String,
     role: AwsRole,
+    /// The credentials that sign the request to STS.
     source: AwsCredentialProvider,
 }
 
@@ -87,7 +90,10 @@ impl RoleSession {
 
         let mut request = form_request(&self.url, &fields)?;
         AwsAuthorizer::new(&source, "sts", &self.region).try_authorize(&mut request, None)?;
-        let body = self.client.text(&request, source.token.as_deref().as_slice()).await?;
+
+        let session_token = source.token.as_deref();
+        let secrets_to_redact = session_token.as_slice();
+        let body = self.client.text(&request, secrets_to_redact).await?;
 
         let element = |name: &str| {
             checked_token(xml_element(&body, name).ok_or_else(|| format!("the response of STS has no {name}"))?)

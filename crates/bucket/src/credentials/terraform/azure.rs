@@ -18,6 +18,8 @@ const SCOPE: &str = "https://storage.azure.com/.default";
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 /// The default audience of a federated credential.
 const AUDIENCE: &str = "api://AzureADTokenExchange";
+
+// The variables with which a pipeline requests an OIDC token. In each list, the first one that is set counts.
 const REQUEST_URL: [&str; 3] = ["ARM_OIDC_REQUEST_URL", "ACTIONS_ID_TOKEN_REQUEST_URL", "SYSTEM_OIDCREQUESTURI"];
 const REQUEST_TOKEN: [&str; 3] = ["ARM_OIDC_REQUEST_TOKEN", "ACTIONS_ID_TOKEN_REQUEST_TOKEN", "SYSTEM_ACCESSTOKEN"];
 const SERVICE_CONNECTION: [&str; 2] =
@@ -39,15 +41,17 @@ async fn fetch_token(client: TokenClient, variables: Variables) -> Result<NewCre
     let url = format!("{}/{tenant}/oauth2/v2.0/token", authority_host(&variables)?);
 
     let mut fields = vec![("grant_type", "client_credentials"), ("client_id", &*client_id), ("scope", SCOPE)];
-    let (name, secret) = match value_or_file(&variables, "ARM_CLIENT_SECRET")? {
+    let (secret_field, secret) = match value_or_file(&variables, "ARM_CLIENT_SECRET")? {
         Some(secret) => ("client_secret", secret),
         None => {
             fields.push(("client_assertion_type", ASSERTION_TYPE));
             ("client_assertion", oidc_token(&client, &variables).await?)
         }
     };
-    fields.push((name, &secret));
-    Ok(client.access_token(&url, &fields, &[&secret]).await?.map(AzureCredential::BearerToken))
+    fields.push((secret_field, &secret));
+
+    let token = client.access_token(&url, &fields, &[&secret]).await?;
+    Ok(token.map(AzureCredential::BearerToken))
 }
 
 fn authority_host(variables: &Variables) -> Result<&str> {
@@ -77,7 +81,8 @@ fn value_or_file(variables: &Variables, name: &str) -> Result<Option<String>> {
     Ok(Some(text.trim().to_owned()))
 }
 
-/// Finds or requests an OIDC token. `ARM_USE_OIDC` need not be set, since `use_oidc` may be in the block of `azurerm`.
+/// Finds or requests an OIDC token, unless `ARM_USE_OIDC` forbids that. The variable need not be set: the user may have
+/// enabled OIDC with `use_oidc` in the block of `azurerm`, which this provider cannot see.
 async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<String> {
     if variables.get("ARM_USE_OIDC").is_some_and(|value| value.eq_ignore_ascii_case("false") || value == "0") {
         return Err("ARM_CLIENT_SECRET is not set, and ARM_USE_OIDC is false".into());
@@ -86,19 +91,20 @@ async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<Strin
         return Ok(token);
     }
 
-    match (variables.first(&REQUEST_URL), variables.first(&REQUEST_TOKEN)) {
-        (Some((name, url)), Some((_, bearer))) => {
-            let connection = variables.first(&SERVICE_CONNECTION).map(|(_, id)| id);
-            let token = request_oidc_token(client, url, bearer, connection).await;
-            token.map_err(|error| error.context(format!("no OIDC token from {name}")))
-        }
-        _ if variables.has("ARM_CLIENT_CERTIFICATE") || variables.has("ARM_CLIENT_CERTIFICATE_PATH") => {
-            Err("client certificates are not supported; log in with `az login --service-principal`".into())
-        }
-        _ => Err("set ARM_CLIENT_SECRET, ARM_OIDC_TOKEN or ARM_OIDC_TOKEN_FILE_PATH; in GitHub Actions, give the job \
-                  the permission `id-token: write`; in Azure Pipelines, set SYSTEM_ACCESSTOKEN"
-            .into()),
+    if let Some((url_variable, url)) = variables.first(&REQUEST_URL)
+        && let Some((_, bearer)) = variables.first(&REQUEST_TOKEN)
+    {
+        let connection = variables.first(&SERVICE_CONNECTION).map(|(_, id)| id);
+        let token = request_oidc_token(client, url, bearer, connection).await;
+        return token.map_err(|error| error.context(format!("no OIDC token from {url_variable}")));
     }
+
+    if variables.has("ARM_CLIENT_CERTIFICATE") || variables.has("ARM_CLIENT_CERTIFICATE_PATH") {
+        return Err("client certificates are not supported; log in with `az login --service-principal`".into());
+    }
+    Err("set ARM_CLIENT_SECRET, ARM_OIDC_TOKEN or ARM_OIDC_TOKEN_FILE_PATH; in GitHub Actions, give the job \
+         the permission `id-token: write`; in Azure Pipelines, set SYSTEM_ACCESSTOKEN"
+        .into())
 }
 
 /// Requests an OIDC token from Azure Pipelines if there is a service connection, and otherwise from GitHub Actions.
@@ -115,12 +121,12 @@ async fn request_oidc_token(
     }
 
     let mut url = Url::parse(url).map_err(|error| format!("it is not a valid URL: {error}"))?;
-    let (method, defaults) = match service_connection {
+    let (method, default_parameters) = match service_connection {
         Some(id) => (Method::POST, vec![("api-version", "7.1"), ("serviceConnectionId", id)]),
         None => (Method::GET, vec![("audience", AUDIENCE)]),
     };
-    for (name, value) in defaults {
-        if !url.query_pairs().any(|(given, _)| given == name) {
+    for (name, value) in default_parameters {
+        if !url.query_pairs().any(|(existing_name, _)| existing_name == name) {
             url.query_pairs_mut().append_pair(name, value);
         }
     }

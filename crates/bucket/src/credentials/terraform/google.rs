@@ -1,5 +1,10 @@
-//! The variables of the provider `google`: an access token or a credentials file, and a service account to impersonate. Also reads
-//! the federated identities of pipelines without the gcloud command, which their machines may lack.
+//! Credentials from the variables of Terraform's provider `google`.
+//!
+//! The *source* credentials are an access token, a credentials file, or else the standard credentials. If a service
+//! account to impersonate is set, they are only used to get tokens of that account.
+//!
+//! A pipeline usually has a *federated* identity: it exchanges a *subject token* of another identity provider for a
+//! Google token. This module makes that exchange itself, because a pipeline's machine may lack the gcloud command.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,6 +19,7 @@ use lockgate_common::{Secret, text};
 use object_store::StaticCredentialProvider;
 use object_store::gcp::{GcpCredential, GcpCredentialProvider, GoogleCloudStorageBuilder};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use crate::credentials::renewing::{NewCredential, RenewingProvider};
@@ -37,12 +43,13 @@ pub(crate) fn is_configured(variables: &Variables) -> bool {
     variables.has(ACCESS_TOKEN) || variables.has(IMPERSONATE) || credentials_variable(variables).is_some()
 }
 
-/// The variable with a credentials file, and its value.
+/// The name and the value of the variable that has a credentials file, as a path or as JSON.
 fn credentials_variable(variables: &Variables) -> Option<(&'static str, &str)> {
-    if let Some(found) = variables.first(&CREDENTIALS) {
-        return Some(found);
+    if let Some(variable) = variables.first(&CREDENTIALS) {
+        return Some(variable);
     }
 
+    // The standard search also reads this variable. It counts here only for types for which that search needs gcloud.
     let path = variables.get(APPLICATION_CREDENTIALS)?;
     let file: CredentialsType = parse_json(&text::read(Path::new(path)).ok()?).ok()?;
     let is_federated = matches!(&*file.r#type, "external_account" | "impersonated_service_account");
@@ -71,20 +78,25 @@ pub(crate) async fn credentials(
     let Some(account) = variables.get(IMPERSONATE) else { return Ok(source) };
     let service = variables.get("GOOGLE_IAM_CREDENTIALS_CUSTOM_ENDPOINT").unwrap_or(IAM_CREDENTIALS_URL);
     let url = format!("{}/projects/-/serviceAccounts/{account}:generateAccessToken", service.trim_end_matches('/'));
-    let impersonated = renewing(&client, Grant::Impersonation { source, url, delegates: Vec::new() }).await;
-    let advice = "the caller needs roles/iam.serviceAccountTokenCreator on it";
-    let what = format!("the service account in {IMPERSONATE} cannot be impersonated");
-    impersonated.map_err(|error| error.context(what).advise(advice))
+    let provider = renewing(&client, Grant::Impersonation { source, url, delegates: Vec::new() }).await;
+    provider.map_err(|error| {
+        error
+            .context(format!("the service account in {IMPERSONATE} cannot be impersonated"))
+            .advise("the caller needs roles/iam.serviceAccountTokenCreator on it")
+    })
 }
 
-/// Makes credentials from `value`, which is JSON or a path. No error shows it: a damaged key looks like a path.
+/// Makes credentials from `value`, which is JSON or a path. No error shows the path, because a damaged key would also
+/// be taken for one.
 async fn from_variable(client: &TokenClient, value: &str, variables: &Variables) -> Result<GcpCredentialProvider> {
     if value.starts_with('{') {
-        return from_json(client, value, None).await;
+        return from_json(client, value, JsonOrigin::Inline).await;
     }
+
     let path = value.strip_prefix("~/").and_then(|path| variables.at_home(path)).unwrap_or_else(|| value.into());
     let json = text::read(&path).map_err(|error| format!("it is neither JSON nor a readable file ({error})"))?;
-    from_json(client, &json, Some(&variables.with(APPLICATION_CREDENTIALS, &path.to_string_lossy()))).await
+    let gcloud_variables = &variables.with(APPLICATION_CREDENTIALS, &path.to_string_lossy());
+    from_json(client, &json, JsonOrigin::File { gcloud_variables }).await
 }
 
 #[derive(Deserialize)]
@@ -92,43 +104,73 @@ struct CredentialsType {
     r#type: String,
 }
 
-/// Makes credentials from their JSON. `for_gcloud` has the variables with which the gcloud command reads the same file.
+/// Where the JSON of credentials comes from. The gcloud command can only read files.
+#[derive(Clone, Copy)]
+enum JsonOrigin<'a> {
+    /// The value of a variable, or a part of other credentials.
+    Inline,
+    /// A file, which gcloud reads if it runs with these variables.
+    File { gcloud_variables: &'a Variables },
+}
+
+/// Makes credentials from their JSON. The future is boxed because credentials can be nested, which makes it recursive.
 fn from_json<'a>(
     client: &'a TokenClient,
     json: &'a str,
-    for_gcloud: Option<&'a Variables>,
+    origin: JsonOrigin<'a>,
 ) -> BoxFuture<'a, Result<GcpCredentialProvider>> {
-    let invalid = |why: String| format!("the JSON has {why}");
     async move {
-        match &*parse_json::<CredentialsType>(json).map_err(invalid)?.r#type {
-            "service_account" => return service_account(json),
-            "authorized_user" => return renewing(client, Grant::User(parse_json(json).map_err(invalid)?)).await,
-            "impersonated_service_account" => {
-                let account: ImpersonatedAccount = parse_json(json).map_err(invalid)?;
-                let source = from_json(client, &account.source_credentials.to_string(), None).await?;
-                let url = account.service_account_impersonation_url;
-                let delegates = account.delegates;
-                return renewing(client, Grant::Impersonation { source, url, delegates }).await;
-            }
-            "external_account" => {
-                let account: ExternalAccount = parse_json(json).map_err(invalid)?;
-                if account.credential_source.is_supported() {
-                    let url = account.service_account_impersonation_url.clone();
-                    let source = renewing(client, Grant::Federation(Box::new(account))).await?;
-                    let Some(url) = url else { return Ok(source) };
-                    return renewing(client, Grant::Impersonation { source, url, delegates: Vec::new() }).await;
-                }
-            }
-            _ => {}
+        let credentials: CredentialsType = parse_credentials(json)?;
+        match credentials.r#type.as_str() {
+            "service_account" => service_account(json),
+            "authorized_user" => renewing(client, Grant::User(parse_credentials(json)?)).await,
+            "impersonated_service_account" => impersonated_account(client, json).await,
+            "external_account" => external_account(client, json, origin).await,
+            _ => from_gcloud(origin).await,
         }
-
-        let inline = "this type of credentials needs the gcloud command, and a path instead of JSON";
-        google::command_credentials(for_gcloud.ok_or(inline)?).await
     }
     .boxed()
 }
 
-/// object_store signs the tokens itself, without a request.
+fn parse_credentials<T: DeserializeOwned>(json: &str) -> Result<T> {
+    parse_json(json).map_err(|problem| format!("the JSON has {problem}").into())
+}
+
+async fn impersonated_account(client: &TokenClient, json: &str) -> Result<GcpCredentialProvider> {
+    let account: ImpersonatedAccount = parse_credentials(json)?;
+    let source = from_json(client, &account.source_credentials.to_string(), JsonOrigin::Inline).await?;
+
+    let url = account.service_account_impersonation_url;
+    renewing(client, Grant::Impersonation { source, url, delegates: account.delegates }).await
+}
+
+/// The credentials of a federated identity, which may in turn impersonate a service account.
+async fn external_account(client: &TokenClient, json: &str, origin: JsonOrigin<'_>) -> Result<GcpCredentialProvider> {
+    let account: ExternalAccount = parse_credentials(json)?;
+    if !account.credential_source.is_supported() {
+        return from_gcloud(origin).await;
+    }
+
+    let impersonation_url = account.service_account_impersonation_url.clone();
+    let source = renewing(client, Grant::Federation(Box::new(account))).await?;
+    match impersonation_url {
+        Some(url) => renewing(client, Grant::Impersonation { source, url, delegates: Vec::new() }).await,
+        None => Ok(source),
+    }
+}
+
+/// Leaves credentials that this module does not support to the gcloud command.
+async fn from_gcloud(origin: JsonOrigin<'_>) -> Result<GcpCredentialProvider> {
+    match origin {
+        JsonOrigin::File { gcloud_variables } => google::command_credentials(gcloud_variables).await,
+        JsonOrigin::Inline => {
+            Err("this type of credentials needs the gcloud command, and a path instead of JSON".into())
+        }
+    }
+}
+
+/// The credentials of a service account's key, with which object_store signs tokens itself. It makes a credential
+/// provider only as a part of a store, so this builds a store that is never used.
 fn service_account(json: &str) -> Result<GcpCredentialProvider> {
     let builder = GoogleCloudStorageBuilder::new().with_bucket_name("unused").with_http_connector(StoreHttpConnector);
     let store = builder.with_service_account_key(google::normalized_account(json)?).build().map_err(setup_error)?;
@@ -169,7 +211,7 @@ struct SubjectTokenSource {
     #[serde(default)]
     headers: BTreeMap<String, Secret>,
     format: Option<SubjectTokenFormat>,
-    /// Set for AWS, whose `url` has another meaning.
+    /// Set if the other provider is AWS. `url` then does not lead to a token, so this source is left to gcloud.
     environment_id: Option<String>,
 }
 
@@ -184,18 +226,20 @@ impl SubjectTokenSource {
         self.environment_id.is_none() && (self.file.is_some() || self.url.is_some())
     }
 
+    async fn fetch_from_url(&self, client: &TokenClient) -> Result<String> {
+        let mut request = Request::get(self.url.as_deref().unwrap_or_default());
+        for (name, value) in &self.headers {
+            request = request.header(name, value.expose());
+        }
+
+        let secrets: Vec<_> = self.headers.values().map(|value| value.expose().trim_start_matches("Bearer ")).collect();
+        client.text(&with_body(request, String::new())?, &secrets).await
+    }
+
     async fn token(&self, client: &TokenClient) -> Result<String> {
         let content = match &self.file {
             Some(path) => text::read(path).map_err(SetupError::unreadable(path.display()))?,
-            None => {
-                let mut request = Request::get(self.url.as_deref().unwrap_or_default());
-                for (name, value) in &self.headers {
-                    request = request.header(name, value.expose());
-                }
-                let secrets: Vec<_> =
-                    self.headers.values().map(|value| value.expose().trim_start_matches("Bearer ")).collect();
-                client.text(&with_body(request, String::new())?, &secrets).await?
-            }
+            None => self.fetch_from_url(client).await?,
         };
 
         let Some(field) = self.format.as_ref().and_then(|format| format.subject_token_field_name.as_ref()) else {
@@ -214,6 +258,7 @@ enum Grant {
     Impersonation { source: GcpCredentialProvider, url: String, delegates: Vec<String> },
 }
 
+/// Starts a provider that gets an access token with this grant, and renews it before it expires.
 async fn renewing(client: &TokenClient, grant: Grant) -> Result<GcpCredentialProvider> {
     let source = (client.clone(), Arc::new(grant));
     Ok(RenewingProvider::start_with(source, |(client, grant)| fetch_token(client, grant)).await?)
