@@ -21,13 +21,15 @@ impl HtmlSafe for Charts {}
 
 pub(crate) struct Chart {
     title: &'static str,
+    /// The newest value, as text.
     now: String,
-    /// Says what the values consist of. It may be empty.
+    /// An optional breakdown of the values, such as the kinds of errors.
     pub(crate) causes: String,
     line: Option<Line>,
 }
 
 struct Line {
+    /// The coordinates of the SVG line.
     points: String,
     /// Time and value of each point, separated by `|`. The script shows those under the pointer.
     readings: String,
@@ -36,15 +38,19 @@ struct Line {
     to: String,
 }
 
-/// `points` are times (ms since 1970) in order, with their values.
+/// Draws a chart. `points` are times (ms since 1970) in order, with their values.
 pub(super) fn chart(title: &'static str, points: &[(i64, f64)], format: impl Fn(f64) -> String) -> Chart {
-    let (Some(&(first, _)), Some(&(last, now))) = (points.first(), points.last()) else {
+    let Some(&(last_ms, last_value)) = points.last() else {
         return Chart { title, now: "–".to_owned(), causes: String::new(), line: None };
     };
-
+    let (first_ms, _) = points[0];
     let peak = points.iter().map(|(_, value)| *value).fold(0.0, f64::max);
-    let x = |at: i64| WIDTH * (at - first) as f64 / (last - first).max(1) as f64;
-    let y = |value: f64| HEIGHT * (1.0 - PEAK_HEIGHT * value / peak.max(f64::MIN_POSITIVE));
+
+    // Both ranges are kept above zero, because they are divisors. In SVG, y grows downwards.
+    let time_range = (last_ms - first_ms).max(1) as f64;
+    let value_range = peak.max(f64::MIN_POSITIVE);
+    let x = |at: i64| WIDTH * (at - first_ms) as f64 / time_range;
+    let y = |value: f64| HEIGHT * (1.0 - PEAK_HEIGHT * value / value_range);
 
     let mut coordinates = Vec::new();
     let mut readings = Vec::new();
@@ -53,16 +59,16 @@ pub(super) fn chart(title: &'static str, points: &[(i64, f64)], format: impl Fn(
         readings.push(format!("{} {}", time_of_day(at), format(value)));
     }
     // The line always ends at the right edge, so that a single value is a level line.
-    coordinates.push(format!("{WIDTH},{:.1}", y(now)));
+    coordinates.push(format!("{WIDTH},{:.1}", y(last_value)));
 
     let line = Line {
         points: coordinates.join(" "),
         readings: readings.join("|"),
         peak: format(peak),
-        from: time_of_day(first),
-        to: time_of_day(last),
+        from: time_of_day(first_ms),
+        to: time_of_day(last_ms),
     };
-    Chart { title, now: format(now), causes: String::new(), line: Some(line) }
+    Chart { title, now: format(last_value), causes: String::new(), line: Some(line) }
 }
 
 /// Cuts `HH:MM:SS` out of the date and time.

@@ -10,7 +10,7 @@ use lockgate_client::Admin;
 use lockgate_common::extensions::{CLIENT_COUNTS, ClientName, ClientStatus, ClientsRequest, ClientsResponse};
 use parking_lot::Mutex;
 
-/// The first page waits this long for a second reading.
+/// The shortest time over which a rate is computed. The first page waits this long, and then asks again.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The least time between two stored readings. It is a little less than the time between two refreshes of a page.
 const STORE_INTERVAL: Duration = Duration::from_secs(9);
@@ -23,11 +23,11 @@ struct Reading {
     totals: BTreeMap<ClientName, [u64; CLIENT_COUNTS.len()]>,
 }
 
-/// The last two readings, the older one first. All users share them, because all who may list clients get the same totals.
+/// The last two readings, the older one first. Users share them, since the totals do not depend on who asks.
 #[derive(Default)]
 pub(crate) struct ClientRates(Mutex<Vec<Arc<Reading>>>);
 
-/// What the current totals are compared with.
+/// The reading with which the current totals are compared.
 pub(crate) struct Baseline {
     reading: Arc<Reading>,
     pub(crate) age: Duration,
@@ -38,8 +38,9 @@ impl ClientRates {
     pub(crate) async fn list(&self, admin: &Admin) -> lockgate_client::Result<(ClientsResponse, Baseline)> {
         let first = admin.clients(&ClientsRequest::List).await?;
         let baseline = self.baseline(&first, Instant::now());
-        // A baseline that is too recent needs a second request. That is skipped if a broker is missing, as it might hang again.
-        if baseline.age >= MIN_INTERVAL || !first.missing_brokers.is_empty() {
+        // If the baseline is too recent, wait and ask again, unless a missing broker might make that request hang too.
+        let should_ask_again = baseline.age < MIN_INTERVAL && first.missing_brokers.is_empty();
+        if !should_ask_again {
             return Ok((first, baseline));
         }
 
@@ -52,7 +53,7 @@ impl ClientRates {
     /// Stores the totals if that is due, and returns the older of the readings.
     fn baseline(&self, current: &ClientsResponse, now: Instant) -> Baseline {
         let mut readings = self.0.lock();
-        // Discard old readings, and those that cover other brokers: a returning broker's totals would look like a burst.
+        // Discard old readings, and those of other sets of brokers: a returning broker would look like a burst.
         readings
             .retain(|reading| now - reading.at < MAX_INTERVAL && reading.missing_brokers == current.missing_brokers);
 

@@ -24,6 +24,14 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// The largest request on that connection.
 const REQUEST_BYTES: usize = 8 << 20;
 
+/// The result of sending a query to all brokers.
+pub(super) struct BrokerAnswers<T> {
+    /// The id and the answer of each broker that has answered.
+    pub(super) answers: Vec<(i32, T)>,
+    /// A note for the page about each broker that has not.
+    pub(super) notes: Vec<String>,
+}
+
 pub(super) struct PageContext {
     pub(super) console: Arc<Console>,
     pub(super) services: Arc<Services>,
@@ -65,7 +73,7 @@ impl PageContext {
         found.map_or_else(String::new, |effective| effective.value.to_owned())
     }
 
-    /// The topic in the field `topic`.
+    /// The topic in the field `topic`. Fails unless the user may do the operation on it.
     pub(super) fn topic(&self, operation: Operation) -> Result<Arc<Topic>, PageError> {
         queries::topic(&self.access, operation, self.request.field("topic"))
     }
@@ -74,8 +82,7 @@ impl PageContext {
         queries::ask(&self.console, &self.services, &self.access, broker, query).await
     }
 
-    /// Asks all brokers. Returns the answers with the brokers' ids, and a note for each broker that gave none.
-    pub(super) async fn ask_all<T: DeserializeOwned>(&self, query: &Query) -> (Vec<(i32, T)>, Vec<String>) {
+    pub(super) async fn ask_all<T: DeserializeOwned>(&self, query: &Query) -> BrokerAnswers<T> {
         let ids = self.services.cluster.membership.ids();
         let results = join_all(ids.iter().map(|id| self.ask(*id, query))).await;
 
@@ -87,7 +94,7 @@ impl PageContext {
                 Err(error) => notes.push(format!("The metrics of broker {id} are missing: {}", error.message)),
             }
         }
-        (answers, notes)
+        BrokerAnswers { answers, notes }
     }
 
     /// The bootstrap addresses and the CA certificates that clients get.
@@ -104,7 +111,7 @@ impl PageContext {
         name.to_lowercase().contains(&self.request.field("search").trim().to_lowercase())
     }
 
-    /// The link to this page with one field changed.
+    /// The link to this page with one field changed. It drops the field `done`, which reports a finished change.
     pub(super) fn link_with(&self, name: &str, value: &str) -> String {
         let others = self.request.fields.iter().filter(|(other, _)| *other != name && *other != "done");
         render::link(
@@ -118,9 +125,8 @@ impl PageContext {
         let pages = items.len().div_ceil(ROWS_PER_PAGE).max(1);
         let page = self.request.number("page")?.unwrap_or(1).clamp(1, pages);
 
-        let link = |page: usize| (1..=pages).contains(&page).then(|| self.link_with("page", &page.to_string()));
-        let previous = link(page - 1);
-        let next = link(page + 1);
+        let previous = (page > 1).then(|| self.link_with("page", &(page - 1).to_string()));
+        let next = (page < pages).then(|| self.link_with("page", &(page + 1).to_string()));
         let is_search = !self.request.field("search").is_empty();
         let paging = Paging { page, pages, total: items.len(), previous, next, is_search };
         Ok((items.chunks(ROWS_PER_PAGE).nth(page - 1).unwrap_or_default(), paging))
@@ -129,7 +135,7 @@ impl PageContext {
 
 /// Opens a connection to this broker on which the session's user is already logged in.
 fn connect_in_memory(broker: &Arc<Services>, session: &Session) -> DuplexStream {
-    // The connection counts as one of the first listener, because Metadata lists brokers by the listener of the connection.
+    // Metadata lists the brokers' addresses on the connection's listener. This one has none, so it borrows the first.
     let listener = broker.config.listeners.first().map_or_else(Arc::default, |listener| listener.name.as_str().into());
     let info = ConnectionInfo {
         host: session.host,
@@ -142,6 +148,7 @@ fn connect_in_memory(broker: &Arc<Services>, session: &Session) -> DuplexStream 
     };
 
     let (client, server) = tokio::io::duplex(BUFFER_BYTES);
+    // One half of the budget is the reserve for the largest request, and the other half is for all requests.
     let budget = MemoryBudget::new(2 * REQUEST_BYTES, REQUEST_BYTES);
     tokio::spawn(connection::serve(server, info, broker.clone(), budget, broker.stopping.clone()));
     client

@@ -10,12 +10,13 @@ use super::{PageRequest, pages};
 pub(super) struct Destination(String);
 
 impl Destination {
-    /// The fields of a POST are not kept: they may contain a password.
+    /// The requested page. A POST leads to the overview instead, because its fields may contain a password.
     pub(super) fn of(request: &PageRequest) -> Self {
         if request.is_post || !pages::exists(&request.path) {
             return Self::default();
         }
 
+        // The field `done` reports a finished change, and that report is not to be repeated.
         let fields = request.fields.iter().filter(|(name, _)| *name != "done");
         let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let text = if query.is_empty() { request.path.clone() } else { format!("{}?{query}", request.path) };

@@ -8,6 +8,7 @@ pub use super::queries::records::fuzz_record_text as record_text;
 use super::site::{Site, client_address};
 use super::{ROOT, pages, render, session_path};
 
+/// Parses the text as each part of a request: as destination, path, cursor, time and header. No parser may panic.
 pub fn request_text(text: &str) {
     let destination = Destination::parse(text);
     assert!(destination.as_str().bytes().all(|byte| byte.is_ascii_alphanumeric() || b"?&=%+*-._".contains(&byte)));

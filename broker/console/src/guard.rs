@@ -76,7 +76,7 @@ impl<U: Clone + PartialEq> Secrets<U> {
         let mut entries = self.entries.lock();
         entries.retain(|entry| entry.issued.elapsed() < self.lifetime);
 
-        // At a limit, the oldest secret makes room: the user's own, or else anyone's.
+        // A user at the limit loses their own oldest secret. If the whole table is full, the oldest of all goes.
         let indexes_of_user: Vec<_> = (0..entries.len()).filter(|index| entries[*index].user == user).collect();
         if indexes_of_user.len() >= MAX_SECRETS_PER_USER {
             entries.remove(indexes_of_user[0]);
@@ -89,6 +89,7 @@ impl<U: Clone + PartialEq> Secrets<U> {
         secret
     }
 
+    /// The index of a secret that has not expired. Secrets are compared in constant time.
     fn position(&self, entries: &VecDeque<IssuedSecret<U>>, secret: &str) -> Option<usize> {
         entries.iter().position(|entry| {
             let matches = bool::from(entry.secret.as_bytes().ct_eq(secret.as_bytes()));
@@ -148,7 +149,7 @@ impl BrowserRequest {
         SessionPath::of(&self.address.root, self.cookie(SESSION_COOKIE))
     }
 
-    /// The path of all sessions.
+    /// The console's root path, below which the paths of all sessions are.
     pub(super) fn root(&self) -> SessionPath {
         SessionPath::of(&self.address.root, "")
     }
@@ -168,6 +169,10 @@ impl BrowserRequest {
         self.show(200, &View::new("Log in", &Repost { request: &self.page }))
     }
 
+    pub(super) fn without_cookie(&self, response: HttpResponse, purpose: &str, path: &str) -> HttpResponse {
+        self.with_cookie(response, purpose, "", path)
+    }
+
     /// Sets a cookie in the response. An empty value removes the cookie.
     pub(super) fn with_cookie(
         &self,
@@ -177,9 +182,9 @@ impl BrowserRequest {
         path: &str,
     ) -> HttpResponse {
         let secure = if self.address.is_secure { "; Secure" } else { "" };
-        let end = if value.is_empty() { "; Max-Age=0" } else { "" };
+        let expiry = if value.is_empty() { "; Max-Age=0" } else { "" };
         let cookie =
-            format!("{}={value}; Path={path}{secure}; HttpOnly; SameSite=Strict{end}", self.cookie_name(purpose));
+            format!("{}={value}; Path={path}{secure}; HttpOnly; SameSite=Strict{expiry}", self.cookie_name(purpose));
         response.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("names and secrets are ASCII"));
         response
     }
@@ -194,21 +199,23 @@ pub struct BrowserGuard<U> {
 }
 
 impl<U: Clone + PartialEq> BrowserGuard<U> {
-    /// `cluster` is what pages call the cluster.
+    /// `cluster` is the cluster's name, as pages show it.
     pub fn new(site: Site, cluster: impl Into<Arc<str>>) -> Self {
         let secrets = |lifetime| Secrets { lifetime, entries: Mutex::default() };
         Self { site, cluster: cluster.into(), sessions: secrets(SESSION_LIFETIME), links: secrets(LINK_LIFETIME) }
     }
 
-    /// What follows the console's URL in a link that logs the user in once.
+    /// Issues a link that logs the user in once. Returns its path and query, to be appended to the console's URL.
     pub fn login_path(&self, user: U) -> String {
         format!("/link?secret={}", self.links.issue(user))
     }
 
+    /// Uses up a login link, and returns its user. `None` if the link is unknown or has expired.
     pub(super) fn take_link(&self, secret: &str) -> Option<U> {
         self.links.take(secret)
     }
 
+    /// Starts a session. The response sets its cookie, and redirects to the destination.
     pub(super) fn log_in(&self, request: &BrowserRequest, user: U, destination: &Destination) -> HttpResponse {
         // A new login ends the browser's previous session.
         self.sessions.revoke(request.cookie(SESSION_COOKIE));
@@ -222,14 +229,15 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
         request.with_cookie(PageResponse::Redirect(location).into(), SESSION_COOKIE, &secret, path.as_str())
     }
 
-    /// Ends the session, and redirects to the session's own path, from which the script learns that the session has ended.
+    /// Ends the session, and redirects to the session's own path. There the script learns that the session has ended.
     fn log_out(&self, request: &BrowserRequest) -> HttpResponse {
         self.sessions.revoke(request.cookie(SESSION_COOKIE));
         let overview = request.response(PageResponse::Redirect(ROOT.to_owned()));
-        request.with_cookie(overview, SESSION_COOKIE, "", request.session_path().as_str())
+        request.without_cookie(overview, SESSION_COOKIE, request.session_path().as_str())
     }
 
-    /// Handles the requests that need no page. `pages` gets all other requests, with the user who is logged in.
+    /// Checks a request, and serves assets, login links and logouts itself. All other requests go to `pages`, with
+    /// the user if one is logged in.
     pub async fn serve<F>(
         &self,
         request: Request<Incoming>,
@@ -305,7 +313,7 @@ async fn read_form(request: &BrowserRequest, method: Method, uri: Uri, body: Inc
         Method::POST if request.headers.get(ORIGIN).is_some_and(|origin| *origin == request.address.origin) => {
             match tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await {
                 Ok(Ok(body)) => Ok(body.to_bytes()),
-                _ => Err(PageError::new(413, "The form is too large or incomplete.")),
+                Ok(Err(_)) | Err(_) => Err(PageError::new(413, "The form is too large or incomplete.")),
             }
         }
         Method::POST => Err(PageError::new(

@@ -1,8 +1,12 @@
 //! The web console.
 //!
-//! A page is rendered for one [`Session`], which comes from a login on the operations listener ([`listener`]), or is that of a
-//! Kafka connection over which `lockgate console` passes requests. Pages read and change the cluster with Kafka's requests, so the
-//! same ACL checks apply. [`queries`] has what those requests cannot tell.
+//! A page is rendered for one [`Session`]. Requests arrive in one of two ways:
+//!
+//! - A browser logs in at the broker's HTTP listener for operations; see [`listener`].
+//! - `lockgate console` passes a browser's requests on over its Kafka connection; see [`ProxyRequest`].
+//!
+//! Pages read and change the cluster with Kafka's requests, so the same ACL checks apply. The module `queries` fetches
+//! the data for which Kafka has no request.
 
 mod assets;
 mod changes;
@@ -50,7 +54,7 @@ const MAX_FORM_BYTES: usize = 1 << 20;
 const CONCURRENT_PAGES: usize = 8;
 const CONCURRENT_SCANS: usize = 4;
 
-/// What the console sees of the running server.
+/// The console's access to the running server.
 pub trait ConsoleSource: Send + Sync {
     fn services(&self) -> Arc<Services>;
     fn state(&self) -> ObservedState;
@@ -69,7 +73,9 @@ pub struct Console {
     history: queries::History,
     rates: queries::TopicRates,
     client_rates: client_rates::ClientRates,
+    /// The permits for rendering pages.
     pages: Semaphore,
+    /// The permits for reading and decoding records.
     scans: Arc<Semaphore>,
 }
 
@@ -95,7 +101,7 @@ impl Console {
     }
 }
 
-/// What pages call the cluster.
+/// The cluster's name, as pages show it.
 fn cluster_name(services: &Services) -> &str {
     services.config.console.cluster_name.as_deref().unwrap_or(&services.cluster.id)
 }
@@ -115,6 +121,7 @@ impl PageRequest {
         self.fields.get(name).map_or("", String::as_str)
     }
 
+    /// The number in a field, or `None` if the field is empty.
     fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, PageError> {
         let text = self.field(name).trim();
         if text.is_empty() {
@@ -175,6 +182,7 @@ pub enum ProxyRequest {
 impl ProxyRequest {
     /// Returns `None` if the request is too large or not understood.
     fn parse(json: &[u8]) -> Option<Self> {
+        // The limit leaves room for the JSON around the largest form.
         if json.len() > 2 * MAX_FORM_BYTES {
             return None;
         }
@@ -183,6 +191,7 @@ impl ProxyRequest {
 }
 
 impl ConsoleService for Console {
+    /// Answers the [`ProxyRequest`] that `lockgate console` has sent in a field of a Kafka request.
     fn respond_to_field<'a>(
         self: Arc<Self>,
         services: &'a Services,
@@ -193,7 +202,7 @@ impl ConsoleService for Console {
             let response = match ProxyRequest::parse(field) {
                 Some(ProxyRequest::Page(request)) => match login::check(services, &session.principal) {
                     Ok(()) => Ok(pages::respond(&self, services, session.clone(), request).await),
-                    Err(ended) => Err(ended),
+                    Err(error) => Err(error),
                 },
                 Some(ProxyRequest::LoginLink) => {
                     listener::login_link(&self, services, &session.principal).map(PageResponse::Redirect)

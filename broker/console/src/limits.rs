@@ -5,14 +5,14 @@ use std::time::Duration;
 /// Records on a page.
 pub(crate) const RECORDS_PER_PAGE: usize = 50;
 /// The most that a page reads from all its partitions together, also after decompression.
-/// Each scan still gets at least one step.
+/// Each scan still reads some records, so that it makes progress.
 pub(crate) const PAGE_BYTES: usize = 32 << 20;
 /// The time after which a page stops scanning.
 pub(crate) const PAGE_TIME: Duration = Duration::from_secs(2);
 
 /// How much of a key or value the list of records shows.
 pub(crate) const LINE_BYTES: usize = 240;
-/// What an opened record shows of a key or value: as a tree or text, and in hex (bytes).
+/// How much of a key or value an opened record shows: as a tree or text, and in hex (bytes).
 pub(crate) const SHOWN_TEXT_BYTES: usize = 64 << 10;
 pub(crate) const SHOWN_HEX_BYTES: usize = 8 << 10;
 pub(crate) const TREE_LINES: usize = 5_000;
@@ -22,7 +22,7 @@ pub(crate) const SHOWN_HEADER_BYTES: usize = 8 << 10;
 /// Keys and values that are larger than this are not decoded (bytes).
 pub(crate) const MAX_DECODED_BYTES: usize = 1 << 20;
 
-/// What a page shows and compares of a schema, after JSON is indented.
+/// How much of a schema a page shows and compares, after JSON is indented.
 pub(crate) const SHOWN_SCHEMA_BYTES: usize = 512 << 10;
 pub(crate) const SHOWN_SCHEMA_LINES: usize = 10_000;
 /// Time to search for the fewest differences between two schemas. After it, more lines count as changed.
@@ -30,13 +30,14 @@ pub(crate) const DIFF_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of versions of a subject that a field offers.
 pub(crate) const LISTED_VERSIONS: usize = 1_000;
 /// Maximum number of subjects of a list that are read at the same time.
-/// The registry decides on few requests at once, and clients need it too.
+/// The registry handles only a few requests at once, and clients need it too.
 pub(crate) const CONCURRENT_SUBJECTS: usize = 2;
 
 /// Largest record for downloads (bytes). It is in memory several times on its way to the browser.
 pub(crate) const WHOLE_RECORD_BYTES: usize = 16 << 20;
-/// The download of a search: its size (bytes), and the time after which no further scan begins, so that the page does not time out.
+/// Largest download of a search's results (bytes).
 pub(crate) const DOWNLOAD_BYTES: usize = 16 << 20;
+/// After this time a download begins no further scan, so that its page does not time out.
 pub(crate) const DOWNLOAD_TIME: Duration = Duration::from_secs(15);
 /// Largest record that is sent (bytes). In base64 it fits into a request between brokers.
 pub(crate) const SENT_RECORD_BYTES: usize = 4 << 20;

@@ -1,6 +1,6 @@
 //! Login links behind a reverse proxy, which may lead the browser to another broker than the one that made the link.
-//! Only that broker, the link's *maker*, stores the secret. Other brokers ask it to redeem the link, so a link works once
-//! in the whole cluster.
+//! Only that broker, the link's *maker*, stores the secret. Other brokers ask it to redeem the link, so a link
+//! works once in the whole cluster.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ pub(super) struct LinkUser {
     credential: Credential,
 }
 
-/// A [`Proof`] without its keys. They are left out because clients can send queries to brokers, too.
+/// A [`Proof`] without its keys, which must not be in an answer: clients can send queries to brokers, too. A password
+/// is recognized by its salts instead.
 #[derive(Serialize, Deserialize)]
 enum Credential {
     Password { salts: Vec<Vec<u8>> },
@@ -45,7 +46,7 @@ impl LinkUser {
         Some(Self { name: principal.name().to_owned(), groups, credential })
     }
 
-    /// `current` is the user's password at this broker. Returns `None` if it is not the one that the link was made with.
+    /// `current` is the user's password at this broker. Returns `None` if it is not the one of the link's login.
     fn into_principal(self, current: Option<&Arc<UserCredentials>>) -> Option<Principal> {
         let proof = match self.credential {
             Credential::Password { salts: link_salts } => {
@@ -88,8 +89,7 @@ pub(super) async fn redeem(
     let image = services.cluster.catalog.image();
     let current = image.users.get(user.name.as_str());
     let principal = user.into_principal(current).ok_or_else(invalid_link)?;
-    let refresh_token = None;
-    Ok(Login::new(principal, refresh_token))
+    Ok(Login::without_renewal(principal))
 }
 
 #[cfg(test)]

@@ -35,8 +35,8 @@ const KEPT_NAME_CHARS: usize = 64;
 const NEEDS_CERTIFICATE: &str = "This broker needs a client certificate besides a token. Use `lockgate console`.";
 const UNKNOWN_SESSION: &str = "This broker does not know your session: it has ended, or it is at another broker.";
 
-/// Whether this Kafka listener demands nothing that a console login lacks, which is a client certificate. The setting
-/// `console.login_without_certificate` waives that demand.
+/// Whether a console login is as strong as a login at this Kafka listener. It is weaker if the listener requires a
+/// client certificate, but the setting `console.login_without_certificate` accepts that.
 fn asks_no_more(config: &Config, listener: &ListenerSettings) -> bool {
     config.console.login_without_certificate || listener.client_certificates != ClientCertificates::Required
 }
@@ -55,12 +55,14 @@ fn takes_passwords(config: &Config) -> bool {
     })
 }
 
+/// Whether people may log in by single sign-on. They may if clients can log in with a token.
 fn takes_tokens(config: &Config) -> bool {
     config
         .listener_sections()
         .any(|(_, listener)| asks_no_more(config, &listener) && listener.offers(SaslMechanism::OauthBearer))
 }
 
+/// Issues the one-time login link for `lockgate console --link`.
 pub(super) fn login_link(console: &Console, services: &Services, principal: &Principal) -> Result<String, PageError> {
     let Some(listener) = console.listener.get() else {
         return Err(PageError::invalid(
@@ -72,8 +74,10 @@ pub(super) fn login_link(console: &Console, services: &Services, principal: &Pri
     }
     login::check(services, principal)?;
 
-    let refresh_token = None;
-    let link = format!("{}{}", listener.url, listener.guard.login_path(Login::new(principal.clone(), refresh_token)));
+    let path = listener.guard.login_path(Login::without_renewal(principal.clone()));
+    let link = format!("{}{path}", listener.url);
+
+    // A proxy may lead the browser to another broker, which then has to know where the link's secret is.
     let is_behind_proxy = services.config.console.public_url.is_some();
     Ok(if is_behind_proxy { format!("{link}&{LINK_MAKER_FIELD}={}", services.cluster.membership.id()) } else { link })
 }
@@ -146,7 +150,7 @@ impl ConsoleListener {
             }
             "oauth-start" if is_post => oauth::start(&services.config.single_sign_on(), &request),
             "oauth" if is_post => {
-                let (_, next) = oauth::started(&request);
+                let next = oauth::started(&request).destination;
                 Ok(self.finish_login(services, &request, &peer, &next).await)
             }
             // The request from the issuer's site has no cookies, so a page of the console repeats it.
@@ -157,8 +161,8 @@ impl ConsoleListener {
                     Ok(request.response(pages::respond(console, services, session, request.page.clone()).await))
                 }
                 None => {
-                    let error = PageError::new(401, if is_session_unknown { UNKNOWN_SESSION } else { "" });
-                    Ok(login_page(services, &request, &Destination::of(&request.page), &error))
+                    let problem = is_session_unknown.then(|| UNKNOWN_SESSION.to_owned());
+                    Ok(login_page(services, &request, &Destination::of(&request.page), 401, problem))
                 }
             },
         }
@@ -175,13 +179,17 @@ impl ConsoleListener {
         match self.log_in(services, request, peer).await {
             Ok(login) => {
                 let redirect = self.guard.log_in(request, login, next);
-                // The empty value deletes the cookie of a single sign-on, which has served its purpose.
-                request.with_cookie(redirect, oauth::COOKIE, "", request.root().as_str())
+                // The cookie of a single sign-on has served its purpose.
+                request.without_cookie(redirect, oauth::COOKIE, request.root().as_str())
             }
-            Err(error) => login_page(services, request, next, &error),
+            Err(PageError { status, message }) => {
+                let problem = if message.is_empty() { None } else { Some(message) };
+                login_page(services, request, next, status, problem)
+            }
         }
     }
 
+    /// Verifies the credentials in the request, within the limits of failed logins.
     async fn log_in(&self, services: &Services, request: &BrowserRequest, peer: &Session) -> Result<Login, PageError> {
         let name = request.page.field("user");
         let attempt = self.admit(peer.host, name)?;
@@ -248,8 +256,7 @@ async fn password_login(services: &Services, request: &BrowserRequest, peer: &Se
         return Err(PageError::new(401, "The name or the password is wrong."));
     };
 
-    let refresh_token = None;
-    Ok(Login::new(principal, refresh_token))
+    Ok(Login::without_renewal(principal))
 }
 
 #[derive(Template)]
@@ -261,15 +268,20 @@ struct LoginForm<'a> {
     has_several_brokers: bool,
 }
 
-fn login_page(services: &Services, request: &BrowserRequest, next: &Destination, error: &PageError) -> HttpResponse {
+fn login_page(
+    services: &Services,
+    request: &BrowserRequest,
+    next: &Destination,
+    status: u16,
+    problem: Option<String>,
+) -> HttpResponse {
     let form = LoginForm {
         passwords: takes_passwords(&services.config),
         oauth: services.config.single_sign_on().console_client_id.is_some() && takes_tokens(&services.config),
         next: next.as_str(),
         has_several_brokers: services.cluster.membership.ids().len() > 1,
     };
-    let problem = if error.message.is_empty() { None } else { Some(error.message.clone()) };
-    request.show(error.status, &View::new("Log in", &form).problem(problem))
+    request.show(status, &View::new("Log in", &form).problem(problem))
 }
 
 #[cfg(test)]

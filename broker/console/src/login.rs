@@ -14,7 +14,8 @@ use super::{PageError, oauth};
 #[derive(Clone)]
 pub(super) struct Login {
     user: Principal,
-    /// What a single sign-on needs for new tokens. It is locked during a refresh: an issuer may accept a refresh token only once.
+    /// Set for a single sign-on with a refresh token. It is locked during a refresh, because an issuer may accept a
+    /// refresh token only once.
     renewal: Option<Arc<Mutex<Renewal>>>,
 }
 
@@ -37,6 +38,11 @@ impl Login {
         Self { user, renewal: renewal.map(|renewal| Arc::new(Mutex::new(renewal))) }
     }
 
+    /// A login that ends when its password, token or certificate does.
+    pub(super) fn without_renewal(user: Principal) -> Self {
+        Self { user, renewal: None }
+    }
+
     pub(super) fn user(&self) -> &Principal {
         &self.user
     }
@@ -48,7 +54,8 @@ impl Login {
         peer: Session,
     ) -> Result<Option<Principal>, PageError> {
         let Some(renewal) = self.renewal else {
-            return Ok(check(&services, &self.user).is_ok().then_some(self.user));
+            let is_valid = check(&services, &self.user).is_ok();
+            return Ok(if is_valid { Some(self.user) } else { None });
         };
 
         // The task runs to its end, so that a new refresh token is kept even if the browser leaves.
@@ -67,9 +74,11 @@ impl Renewal {
             return Ok(Some(self.principal.clone()));
         }
 
+        // The refresh token is taken out, and put back only if the login goes on.
         let Some(refresh_token) = self.refresh_token.take() else { return Ok(None) };
         let tokens = match oauth::refresh(&services.config.single_sign_on(), &refresh_token).await {
             Ok(tokens) => tokens,
+            // The issuer has refused the token.
             Err(error) if error.status == 401 => return Ok(None),
             Err(error) => {
                 // The issuer has not refused the token, so the next request tries it again.
@@ -81,12 +90,14 @@ impl Renewal {
         let credentials = HttpCredentials::Token(tokens.access);
         let verified = credentials.verify(&services.clients.authenticator, services.audit(), peer).await;
         let Some((principal, _)) = verified else { return Ok(None) };
+        // The new token must be for the same user.
         if principal != self.principal {
             return Ok(None);
         }
 
         // If the issuer sends no new refresh token, the old one stays in use.
-        *self = Self { principal: principal.clone(), refresh_token: tokens.refresh.or(Some(refresh_token)) };
+        let refresh_token = tokens.refresh.unwrap_or(refresh_token);
+        *self = Self { principal: principal.clone(), refresh_token: Some(refresh_token) };
         Ok(Some(principal))
     }
 }

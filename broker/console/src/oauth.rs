@@ -1,5 +1,9 @@
-//! Login at the token issuer, by authorization code with PKCE (RFC 7636). The verifier is in a cookie, so nothing is stored
-//! before the login. A refresh token stays in the session, and never reaches the browser.
+//! Login at the token issuer, by authorization code with PKCE (RFC 7636).
+//!
+//! 1. [`start`] puts a random secret, the *verifier*, into a cookie, and sends the browser to the issuer with its hash.
+//!    The broker stores nothing yet.
+//! 2. The issuer sends the browser back with a code. [`redeem_code`] exchanges code and verifier for tokens.
+//! 3. [`refresh`] renews an expired access token. The refresh token stays in the broker, and never reaches the browser.
 
 use askama::Template;
 use base64::Engine;
@@ -47,11 +51,18 @@ fn redirect_uri(request: &BrowserRequest) -> String {
     format!("{}{}/oauth", request.address.origin, request.address.root)
 }
 
-/// Reads the cookie that [`start`] has set: the verifier, and the page that the login was started from.
-pub(super) fn started(request: &BrowserRequest) -> (&str, Destination) {
+/// The content of the cookie that [`start`] sets.
+pub(super) struct StartedLogin<'a> {
+    /// Empty if the browser has sent no cookie.
+    verifier: &'a str,
+    /// The page from which the login was started.
+    pub(super) destination: Destination,
+}
+
+pub(super) fn started(request: &BrowserRequest) -> StartedLogin<'_> {
     let cookie = request.cookie(COOKIE);
     let (verifier, destination) = cookie.split_once('.').unwrap_or((cookie, ""));
-    (verifier, Destination::parse(destination))
+    StartedLogin { verifier, destination: Destination::parse(destination) }
 }
 
 #[derive(Template)]
@@ -60,7 +71,8 @@ struct Continue<'a> {
     link: &'a str,
 }
 
-/// Returns a page with a link to the issuer. The content security policy does not let a form lead to another site.
+/// Returns a page with a link to the issuer. A redirect would not work, because the content security policy does not
+/// let a form lead to another site.
 pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<HttpResponse, PageError> {
     let (mut url, client_id) = endpoint(&settings.console_authorization_url, settings)?;
     if !settings.scopes.is_empty() && !url.query_pairs().any(|(name, _)| name == "scope") {
@@ -89,7 +101,7 @@ fn refusal(error: &str) -> PageError {
 
 /// Exchanges the code in the request for tokens.
 pub(super) async fn redeem_code(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<Tokens, PageError> {
-    let (verifier, _) = started(request);
+    let verifier = started(request).verifier;
     let code = request.page.field("code");
     if verifier.is_empty() || request.page.field("state") != state_of(verifier) {
         return Err(PageError::new(401, "This login was not started in this browser. Try again."));
@@ -113,31 +125,33 @@ pub(super) async fn refresh(settings: &OauthBearerSettings, token: &str) -> Resu
     fetch_tokens(settings, &[("grant_type", "refresh_token"), ("refresh_token", token)]).await
 }
 
+fn issuer_unreachable(error: reqwest::Error) -> PageError {
+    PageError::unavailable(format!("The issuer cannot be reached: {}", error.without_url()))
+}
+
 /// Asks the issuer for tokens. The error's status is 401 if the issuer refuses, and 503 if another attempt may succeed.
 async fn fetch_tokens(settings: &OauthBearerSettings, grant: &[(&str, &str)]) -> Result<Tokens, PageError> {
     let (url, client_id) = endpoint(&settings.console_token_url, settings)?;
     let mut form = grant.to_vec();
     form.push(("client_id", client_id.as_str()));
 
-    let unreachable = |error: reqwest::Error| {
-        PageError::unavailable(format!("The issuer cannot be reached: {}", error.without_url()))
-    };
     let http = issuer_client(&url, settings.ca_file.as_deref()).map_err(PageError::unavailable)?;
-    let mut response = http.post(url).form(&form).send().await.map_err(unreachable)?;
+    let mut response = http.post(url).form(&form).send().await.map_err(issuer_unreachable)?;
     let status = response.status();
-    if status.is_server_error() || status.as_u16() == 429 {
+    if status.is_server_error() || status == reqwest::StatusCode::TOO_MANY_REQUESTS {
         return Err(PageError::unavailable(format!("The issuer is not available: {status}. Try again.")));
     }
 
     let mut body = Vec::new();
     while body.len() < MAX_RESPONSE_BYTES
-        && let Some(chunk) = response.chunk().await.map_err(unreachable)?
+        && let Some(chunk) = response.chunk().await.map_err(issuer_unreachable)?
     {
         body.extend(chunk);
     }
 
     let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let text = |name: &str| answer[name].as_str().map(str::to_owned);
-    let access = text("access_token").ok_or_else(|| refusal(answer["error"].as_str().unwrap_or("it sent no token")))?;
-    Ok(Tokens { access, refresh: text("refresh_token") })
+    let Some(access_token) = answer["access_token"].as_str() else {
+        return Err(refusal(answer["error"].as_str().unwrap_or("it sent no token")));
+    };
+    Ok(Tokens { access: access_token.to_owned(), refresh: answer["refresh_token"].as_str().map(str::to_owned) })
 }

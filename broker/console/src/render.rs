@@ -13,11 +13,12 @@ pub(super) fn link<'a>(path: &str, fields: impl IntoIterator<Item = (&'a str, &'
 
 /// Formats a time in the largest unit of which it has at least two.
 pub(super) fn duration(seconds: u64) -> String {
-    let (size, unit) = [(86_400, "d"), (3_600, "h"), (60, "min")]
-        .into_iter()
-        .find(|(size, _)| seconds >= 2 * size)
-        .unwrap_or((1, "s"));
-    format!("{} {unit}", seconds / size)
+    for (unit_seconds, unit) in [(86_400, "d"), (3_600, "h"), (60, "min")] {
+        if seconds >= 2 * unit_seconds {
+            return format!("{} {unit}", seconds / unit_seconds);
+        }
+    }
+    format!("{seconds} s")
 }
 
 pub(super) fn ago(event: &ClientEvent) -> String {
@@ -33,7 +34,7 @@ pub(super) fn count(value: i64) -> String {
     }
 }
 
-/// Formats a time in UTC. It may be out of range, because producers can set any number as a timestamp.
+/// Formats a time in UTC. Producers can set any timestamp, so one that is out of range is shown as a number.
 pub(super) fn time(ms: i64) -> String {
     match OffsetDateTime::from_unix_timestamp(ms / 1_000) {
         Ok(at) if ms >= 0 => {

@@ -1,7 +1,7 @@
 //! The random path below which a session's pages are, such as `/console/~4hFq0zLw8sKd2mXe`.
 //!
-//! A browser sends a cookie to all ports of a host, but only for the cookie's path. Programs on other ports do not know this
-//! one, so they never get the session's cookie.
+//! A browser sends a cookie to all ports of a host, but only for the cookie's path. Programs on other ports do not know
+//! the random path, so they never get the session's cookie.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -12,11 +12,11 @@ use super::{PageResponse, ROOT};
 const MARK: char = '~';
 const RANDOM_BYTES: usize = 12;
 
-/// Pages write their links below [`ROOT`]. This is where the browser finds them.
+/// The path that replaces [`ROOT`] in the links of a page. It has no slash at its end, so a host's root is empty.
 pub(super) struct SessionPath(String);
 
 impl SessionPath {
-    /// The path of the session with this secret, which the path does not reveal. Without a secret it is the root itself.
+    /// The path of the session with this secret, which the path does not reveal. Without a secret it is the root.
     pub(super) fn of(root: &str, secret: &str) -> Self {
         if secret.is_empty() {
             return Self(root.to_owned());
@@ -29,8 +29,8 @@ impl SessionPath {
         if self.0.is_empty() { "/" } else { &self.0 }
     }
 
-    /// Moves the links of a page below this path. This happens after rendering, since the page may come from a broker of an
-    /// earlier release. Users' text cannot match, because its quotes are escaped.
+    /// Moves the links of a page below this path. It replaces text in the rendered HTML, since the page may come from a
+    /// broker of an earlier release. Users' text is never mistaken for a link, because its quotes are escaped.
     pub(super) fn apply(&self, page: PageResponse) -> PageResponse {
         match page {
             PageResponse::Html { status, body } => PageResponse::Html { status, body: self.move_links(body) },
@@ -56,15 +56,21 @@ impl SessionPath {
 /// The page that a URL's path names, with or without a session's path before it.
 /// A proxy may keep its `root`, replace it with [`ROOT`], or remove it.
 pub(super) fn page_of<'a>(root: &str, path: &'a str) -> &'a str {
-    // If both roots match, the longer one counts.
-    let below = [root, ROOT]
+    // If both roots match, the longer one counts, which leaves the shorter rest.
+    let below_root = [root, ROOT]
         .into_iter()
         .filter_map(|root| path.strip_prefix(root))
         .filter(|rest| rest.is_empty() || rest.starts_with('/'))
         .min_by_key(|rest| rest.len());
-    let path = below.unwrap_or(path).trim_matches('/');
+    let path = below_root.unwrap_or(path).trim_matches('/');
+    if !path.starts_with(MARK) {
+        return path;
+    }
 
-    if path.starts_with(MARK) { path.split_once('/').map_or("", |(_, page)| page) } else { path }
+    match path.split_once('/') {
+        Some((_session, page)) => page,
+        None => "",
+    }
 }
 
 #[cfg(test)]

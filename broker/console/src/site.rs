@@ -42,8 +42,8 @@ impl Address {
 
 impl Site {
     /// The address at which the browser has asked.
-    /// Unknown host names are refused, against DNS rebinding: another site can point its name at this machine. IP addresses
-    /// cannot be misused in that way.
+    /// Unknown host names are refused, against DNS rebinding: another site can point its name at this machine.
+    /// IP addresses cannot be misused in that way.
     pub(super) fn address(&self, headers: &HeaderMap) -> Result<Address, PageError> {
         let authority = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
         match self {
@@ -63,12 +63,7 @@ impl Site {
                 })
             }
             Self::Public(url) => {
-                // nginx's `$host` has no port.
-                let is_public = authority.is_some_and(|authority| {
-                    authority.host().eq_ignore_ascii_case(url.host_str().unwrap_or_default())
-                        && authority.port_u16().is_none_or(|port| Some(port) == url.port_or_known_default())
-                });
-                if !is_public {
+                if !authority.is_some_and(|authority| is_host_of(url, &authority)) {
                     return Err(PageError::new(
                         421,
                         format!("Open the console at {url}. A reverse proxy has to pass the browser's Host header on."),
@@ -81,22 +76,30 @@ impl Site {
     }
 }
 
+/// Whether a `Host` header names the URL's host. It may omit the port, as nginx's `$host` does.
+fn is_host_of(url: &Url, authority: &Authority) -> bool {
+    authority.host().eq_ignore_ascii_case(url.host_str().unwrap_or_default())
+        && authority.port_u16().is_none_or(|port| Some(port) == url.port_or_known_default())
+}
+
 fn is_own_host(host: &str, hosts: &[String]) -> bool {
     let is_ip_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     is_ip_address || host.eq_ignore_ascii_case("localhost") || hosts.iter().any(|name| name.eq_ignore_ascii_case(host))
 }
 
-/// The last address of `X-Forwarded-For` if the peer is a trusted proxy. The client can have written all earlier ones.
+/// The browser's IP address. That is the peer's, unless the peer is a trusted proxy. Then it is the last address in
+/// `X-Forwarded-For`, which the proxy has added. Earlier addresses are ignored, because the client can forge them.
 pub(super) fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &[Subnet]) -> Result<IpAddr, PageError> {
     if !trusted.iter().any(|subnet| subnet.contains(peer)) {
         return Ok(peer);
     }
-    let Some(last) = headers.get_all("x-forwarded-for").iter().next_back() else { return Ok(peer) };
+    let Some(last_header) = headers.get_all("x-forwarded-for").iter().next_back() else { return Ok(peer) };
 
-    let last = String::from_utf8_lossy(last.as_bytes());
-    let last = last.rsplit(',').next().unwrap_or_default().trim();
+    let entries = String::from_utf8_lossy(last_header.as_bytes());
+    let last_entry = entries.rsplit(',').next().unwrap_or_default().trim();
     // Some load balancers add the client's port.
-    let address = last.parse::<IpAddr>().or_else(|_| last.parse::<SocketAddr>().map(|address| address.ip()));
+    let address =
+        last_entry.parse::<IpAddr>().or_else(|_| last_entry.parse::<SocketAddr>().map(|address| address.ip()));
     address
         .map(|address| address.to_canonical())
         .map_err(|_| PageError::invalid("The proxy's X-Forwarded-For header does not end with an IP address."))

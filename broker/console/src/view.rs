@@ -1,4 +1,5 @@
-//! What a page returns, and the frame around it. Templates are compiled and checked with their structs, and escape every value.
+//! The replies of pages, and the frame around their content. Templates are compiled and checked with their structs, and
+//! escape every value.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
@@ -97,7 +98,7 @@ impl View {
     }
 }
 
-/// What all pages show around their content.
+/// The header and sidebar that all pages show around their content.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Frame<'a> {
     pub(crate) cluster: &'a str,
@@ -105,6 +106,7 @@ pub(crate) struct Frame<'a> {
     pub(crate) user: &'a str,
     /// The highlighted link of the sidebar.
     pub(crate) section: &'a str,
+    /// Whether a successful change has redirected to this page.
     pub(crate) follows_change: bool,
 }
 
@@ -182,7 +184,7 @@ pub(crate) struct Search {
 
 impl HtmlSafe for Search {}
 
-/// A name that can wrap after its dots and underscores. Browsers do that only after hyphens, and else break a word.
+/// A name that can wrap after its dots and underscores. By themselves, browsers wrap only after hyphens, or mid-word.
 #[derive(Template)]
 #[template(source = "{% for part in parts %}{% if !loop.first %}<wbr>{% endif %}{{ part }}{% endfor %}", ext = "html")]
 pub(crate) struct WrappingName<'a> {

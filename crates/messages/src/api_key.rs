@@ -47,8 +47,8 @@ api_keys! {
 }
 
 /// The header versions of flexible messages. All versions of the APIs that `kafka-protocol` lacks are flexible.
-const FLEXIBLE_REQUEST_HEADER: i16 = 2;
-const FLEXIBLE_RESPONSE_HEADER: i16 = 1;
+pub(crate) const FLEXIBLE_REQUEST_HEADER: i16 = 2;
+pub(crate) const FLEXIBLE_RESPONSE_HEADER: i16 = 1;
 
 impl ApiKey {
     pub fn request_header_version(self, version: i16) -> i16 {

@@ -1,4 +1,7 @@
 //! Kafka's flexible encoding, with compact lengths and tagged fields.
+//!
+//! A *varint* has seven bits of a number in each byte, the lowest first. The top bit says that another byte follows.
+//! A *compact length* precedes a string or array. It is a varint of the length plus one, so that 0 can mean null.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +12,14 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use uuid::Uuid;
 
-/// The value of a field.
+/// The compact length of a null string or array.
+const NULL_LENGTH: usize = 0;
+// The byte before a `Nullable` structure.
+const NULL_MARKER: i8 = -1;
+const PRESENT_MARKER: i8 = 1;
+const MARKER_BYTES: usize = 1;
+
+/// The value of a field, which can be written, measured in bytes and read in a version of its message.
 pub(crate) trait Value: Sized {
     fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()>;
     fn size(&self, version: i16) -> Result<usize>;
@@ -43,11 +53,20 @@ fn read_varint<B: ByteBuf>(buf: &mut B) -> Result<usize> {
     anyhow::bail!("varint exceeds 32 bits")
 }
 
-/// Reads a length, which is stored as one more so that 0 can mean null. Returns `None` for null.
+fn put_length<B: ByteBufMut>(buf: &mut B, length: usize) -> Result<()> {
+    put_varint(buf, length + 1)
+}
+
+fn length_size(length: usize) -> usize {
+    varint_size(length + 1)
+}
+
+/// Reads a compact length. Returns `None` for null.
 fn read_length<B: ByteBuf>(buf: &mut B) -> Result<Option<usize>> {
     Ok(read_varint(buf)?.checked_sub(1))
 }
 
+/// Implements [`Value`] for integers, each with the buffer's methods that write and read it.
 macro_rules! numbers {
     ($($number:ty: $put:ident $get:ident),+) => {
         $(impl Value for $number {
@@ -70,7 +89,8 @@ macro_rules! numbers {
 numbers!(i8: put_i8 try_get_i8, i16: put_i16 try_get_i16, i32: put_i32 try_get_i32, i64: put_i64 try_get_i64,
     u16: put_u16 try_get_u16, u128: put_u128 try_get_u128);
 
-/// Implements [`Value`] for types that are encoded as another type. Each row has the conversion to that type, and the one back.
+/// Implements [`Value`] for types that are encoded as another type. Each row has the conversion to that type, and the
+/// one back. The latter returns `None` to refuse a null string.
 macro_rules! converted {
     ($($outer:ty as $inner:ty: $into:expr, $from:expr;)+) => {
         $(impl Value for $outer {
@@ -105,14 +125,17 @@ converted! {
 
 impl Value for Option<StrBytes> {
     fn put<B: ByteBufMut>(&self, buf: &mut B, _: i16) -> Result<()> {
-        let Some(text) = self else { return put_varint(buf, 0) };
-        put_varint(buf, text.len() + 1)?;
+        let Some(text) = self else { return put_varint(buf, NULL_LENGTH) };
+        put_length(buf, text.len())?;
         buf.put_slice(text.as_bytes());
         Ok(())
     }
 
     fn size(&self, _: i16) -> Result<usize> {
-        Ok(self.as_ref().map_or(1, |text| varint_size(text.len() + 1) + text.len()))
+        match self {
+            Some(text) => Ok(length_size(text.len()) + text.len()),
+            None => Ok(varint_size(NULL_LENGTH)),
+        }
     }
 
     fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
@@ -123,7 +146,7 @@ impl Value for Option<StrBytes> {
 
 impl<T: Value> Value for Vec<T> {
     fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        put_varint(buf, self.len() + 1)?;
+        put_length(buf, self.len())?;
         for item in self {
             item.put(buf, version)?;
         }
@@ -131,7 +154,7 @@ impl<T: Value> Value for Vec<T> {
     }
 
     fn size(&self, version: i16) -> Result<usize> {
-        let mut size = varint_size(self.len() + 1);
+        let mut size = length_size(self.len());
         for item in self {
             size += item.size(version)?;
         }
@@ -147,18 +170,21 @@ impl<T: Value> Value for Option<Vec<T>> {
     fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
         match self {
             Some(items) => items.put(buf, version),
-            None => put_varint(buf, 0),
+            None => put_varint(buf, NULL_LENGTH),
         }
     }
 
     fn size(&self, version: i16) -> Result<usize> {
-        self.as_ref().map_or(Ok(1), |items| items.size(version))
+        match self {
+            Some(items) => items.size(version),
+            None => Ok(varint_size(NULL_LENGTH)),
+        }
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         let Some(count) = read_length(buf)? else { return Ok(None) };
 
-        // The list grows with the elements that are there, not with the number that the message claims.
+        // No capacity is reserved, because a short message could claim a huge count.
         let mut items = Vec::new();
         for _ in 0..count {
             items.push(T::read(buf, version)?);
@@ -167,12 +193,12 @@ impl<T: Value> Value for Option<Vec<T>> {
     }
 }
 
-/// A structure that may be null, which a byte before it says.
+/// A structure that may be null. A marker byte before it says whether it is.
 pub(crate) trait Nullable: Value {}
 
 impl<T: Nullable> Value for Option<T> {
     fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        buf.put_i8(if self.is_some() { 1 } else { -1 });
+        buf.put_i8(if self.is_some() { PRESENT_MARKER } else { NULL_MARKER });
         match self {
             Some(value) => value.put(buf, version),
             None => Ok(()),
@@ -181,8 +207,8 @@ impl<T: Nullable> Value for Option<T> {
 
     fn size(&self, version: i16) -> Result<usize> {
         match self {
-            Some(value) => Ok(1 + value.size(version)?),
-            None => Ok(1),
+            Some(value) => Ok(MARKER_BYTES + value.size(version)?),
+            None => Ok(MARKER_BYTES),
         }
     }
 
@@ -192,7 +218,7 @@ impl<T: Nullable> Value for Option<T> {
     }
 }
 
-/// Tagged fields.
+/// Tagged fields: their number, and then the tag, size and bytes of each. Tags are unsigned on the wire.
 impl Value for BTreeMap<i32, Bytes> {
     fn put<B: ByteBufMut>(&self, buf: &mut B, _: i16) -> Result<()> {
         put_varint(buf, self.len())?;

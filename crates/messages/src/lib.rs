@@ -1,7 +1,9 @@
-//! Kafka's messages: those of `kafka-protocol`, and what it lacks, because its version 0.18 ends at Kafka 4.1.
+//! Kafka's messages. Version 0.18 of `kafka-protocol` ends at Kafka 4.1, so this crate re-exports its messages, and
+//! adds the newer APIs and versions. A new version is added in one of two ways:
 //!
-//! A replacement has the same name, fields and traits, and keeps the nested types that have not changed since. Messages
-//! with versions that are not flexible stay those of `kafka-protocol`, and get their last version from [`Newest`].
+//! - A message whose versions all use the flexible encoding is replaced. The replacement has the same name, fields and
+//!   traits, and reuses the nested types that have not changed.
+//! - Any other message stays that of `kafka-protocol`, and the wrapper [`Newest`] adds its last version.
 
 #[macro_use]
 mod macros;

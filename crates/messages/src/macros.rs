@@ -10,7 +10,7 @@ macro_rules! or_default {
     };
 }
 
-/// Whether a version has a field with these bounds.
+/// Whether a field exists in `$version`, given the field's optional first and last version.
 macro_rules! has_version {
     ($version:ident) => {
         true
@@ -91,7 +91,8 @@ macro_rules! structure {
     };
 }
 
-/// Nested types of `kafka-protocol` that are the same in later versions. They are encoded in the last one that it knows.
+/// Implements `Value` for types of `kafka-protocol` whose layout is the same in later versions. They are always encoded
+/// in the last version that `kafka-protocol` knows.
 macro_rules! unchanged {
     ($($name:ty),+ $(,)?) => {
         $(impl $crate::codec::Value for $name {
@@ -111,17 +112,19 @@ macro_rules! unchanged {
 }
 
 /// Implements the traits of `kafka-protocol` for the request and the response of an API.
+///
+/// The rule `@message` does so for one of the two, and `@codec` implements only `Encodable` and `Decodable`.
 macro_rules! api {
     ($key:ident $min:literal..=$max:literal: $request:ident, $response:ident) => {
-        api!(@message $request, $min, $max, 2);
-        api!(@message $response, $min, $max, 1);
+        api!(@message $request, $min, $max, $crate::api_key::FLEXIBLE_REQUEST_HEADER);
+        api!(@message $response, $min, $max, $crate::api_key::FLEXIBLE_RESPONSE_HEADER);
 
         impl Request for $request {
             const KEY: i16 = $crate::ApiKey::$key as i16;
             type Response = $response;
         }
     };
-    (@message $name:ident, $min:literal, $max:literal, $header:literal) => {
+    (@message $name:ident, $min:literal, $max:literal, $header_version:expr) => {
         impl Message for $name {
             const VERSIONS: VersionRange = VersionRange { min: $min, max: $max };
             const DEPRECATED_VERSIONS: Option<VersionRange> = None;
@@ -129,7 +132,7 @@ macro_rules! api {
 
         impl HeaderVersion for $name {
             fn header_version(_: i16) -> i16 {
-                $header
+                $header_version
             }
         }
 

@@ -1,4 +1,8 @@
-//! The versions of Kafka 4.4 that follow the last one of `kafka-protocol`.
+//! Adds one version, that of Kafka 4.4, to messages of `kafka-protocol`.
+//!
+//! `newest!` lists these messages. Each of them, and each nested type, gets its encoding in the new version from one of
+//! three macros: `unchanged!` if its layout is the same as before, `layouts!` from a list of its fields, or
+//! `tagged_topic_id!` if its struct has no field for the topic id.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -38,8 +42,8 @@ impl<T: HeaderVersion> HeaderVersion for Newest<T> {
     }
 }
 
-/// Implements the traits of `kafka-protocol` for [`Newest`] messages. The given version is encoded through [`Value`], and all
-/// earlier ones by `kafka-protocol`.
+/// Implements the traits of `kafka-protocol` for [`Newest`] messages. The given version is encoded through [`Value`],
+/// and all earlier ones by `kafka-protocol`.
 macro_rules! newest {
     ($($version:literal: $request:ident, $response:ident;)+) => {
         $(newest!(@message $request, $version);
@@ -97,7 +101,8 @@ unchanged!(
     DeleteGroupsRequest,
 );
 
-/// The fields of a type in the newest version. The type after `+` is a new last field, which always has its default.
+/// Implements [`Value`] for a type from the list of its fields in the newest version. The type after `+` is a new last
+/// field that the struct lacks: its default is written, and the value that is read is discarded.
 macro_rules! layouts {
     ($($name:ident { $($field:ident),+ } $(+ $added:ty)?;)+) => {
         $(impl Value for $name {
@@ -142,14 +147,17 @@ layouts! {
     DeletableGroupResult { group_id, error_code } + Option<StrBytes>;
 }
 
-/// The topics of TxnOffsetCommit have no field for their id in `kafka-protocol`, so they keep it among the tagged ones.
+/// The id of a topic in TxnOffsetCommit. The structs of `kafka-protocol` have no field for it, so in memory it is kept
+/// among their unknown tagged fields. On the wire it is an ordinary field.
 pub trait TaggedTopicId {
-    /// Nil in versions with names.
+    /// The topic's id. It is nil in the versions that identify topics by name.
     fn topic_id(&self) -> Uuid;
     fn with_topic_id(self, id: Uuid) -> Self;
 }
 
+/// The tag under which the id is kept in memory.
 const TOPIC_ID_TAG: i32 = i32::MAX;
+const NO_TAGGED_FIELDS: &BTreeMap<i32, Bytes> = &BTreeMap::new();
 
 macro_rules! tagged_topic_id {
     ($($name:ident),+) => {
@@ -170,11 +178,11 @@ macro_rules! tagged_topic_id {
             fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
                 self.topic_id().put(buf, version)?;
                 self.partitions.put(buf, version)?;
-                BTreeMap::new().put(buf, version)
+                NO_TAGGED_FIELDS.put(buf, version)
             }
 
             fn size(&self, version: i16) -> Result<usize> {
-                Ok(size_of::<Uuid>() + self.partitions.size(version)? + BTreeMap::new().size(version)?)
+                Ok(size_of::<Uuid>() + self.partitions.size(version)? + NO_TAGGED_FIELDS.size(version)?)
             }
 
             fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {

@@ -9,7 +9,7 @@ use crate::codec::Nullable;
 
 api!(StreamsGroupHeartbeat 0..=1: StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse);
 api!(StreamsGroupDescribe 0..=1: StreamsGroupDescribeRequest, StreamsGroupDescribeResponse);
-// Version 0 is also the format in which coordinators store it.
+// Coordinators store a topology by itself, in the encoding of version 0.
 api!(@codec Topology, 0, 0);
 
 impl Nullable for Topology {}
@@ -17,7 +17,7 @@ impl Nullable for DescribedTopology {}
 impl Nullable for Endpoint {}
 
 structure!(
-    /// Null means that a value has not changed.
+    /// A field that is `None` has not changed since the member's last heartbeat.
     StreamsGroupHeartbeatRequest {
         group_id: GroupId;
         member_id: StrBytes;
@@ -83,7 +83,7 @@ structure!(
 );
 
 structure!(
-    /// An internal topic. 0 leaves a number to the broker.
+    /// An internal topic. If `partitions` or `replication_factor` is 0, the broker chooses it.
     TopicInfo {
         name: StrBytes;
         partitions: i32;
@@ -126,7 +126,7 @@ structure!(DescribedGroup {
     topology: Option<DescribedTopology>;
     members: Vec<DescribedMember>;
     authorized_operations: i32 = i32::MIN;
-    /// The marker of a null structure: descriptions need a plugin of Kafka's broker.
+    /// In Kafka this is a nullable structure, which a broker plugin fills. Here it is only the marker byte for null.
     topology_description: i8 = -1, since 1;
     topology_description_status: i8, since 1;
     assignor_name: Option<StrBytes>, since 1;
@@ -172,12 +172,12 @@ structure!(TaskAssignment {
 macro_rules! subtopology_topics {
     ($($name:ident),+) => {
         $(impl $name {
-            /// The topics whose partitions its tasks read.
+            /// The topics whose partitions the subtopology's tasks read.
             pub fn inputs(&self) -> impl Iterator<Item = &StrBytes> + Clone {
                 self.source_topics.iter().chain(self.repartition_source_topics.iter().map(|topic| &topic.name))
             }
 
-            /// All topics that it names.
+            /// All topics that the subtopology names.
             pub fn topics(&self) -> impl Iterator<Item = &StrBytes> {
                 let changelogs = self.state_changelog_topics.iter().map(|topic| &topic.name);
                 self.inputs().chain(&self.repartition_sink_topics).chain(changelogs)

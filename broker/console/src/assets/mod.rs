@@ -12,7 +12,7 @@ const SCRIPT: &str = concat!(
     include_str!("console.js"),
     include_str!("charts.js"),
     include_str!("records.js"),
-    // This script comes last, because browsers may refuse access to localStorage.
+    // This script throws if the browser refuses access to localStorage. It comes last, so that the others still run.
     include_str!("session.js"),
 );
 

@@ -1,4 +1,5 @@
-//! Changing users, ACLs and quotas.
+//! Changing users, ACLs and quotas. Each change reads its form and returns a [`Plan`]. Nothing changes until the user
+//! confirms the preview, and the plan's `apply` future is awaited.
 
 use futures_util::FutureExt;
 use lockgate_auth::GROUP_TYPE;
@@ -19,6 +20,8 @@ use crate::render::link;
 
 /// The name of the default user, client id or address, as in Kafka and the provider.
 const DEFAULT_ENTITY: &str = "<default>";
+/// Makes `list_quotas` leave out entities that have more parts than the given one.
+const EXACT_ENTITY: bool = true;
 const ENTITY_FIELDS: [&str; 3] = ["user", "client_id", "ip"];
 const ACL_FIELDS: &[FormField] = &[
     FormField::text("principal", "Principal, such as User:billing or Group:people:ops"),
@@ -77,8 +80,14 @@ pub(super) const KINDS: &[ChangeKind] = &[
     },
 ];
 
-/// The user's name, and the mechanisms for which it has a password.
-async fn changed_user(context: &PageContext) -> Result<(&str, Vec<ScramMechanism>), PageError> {
+struct ChangedUser<'a> {
+    name: &'a str,
+    /// The mechanisms for which the user has a password. A user without any does not exist.
+    mechanisms: Vec<ScramMechanism>,
+}
+
+/// Looks up the user that the form names. Fails for the users whose passwords the cluster manages.
+async fn changed_user(context: &PageContext) -> Result<ChangedUser<'_>, PageError> {
     let user = required(context, "user")?;
     if FIRST_USERS.contains(&user) {
         return Err(PageError::invalid(format!(
@@ -87,8 +96,9 @@ async fn changed_user(context: &PageContext) -> Result<(&str, Vec<ScramMechanism
     }
 
     // The result for a user who does not exist is an error, which counts as no credentials.
-    let credentials = context.admin.describe_users(Some(&[user])).await?.into_values().flatten().flatten();
-    Ok((user, credentials.map(|credential| credential.mechanism).collect()))
+    let results = context.admin.describe_users(Some(&[user])).await?;
+    let credentials = results.into_values().filter_map(Result::ok).flatten();
+    Ok(ChangedUser { name: user, mechanisms: credentials.map(|credential| credential.mechanism).collect() })
 }
 
 fn user_resource(user: &str) -> String {
@@ -100,7 +110,7 @@ fn user_resource(user: &str) -> String {
 }
 
 async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (user, current_mechanisms) = changed_user(context).await?;
+    let ChangedUser { name: user, mechanisms: current_mechanisms } = changed_user(context).await?;
     let is_new = current_mechanisms.is_empty();
     let was_new_in_preview = !context.request.field("is_new").is_empty();
     if was_new_in_preview && !is_new {
@@ -113,29 +123,9 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let summary =
         if is_new { format!("Create the user {user}.") } else { format!("Replace the password of the user {user}.") };
     let mechanisms = if is_new { vec![ScramMechanism::Sha512] } else { current_mechanisms };
-    let mut command = command("user create", &[], user);
-    // The options go between `user create` and the name.
-    command.splice(2..2, mechanisms.iter().map(|mechanism| format!("--mechanism={mechanism}")));
-
-    let apply = async move {
-        let password = Secret::new(required(context, "password")?);
-        // Each mechanism needs its own request, because a request may name a user only once.
-        for mechanism in mechanisms {
-            let upsert = ScramUpsert {
-                user: user.to_owned(),
-                mechanism,
-                iterations: DEFAULT_ITERATIONS,
-                password: password.clone(),
-            };
-            let results = if is_new {
-                context.admin.create_users(vec![upsert]).await?
-            } else {
-                context.admin.alter_users(vec![upsert], &[]).await?
-            };
-            all(results)?;
-        }
-        Ok(())
-    };
+    let mechanism_names: Vec<_> = mechanisms.iter().map(ToString::to_string).collect();
+    let options: Vec<_> = mechanism_names.iter().map(|name| ("mechanism", name.as_str())).collect();
+    let command = command("user create", &options, user);
 
     let next = link("users", [("search", user)]);
     Ok(Plan {
@@ -148,12 +138,37 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
             ..Details::default()
         },
         next,
-        apply: Apply::Whole(apply.boxed()),
+        apply: Apply::Whole(store_password(context, user, mechanisms, is_new).boxed()),
     })
 }
 
+async fn store_password(
+    context: &PageContext,
+    user: &str,
+    mechanisms: Vec<ScramMechanism>,
+    is_new: bool,
+) -> Result<(), PageError> {
+    let password = Secret::new(required(context, "password")?);
+    // Each mechanism needs its own request, because a request may name a user only once.
+    for mechanism in mechanisms {
+        let upsert = ScramUpsert {
+            user: user.to_owned(),
+            mechanism,
+            iterations: DEFAULT_ITERATIONS,
+            password: password.clone(),
+        };
+        let results = if is_new {
+            context.admin.create_users(vec![upsert]).await?
+        } else {
+            context.admin.alter_users(vec![upsert], &[]).await?
+        };
+        all(results)?;
+    }
+    Ok(())
+}
+
 async fn delete_user(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (user, mechanisms) = changed_user(context).await?;
+    let ChangedUser { name: user, mechanisms } = changed_user(context).await?;
     if mechanisms.is_empty() {
         return Err(PageError::new(404, format!("There is no user {user}.")));
     }
@@ -190,22 +205,28 @@ pub(crate) fn acl_removal_link(acl: &Acl) -> String {
     link("change", fields.chain([("kind", "delete-acl"), ("preview", "1")]))
 }
 
+/// The ACL that the form describes.
 fn acl_of(context: &PageContext) -> Result<Acl, PageError> {
     let field = |name| context.request.field(name);
     let resource_type = field("type").parse().map_err(PageError::invalid)?;
-    let is_cluster = resource_type == AclResourceType::Cluster && field("name").is_empty();
+    let is_unnamed_cluster = resource_type == AclResourceType::Cluster && field("name").is_empty();
+    let resource_name = if is_unnamed_cluster { CLUSTER_NAME } else { required(context, "name")? };
+
     Ok(Acl {
         resource_type,
-        resource_name: if is_cluster { CLUSTER_NAME } else { required(context, "name")? }.to_owned(),
+        resource_name: resource_name.to_owned(),
         pattern_type: field("pattern").parse().map_err(PageError::invalid)?,
-        principal: match required(context, "principal")? {
-            typed if typed.starts_with("User:") || typed.starts_with(GROUP_TYPE) => typed.to_owned(),
-            name => format!("User:{name}"),
-        },
+        principal: with_principal_type(required(context, "principal")?),
         host: if field("host").is_empty() { "*" } else { field("host") }.to_owned(),
         operation: field("operation").parse().map_err(PageError::invalid)?,
         permission: field("permission").parse().map_err(PageError::invalid)?,
     })
+}
+
+/// Turns a bare name into `User:<name>`.
+fn with_principal_type(name: &str) -> String {
+    let has_type = name.starts_with("User:") || name.starts_with(GROUP_TYPE);
+    if has_type { name.to_owned() } else { format!("User:{name}") }
 }
 
 /// The three forms in which a preview shows an ACL.
@@ -325,21 +346,23 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
     all(context.admin.alter_quotas(&alteration, VALIDATE_ONLY).await?)?;
 
     // The Terraform resource lists all quotas that the entity has after the change.
-    let is_strict = true;
-    let mut quotas = context.admin.list_quotas(&entity, is_strict).await?;
+    let mut quotas = context.admin.list_quotas(&entity, EXACT_ENTITY).await?;
     let mut values = quotas.pop().map(|quota| quota.values).unwrap_or_default();
     match value {
         Some(value) => values.insert(key.to_owned(), value),
         None => values.remove(key),
     };
 
-    let (summary, mut command) = match value {
-        Some(value) => {
-            (format!("Set {key} of {entity} to {value}."), command("quota set", &[], &format!("{key}={value}")))
-        }
-        None => (format!("Remove {key} of {entity}."), command("quota remove", &[], key)),
+    let summary = match value {
+        Some(value) => format!("Set {key} of {entity} to {value}."),
+        None => format!("Remove {key} of {entity}."),
+    };
+    let mut command = match value {
+        Some(value) => command("quota set", &[], &format!("{key}={value}")),
+        None => command("quota remove", &[], key),
     };
 
+    // Each filled-in part of the entity becomes an option of the command, and an attribute of the resource.
     let mut attributes = Vec::new();
     for field in ENTITY_FIELDS {
         let name = context.request.field(field);
@@ -351,6 +374,7 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
         }
         attributes.push((field, text(name)));
     }
+
     attributes.extend(values.iter().map(|(key, value)| (key.as_str(), bare(value))));
     let terraform = if values.is_empty() {
         "# Remove the resource lockgate_quota of this entity.".to_owned()

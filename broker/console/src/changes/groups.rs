@@ -54,7 +54,7 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let current_offsets = BTreeMap::from_iter(all(context.admin.group_offsets(group, kind).await?)?);
     let index = context.request.number::<i32>("partition")?;
     let partitions = chosen_partitions(context, index, &current_offsets)?;
-    let (target, warning) = target(context)?;
+    let ResetTarget { target, warning } = target(context)?;
     let planned = all(context.admin.plan_offsets(&partitions, &current_offsets, target).await?)?;
     let moves: Vec<_> = planned.into_iter().map(|(_, planned)| planned).collect();
 
@@ -68,30 +68,19 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     if kind == GroupKind::Share {
         warnings.push("The share group forgets which records after the new offsets it has finished.".to_owned());
     }
-    if let Some((planned, range)) = moves.iter().find_map(|planned| Some((planned, planned.out_of_range?))) {
-        warnings.push(format!("{} {range}. Such offsets become the nearest that exists.", planned.partition));
+    // Only the first offset that is out of range gets a warning.
+    for offset_move in &moves {
+        if let Some(range) = offset_move.out_of_range {
+            warnings.push(format!("{} {range}. Such offsets become the nearest that exists.", offset_move.partition));
+            break;
+        }
     }
 
-    let (option, words) = describe_target(target);
+    let option = target_option(target);
+    let words = describe_target(target);
     let index_text = index.map_or_else(String::new, |index| index.to_string());
     let mut options = vec![("topic", topic), ("partition", index_text.as_str())];
     options.retain(|(_, value)| !value.is_empty());
-
-    let apply = async move {
-        let offsets = previewed(context)?;
-        let mut results = BTreeMap::new();
-        for (partition, result) in context.admin.set_group_offsets(group, kind, &offsets).await? {
-            if let Some(&after) = offsets.get(&partition) {
-                results.insert(partition, result.map(|()| after));
-            }
-        }
-        Ok(MovedOffsets {
-            action: "Reset the offsets",
-            group: Some(group.to_owned()),
-            before: current_offsets,
-            results,
-        })
-    };
 
     Ok(Plan {
         summary: format!("Reset the offsets of the group {group} {words}."),
@@ -99,57 +88,99 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: NO_RESOURCE.to_owned(),
         details: Details { warnings, hidden: vec![preview_field(&moves)], moves, ..Details::default() },
         next: link("group", [("group", group)]),
-        apply: Apply::ByPartition(apply.boxed()),
+        apply: Apply::ByPartition(commit_previewed_offsets(context, group, kind, current_offsets).boxed()),
     })
 }
 
-/// The partitions that the form selects. Without a topic, they are all those in `before`, the group's current offsets.
+async fn commit_previewed_offsets(
+    context: &PageContext,
+    group: &str,
+    kind: GroupKind,
+    current_offsets: BTreeMap<TopicPartition, i64>,
+) -> Result<MovedOffsets, PageError> {
+    let offsets = previewed(context)?;
+    let mut results = BTreeMap::new();
+    for (partition, result) in context.admin.set_group_offsets(group, kind, &offsets).await? {
+        if let Some(&after) = offsets.get(&partition) {
+            results.insert(partition, result.map(|()| after));
+        }
+    }
+    Ok(MovedOffsets { action: "Reset the offsets", group: Some(group.to_owned()), before: current_offsets, results })
+}
+
+/// The partitions that the form selects. Without a topic, they are all those in which the group has an offset.
 fn chosen_partitions(
     context: &PageContext,
     index: Option<i32>,
-    before: &BTreeMap<TopicPartition, i64>,
+    current_offsets: &BTreeMap<TopicPartition, i64>,
 ) -> Result<Vec<TopicPartition>, PageError> {
-    match (context.request.field("topic"), index) {
-        ("", Some(_)) => Err(PageError::invalid("Enter the topic of the partition.")),
-        ("", None) if before.is_empty() => Err(PageError::invalid("The group has no offsets. Enter a topic.")),
-        ("", None) => Ok(before.keys().cloned().collect()),
-        (_, None) => context.topic(Operation::Read).map(|topic| partitions_of(&topic)),
-        (name, Some(partition)) => {
-            let last = context.topic(Operation::Read)?.partitions - 1;
-            if !(0..=last).contains(&partition) {
-                return Err(PageError::invalid(format!("The topic {name} has the partitions 0 to {last}.")));
-            }
-            Ok(vec![TopicPartition { topic: name.to_owned(), partition }])
+    let name = context.request.field("topic");
+    if name.is_empty() {
+        if index.is_some() {
+            return Err(PageError::invalid("Enter the topic of the partition."));
         }
+        if current_offsets.is_empty() {
+            return Err(PageError::invalid("The group has no offsets. Enter a topic."));
+        }
+        return Ok(current_offsets.keys().cloned().collect());
+    }
+
+    let topic = context.topic(Operation::Read)?;
+    let Some(partition) = index else { return Ok(partitions_of(&topic)) };
+    let last = topic.partitions - 1;
+    if !(0..=last).contains(&partition) {
+        return Err(PageError::invalid(format!("The topic {name} has the partitions 0 to {last}.")));
+    }
+    Ok(vec![TopicPartition { topic: name.to_owned(), partition }])
+}
+
+struct ResetTarget {
+    target: OffsetTarget,
+    /// A warning about the time that the user has entered.
+    warning: Option<String>,
+}
+
+/// Reads the target of a reset: its kind from the field `to`, and its offset, time or shift from `at`.
+fn target(context: &PageContext) -> Result<ResetTarget, PageError> {
+    let at = context.request.field("at").trim();
+    let target = match context.request.field("to") {
+        "earliest" => OffsetTarget::Earliest,
+        "latest" => OffsetTarget::Latest,
+        "time" => {
+            let time = at.parse::<RecordTime>().or_else(|_| parse_time(at).map(RecordTime::Millis))?;
+            let time_ms = time.time_ms(context.services.clock.now_ms());
+            return Ok(ResetTarget { target: OffsetTarget::Time(time_ms), warning: time.warning() });
+        }
+        "shift" => match at.parse::<i64>() {
+            Ok(shift) => OffsetTarget::Shift(shift),
+            Err(_) => return Err(PageError::invalid("Enter the shift as a number, such as 1 or -10.")),
+        },
+        _ => match at.parse::<i64>() {
+            Ok(offset) if offset >= 0 => OffsetTarget::Offset(offset),
+            _ => return Err(PageError::invalid("Enter the offset as a number.")),
+        },
+    };
+    Ok(ResetTarget { target, warning: None })
+}
+
+/// The target as an option of `lockgate group reset-offsets`.
+fn target_option(target: OffsetTarget) -> String {
+    match target {
+        OffsetTarget::Earliest => "--to-earliest".to_owned(),
+        OffsetTarget::Latest => "--to-latest".to_owned(),
+        OffsetTarget::Offset(offset) => format!("--to-offset={offset}"),
+        OffsetTarget::Time(ms) => format!("--to-time={ms}"),
+        OffsetTarget::Shift(by) => format!("--shift-by={by}"),
     }
 }
 
-/// The target in the form, and a warning about it.
-fn target(context: &PageContext) -> Result<(OffsetTarget, Option<String>), PageError> {
-    let at = context.request.field("at").trim();
-    let target = match (context.request.field("to"), at.parse::<i64>()) {
-        ("earliest", _) => OffsetTarget::Earliest,
-        ("latest", _) => OffsetTarget::Latest,
-        ("time", _) => {
-            let time = at.parse::<RecordTime>().or_else(|_| parse_time(at).map(RecordTime::Millis))?;
-            return Ok((OffsetTarget::Time(time.time_ms(context.services.clock.now_ms())), time.warning()));
-        }
-        ("shift", Ok(by)) => OffsetTarget::Shift(by),
-        ("shift", Err(_)) => return Err(PageError::invalid("Enter the shift as a number, such as 1 or -10.")),
-        (_, Ok(offset @ 0..)) => OffsetTarget::Offset(offset),
-        _ => return Err(PageError::invalid("Enter the offset as a number.")),
-    };
-    Ok((target, None))
-}
-
-/// Describes the target twice: as an option of the command, and in words.
-fn describe_target(target: OffsetTarget) -> (String, String) {
+fn describe_target(target: OffsetTarget) -> String {
     match target {
-        OffsetTarget::Earliest => ("--to-earliest".to_owned(), "to earliest".to_owned()),
-        OffsetTarget::Latest => ("--to-latest".to_owned(), "to latest".to_owned()),
-        OffsetTarget::Offset(offset) => (format!("--to-offset={offset}"), format!("to offset {offset}")),
-        OffsetTarget::Time(ms) => (format!("--to-time={ms}"), format!("to {} UTC", time(ms))),
-        OffsetTarget::Shift(by) => (format!("--shift-by={by}"), format!("to the current ones {by:+}")),
+        OffsetTarget::Earliest => "to earliest".to_owned(),
+        OffsetTarget::Latest => "to latest".to_owned(),
+        OffsetTarget::Offset(offset) => format!("to offset {offset}"),
+        OffsetTarget::Time(ms) => format!("to {} UTC", time(ms)),
+        OffsetTarget::Shift(by) => format!("to the current ones {by:+}"),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Changes: a form, then a preview with the command and the Terraform resource that do the same, then a POST that confirms it.
+//! Changes to the cluster. Each has three steps: a form, a preview, and a POST that confirms it. The preview also shows
+//! the command and the Terraform resource that would make the same change.
 //!
 //! Each [`ChangeKind`] has a function that turns the form's fields into a [`Plan`]. The preview only shows that plan.
 //! The POST makes the plan again, awaits its [`Apply`] future, and writes the audit log.
@@ -23,10 +24,10 @@ use offsets::MovedOffsets;
 pub(super) use offsets::partitions_of;
 pub(super) use topics::may_lose_records;
 
-/// The field in which the user types the name of what is destroyed.
+/// The field in which the user confirms a deletion, by typing the name of the topic, group or principal.
 const TYPED_NAME: &str = "typed_name";
 
-// The last argument of the admin client's changes. A preview only has the broker validate its change.
+// Values for the admin client's argument `validate_only`. A preview validates a change, and the POST executes it.
 const VALIDATE_ONLY: bool = true;
 const EXECUTE: bool = false;
 
@@ -94,7 +95,7 @@ impl<'a> Apply<'a> {
 struct Details {
     /// The change cannot be undone.
     is_final: bool,
-    /// The name of what the change destroys. The user has to type it.
+    /// For a deletion, the name that the user has to type to confirm it.
     destroys: Option<String>,
     warnings: Vec<String>,
     moves: Vec<OffsetMove>,
@@ -183,24 +184,25 @@ pub(super) async fn apply(context: &PageContext) -> Page {
         return Ok(form_view(context, kind, Some(plan)).problem(Some(problem)).into());
     }
 
-    let (entries, outcome) = match plan.apply {
+    let audit = |entry: &str| context.services.audit().log_change(context.access.session(), kind.name, entry);
+    match plan.apply {
         Apply::Whole(change) => {
             change.await?;
-            (vec![plan.summary], Ok(()))
+            audit(&plan.summary);
         }
         Apply::ByPartition(change) => {
-            let moved = change.await?;
-            (moved.audit_entries(), moved.into_result())
+            let moved_offsets = change.await?;
+            // The partitions that were changed are audited even if others have failed.
+            for entry in moved_offsets.audit_entries() {
+                audit(&entry);
+            }
+            moved_offsets.into_result()?;
         }
-    };
-
-    // The partitions that were changed are audited even if others have failed.
-    for entry in entries {
-        context.services.audit().log_change(context.access.session(), kind.name, &entry);
     }
-    outcome.map(|()| Reply::redirect(format!("{}&done=1", plan.next)))
+    Ok(Reply::redirect(format!("{}&done=1", plan.next)))
 }
 
+/// The value of a field that must not be empty.
 fn required<'a>(context: &'a PageContext, name: &str) -> Result<&'a str, PageError> {
     match context.request.field(name) {
         "" => Err(PageError::invalid(format!("The field {name} is empty."))),
@@ -223,6 +225,7 @@ fn command(words: &str, options: &[(&str, &str)], argument: &str) -> Vec<String>
     command
 }
 
+/// Quotes a word for the shell, if it needs that.
 fn shell_word(word: &str) -> String {
     let is_plain = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.=:/,@".contains(&byte));
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
@@ -233,10 +236,12 @@ fn resource(kind: &str, name: &str, attributes: Vec<(&str, HclExpression)>) -> S
     HclBlock::resource(kind, &labels(&[name.to_owned()])[0], attributes).to_string()
 }
 
+/// A Terraform value in quotes.
 fn text(text: impl ToString) -> HclExpression {
     HclExpression::Text(text.to_string())
 }
 
+/// A Terraform value without quotes, such as a number or a variable.
 fn bare(value: impl ToString) -> HclExpression {
     HclExpression::Bare(value.to_string())
 }

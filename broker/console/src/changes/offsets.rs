@@ -1,4 +1,4 @@
-//! Changes that move offsets of partitions: what was previewed, and what was done.
+//! Helpers for changes that move offsets. They carry the previewed offsets to the POST, and report the results.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,21 @@ use crate::context::PageContext;
 
 const PREVIEW_FIELD: &str = "offsets";
 /// The longest list of offsets in one audit entry (bytes).
-/// The log cuts longer entries, which also have the names of topic and group.
+/// The audit log cuts long entries, so this leaves room for the names of topic and group.
 const AUDITED_OFFSETS_BYTES: usize = 400;
 
 pub(crate) fn partitions_of(topic: &Topic) -> Vec<TopicPartition> {
     (0..topic.partitions).map(|partition| TopicPartition { topic: topic.name.to_string(), partition }).collect()
 }
 
-/// The hidden field with the previewed offsets. The POST uses these, because the ends of partitions move after the preview.
+/// The name and value of the hidden field with the previewed offsets. The POST applies these instead of new ones,
+/// because the end offsets of partitions move on after the preview.
 pub(super) fn preview_field(moves: &[OffsetMove]) -> (&'static str, String) {
     let offsets = moves.iter().map(|moved| json!([moved.partition.topic, moved.partition.partition, moved.after]));
     (PREVIEW_FIELD, offsets.collect::<Value>().to_string())
 }
 
+/// Reads the offsets that [`preview_field`] has put into the form.
 pub(super) fn previewed(context: &PageContext) -> Result<BTreeMap<TopicPartition, i64>, PageError> {
     let offsets: Vec<(String, i32, i64)> = serde_json::from_str(context.request.field(PREVIEW_FIELD))
         .map_err(|_| PageError::invalid("The preview is missing."))?;
@@ -39,19 +41,27 @@ pub(super) struct MovedOffsets {
     pub(super) results: BTreeMap<TopicPartition, lockgate_client::Result<i64>>,
 }
 
+/// The moves within one topic that share an audit entry.
+struct MoveList<'a> {
+    topic: &'a str,
+    text: String,
+}
+
 impl MovedOffsets {
     /// The texts for the audit log: one for each topic, or several if it has many partitions.
     pub(super) fn audit_entries(&self) -> Vec<String> {
-        let mut lists: Vec<(&str, String)> = Vec::new();
-        for (at, result) in &self.results {
+        let mut lists: Vec<MoveList<'_>> = Vec::new();
+        for (partition, result) in &self.results {
             let Ok(after) = result else { continue };
-            let before = self.before.get(at).map_or_else(|| "none".to_owned(), i64::to_string);
-            let moved = format!("partition {} from {before} to {after}", at.partition);
+            let before = self.before.get(partition).map_or_else(|| "none".to_owned(), i64::to_string);
+            let text = format!("partition {} from {before} to {after}", partition.partition);
+
+            // The results are sorted by topic, so only the last list can be continued.
             match lists.last_mut() {
-                Some((topic, list)) if *topic == at.topic && list.len() + moved.len() < AUDITED_OFFSETS_BYTES => {
-                    *list = format!("{list}, {moved}");
+                Some(list) if list.topic == partition.topic && list.text.len() + text.len() < AUDITED_OFFSETS_BYTES => {
+                    list.text = format!("{}, {text}", list.text);
                 }
-                _ => lists.push((at.topic.as_str(), moved)),
+                _ => lists.push(MoveList { topic: &partition.topic, text }),
             }
         }
 
@@ -59,20 +69,23 @@ impl MovedOffsets {
         let group = self.group.as_ref().map_or_else(String::new, |group| format!(" for the group {group}"));
         lists
             .into_iter()
-            .map(|(topic, list)| format!("{} of the topic {topic} ({list}){group}.", self.action))
+            .map(|MoveList { topic, text }| format!("{} of the topic {topic} ({text}){group}.", self.action))
             .collect()
     }
 
     /// Returns an error if a partition has failed.
     pub(super) fn into_result(self) -> Result<(), PageError> {
         let total = self.results.len();
-        let done = self.results.values().flatten().count();
-        let Some((at, error)) = self.results.into_iter().find_map(|(at, result)| Some((at, result.err()?))) else {
-            return Ok(());
-        };
+        let done = self.results.values().filter(|result| result.is_ok()).count();
 
-        let PageError { status, message } = error.into();
-        Err(PageError::new(status, format!("{done} of {total} partitions were changed. {at} failed: {message}")))
+        for (partition, result) in self.results {
+            if let Err(error) = result {
+                let PageError { status, message } = error.into();
+                let summary = format!("{done} of {total} partitions were changed. {partition} failed: {message}");
+                return Err(PageError::new(status, summary));
+            }
+        }
+        Ok(())
     }
 }
 

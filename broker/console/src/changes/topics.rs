@@ -1,4 +1,5 @@
-//! Creating, configuring, enlarging, emptying and deleting topics.
+//! Creating, configuring, enlarging, emptying and deleting topics. Each change reads its form and returns a [`Plan`].
+//! Nothing changes until the user confirms the preview, and the plan's `apply` future is awaited.
 
 use std::collections::BTreeMap;
 
@@ -96,12 +97,17 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let name = topic.name.as_str();
 
     let mut configs = topic.configs.clone();
-    let (change, words, argument) = if value.is_empty() {
+    let change = if value.is_empty() {
         configs.remove(config);
-        (ConfigChange::Delete, "config delete", config.to_owned())
+        ConfigChange::Delete
     } else {
         configs.insert(config.to_owned(), value.to_owned());
-        (ConfigChange::Set(value.to_owned()), "config set", format!("{config}={value}"))
+        ConfigChange::Set(value.to_owned())
+    };
+    let command = if value.is_empty() {
+        command("config delete", &[("topic", name)], config)
+    } else {
+        command("config set", &[("topic", name)], &format!("{config}={value}"))
     };
 
     let alteration =
@@ -111,6 +117,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
     // The Terraform resource shows the other configs only to users who may describe them.
     configs.retain(|other, _| other == config || context.may_on_topic(Operation::DescribeConfigs, name));
     let object = HclExpression::Object(configs.iter().map(|(name, value)| (quoted(name), text(value))).collect());
+    let config_attribute = if configs.is_empty() { None } else { Some(("config", object)) };
 
     let mut warnings = loss_warnings(&context.admin.record_losses(&alteration[0]).await);
     warnings.extend(context.admin.alteration_warnings(&alteration[0]).await);
@@ -119,8 +126,8 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
             "Set {config} of the topic {name} to {}.",
             if value.is_empty() { "its default" } else { value }
         ),
-        command: command(words, &[("topic", name)], &argument),
-        terraform: topic_resource(name, topic.partitions, (!configs.is_empty()).then_some(("config", object))),
+        command,
+        terraform: topic_resource(name, topic.partitions, config_attribute),
         details: Details { warnings, ..Details::default() },
         next: link("topic", [("topic", name)]),
         apply: Apply::request(async move { context.admin.alter_configs(&alteration, EXECUTE).await }),

@@ -19,6 +19,8 @@ use crate::queries::require;
 use crate::render::link;
 use crate::view::{Action, Paging, Search, View};
 
+/// Makes `list_quotas` include entities that have more parts than the filter, so that an empty filter lists all.
+const PARTIAL_MATCH: bool = false;
 const TOPIC_OPERATIONS: [Operation; 7] = [
     Operation::Read,
     Operation::Write,
@@ -46,6 +48,7 @@ struct UserRow<'a> {
     name: &'a str,
     mechanisms: String,
     is_super: bool,
+    /// Whether this is one of the [`FIRST_USERS`], whose passwords the cluster manages.
     is_first: bool,
 }
 
@@ -81,6 +84,7 @@ struct Acls<'a> {
 struct AclRow<'a> {
     acl: &'a Acl,
     is_prefixed: bool,
+    /// The link to delete the ACL.
     removal: String,
 }
 
@@ -113,12 +117,12 @@ struct QuotaRow<'a> {
     entity: &'a QuotaEntity,
     key: &'a str,
     value: &'a str,
+    /// The link to change the quota.
     change: String,
 }
 
 pub(super) async fn quotas(context: &PageContext) -> Page {
-    let is_strict = false;
-    let quotas = context.admin.list_quotas(&QuotaEntity::default(), is_strict).await?;
+    let quotas = context.admin.list_quotas(&QuotaEntity::default(), PARTIAL_MATCH).await?;
     let mut values = Vec::new();
     for quota in quotas.iter().filter(|quota| context.matches(&quota.entity.to_string())) {
         for (key, value) in &quota.values {
@@ -146,7 +150,9 @@ struct TopicAccess<'a> {
     operations: [String; TOPIC_OPERATIONS.len()],
     rows: Vec<AccessRow<'a>>,
     paging: Paging,
+    /// Whether an ACL of the topic names a group of users.
     has_groups: bool,
+    /// The groups of the logged-in user that these ACLs name.
     own_groups: Vec<&'a str>,
 }
 
@@ -160,7 +166,8 @@ struct AccessRow<'a> {
     reasons: Vec<String>,
 }
 
-/// The page that shows who may do what on a topic. The authorizer decides for each principal and host that the topic's ACLs name.
+/// The page that shows the permissions on a topic. It asks the authorizer about each principal and host that the
+/// topic's ACLs name.
 pub(super) async fn of_topic(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Describe)?;
     require(&context.access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
@@ -180,8 +187,8 @@ pub(super) async fn of_topic(context: &PageContext) -> Page {
 
     let operations = TOPIC_OPERATIONS.map(|operation| format!("{operation:?}"));
     let has_groups = acls.iter().any(|acl| acl.principal.starts_with(GROUP_TYPE));
-    let own = &context.access.session().principal;
-    let own_groups = own
+    let viewer = &context.access.session().principal;
+    let own_groups = viewer
         .groups()
         .iter()
         .map(|group| &**group)
@@ -200,6 +207,7 @@ fn principals_and_hosts<'a>(context: &'a PageContext, acls: &[&'a Arc<AclBinding
     clients.extend(context.services.config.super_users.iter().map(|user| (user.as_str(), WILDCARD)));
 
     let mut clients = Vec::from_iter(clients);
+    // `false` sorts first, so this moves the rows for all other users to the end.
     clients.sort_by_key(|(principal, _)| *principal == ANY_USER);
     clients
 }
@@ -243,6 +251,7 @@ fn access_row<'a>(
     }
 }
 
+/// Describes an ACL in words, as the reason for a row's permissions.
 fn reason(acl: &AclBinding) -> String {
     let topics = match acl.pattern_type {
         PatternType::Prefixed => format!("topics that begin with {}", acl.resource_name),

@@ -1,4 +1,5 @@
-//! The connection settings of an application, as `lockgate client-config` prints them. They are public, like `public/`.
+//! The connection settings of an application, as `lockgate client-config` prints them. They contain no secrets, so
+//! every user may see them.
 
 use askama::Template;
 use lockgate_auth::sasl::mechanism_name;
@@ -24,13 +25,15 @@ struct Clients<'a> {
     has_ca_file: bool,
 }
 
+fn no_password_login() -> PageError {
+    PageError::new(404, "The cluster's listener has no login with a password.")
+}
+
 pub(super) async fn config(context: &PageContext) -> Page {
     let listeners = &context.services.config.listeners;
-    let listener = published_listener(listeners);
-    let offered_mechanisms = listener.map(password_mechanisms).unwrap_or_default();
-    let (Some(listener), Some(&strongest_mechanism)) = (listener, offered_mechanisms.first()) else {
-        return Err(PageError::new(404, "The cluster's listener has no login with a password."));
-    };
+    let listener = published_listener(listeners).ok_or_else(no_password_login)?;
+    let offered_mechanisms = password_mechanisms(listener);
+    let strongest_mechanism = *offered_mechanisms.first().ok_or_else(no_password_login)?;
 
     let user = match context.request.field("user") {
         "" => context.access.session().principal.name(),
@@ -57,33 +60,36 @@ pub(super) async fn config(context: &PageContext) -> Page {
         .into_iter()
         .find(|mechanism| user_mechanisms.contains(&mechanism.name()))
         .unwrap_or(strongest_mechanism);
-    let text = |format, ca| {
+
+    // The formats differ in how they name the cluster's own CA: Java embeds it, and librdkafka reads a file.
+    let config_text = |format, own_ca| {
         let trust = match listener.protocol {
-            SecurityProtocol::SaslSsl if has_ca_file => ca,
+            SecurityProtocol::SaslSsl if has_ca_file => own_ca,
             SecurityProtocol::SaslSsl => ClientTrust::System,
             _ => ClientTrust::Plaintext,
         };
         ClientConfig { servers: servers.clone(), trust, mechanism, user: user.to_owned(), password: None }.text(format)
     };
-    let java = text(ClientFormat::Java, ClientTrust::Pem(ca_pem))?;
-    let librdkafka = text(ClientFormat::Librdkafka, ClientTrust::File(CA_FILE.to_owned()));
+    let java = config_text(ClientFormat::Java, ClientTrust::Pem(ca_pem))?;
+    let librdkafka = config_text(ClientFormat::Librdkafka, ClientTrust::File(CA_FILE.to_owned()));
     let librdkafka = librdkafka.unwrap_or_else(|refusal| format!("# {refusal}"));
 
     let page = Clients { user, placeholder: PASSWORD_PLACEHOLDER, java, librdkafka, has_ca_file };
     Ok(View::new("Client config", &page).notes(notes).into())
 }
 
+/// Downloads the cluster's CA certificates.
 pub(super) async fn authorities(context: &PageContext) -> Page {
     let (_, ca_pem) = context.published().await?;
     Ok(Reply::file(CA_FILE, ca_pem))
 }
 
-/// The listener whose address is the first bootstrap address.
+/// The listener whose address is the first bootstrap address. `None` if it does not use SASL.
 fn published_listener(listeners: &[ListenerSettings]) -> Option<&ListenerSettings> {
-    // `false` sorts first, so a listener without a domain is preferred.
-    let secured = listeners.iter().filter(|listener| listener.protocol == SecurityProtocol::SaslSsl);
-    let secured = secured.min_by_key(|listener| listener.domain().is_some());
-    secured.or(listeners.first()).filter(|listener| listener.protocol.sasl())
+    let mut tls_listeners = listeners.iter().filter(|listener| listener.protocol == SecurityProtocol::SaslSsl);
+    let without_domain = tls_listeners.clone().find(|listener| listener.domain().is_none());
+    let listener = without_domain.or(tls_listeners.next()).or(listeners.first())?;
+    listener.protocol.sasl().then_some(listener)
 }
 
 /// The listener's mechanisms that use a password, the strongest first.

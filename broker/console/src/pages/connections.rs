@@ -1,4 +1,5 @@
-//! The clients of all brokers, and the page of one client.
+//! The clients of all brokers, and the page of one client. Brokers report named *counts* for each client, such as
+//! `requests`. The pages show their totals, and their rates since a [`Baseline`].
 
 use std::cmp::Reverse;
 
@@ -42,6 +43,7 @@ struct Connections<'a> {
     headings: Vec<Heading>,
     clients: Vec<ClientRow<'a>>,
     paging: Paging,
+    /// The time over which the rates were measured.
     interval: String,
 }
 
@@ -56,19 +58,22 @@ struct ClientRow<'a> {
     title: &'a str,
     link: String,
     is_throttled: bool,
+    /// The cells of the [`COLUMNS`] after the first.
     figures: Vec<String>,
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
-    let (mut all, baseline) = context.console.client_rates.list(&context.admin).await?;
-    all.clients.retain(|client| ClientStatus::columns().iter().any(|column| context.matches(&client.cell(column))));
+    let (mut response, baseline) = context.console.client_rates.list(&context.admin).await?;
+    response
+        .clients
+        .retain(|client| ClientStatus::columns().iter().any(|column| context.matches(&client.cell(column))));
 
     // Clients with equal rates stay in the order of their totals.
     let sort = context.request.fields.get("sort").map_or("requests", String::as_str);
-    ClientStatus::sort(&mut all.clients, sort);
+    ClientStatus::sort(&mut response.clients, sort);
     if RATES.contains(&sort) {
         let rate = |client: &ClientStatus| baseline.rate(client, sort).unwrap_or(0.0);
-        all.clients.sort_by(|one, other| rate(other).total_cmp(&rate(one)));
+        response.clients.sort_by(|one, other| rate(other).total_cmp(&rate(one)));
     }
 
     let mut headings = Vec::new();
@@ -76,10 +81,10 @@ pub(super) async fn list(context: &PageContext) -> Page {
         headings.push(Heading { label, link: context.link_with("sort", column), is_sorted: column == sort });
     }
 
-    let (clients, paging) = context.page_of(&all.clients)?;
+    let (clients, paging) = context.page_of(&response.clients)?;
     let clients = clients.iter().map(|client| client_row(client, &baseline)).collect();
     let content = Connections { context, headings, clients, paging, interval: duration(baseline.age.as_secs()) };
-    Ok(View::new("Clients", &content).live().notes(notes(&all)).into())
+    Ok(View::new("Clients", &content).live().notes(notes(&response)).into())
 }
 
 fn client_row<'a>(client: &'a ClientStatus, baseline: &Baseline) -> ClientRow<'a> {
@@ -114,14 +119,10 @@ struct ActivityRow {
 }
 
 pub(super) async fn details(context: &PageContext) -> Page {
-    let (all, baseline) = context.console.client_rates.list(&context.admin).await?;
-    let found = all
-        .clients
-        .iter()
-        .find(|client| fields(&client.name).into_iter().all(|(field, value)| context.request.field(field) == value));
-    let Some(client) = found else {
-        if !all.missing_brokers.is_empty() {
-            return Err(PageError::unavailable(notes(&all).join(" ")));
+    let (response, baseline) = context.console.client_rates.list(&context.admin).await?;
+    let Some(client) = response.clients.iter().find(|client| is_requested(context, &client.name)) else {
+        if !response.missing_brokers.is_empty() {
+            return Err(PageError::unavailable(notes(&response).join(" ")));
         }
         return Err(PageError::new(404, "There is no such client. Brokers forget a client an hour after it has left."));
     };
@@ -131,13 +132,17 @@ pub(super) async fn details(context: &PageContext) -> Page {
         activity.push(ActivityRow { label, rate: rate_text(client, name, &baseline), total: total_text(client, name) });
     }
 
-    // The counts of APIs begin with a capital letter, unlike those in `ACTIVITY`.
+    // A client also has a count for each API. Only the names of those begin with a capital letter, as `Produce` does.
     let mut apis = Vec::from_iter(client.counts.keys().filter(|name| name.starts_with(char::is_uppercase)));
     apis.sort_by_key(|api| Reverse(client.count(api)));
     let requests = apis.into_iter().map(|api| (api.as_str(), total_text(client, api))).collect();
 
     let content = ClientDetails { client, activity, requests, interval: duration(baseline.age.as_secs()) };
-    Ok(View::new(title(&client.name), &content).live().notes(notes(&all)).into())
+    Ok(View::new(title(&client.name), &content).live().notes(notes(&response)).into())
+}
+
+fn is_requested(context: &PageContext, name: &ClientName) -> bool {
+    fields(name).into_iter().all(|(field, value)| context.request.field(field) == value)
 }
 
 /// The fields that name a client in the link to its page.
@@ -154,8 +159,8 @@ fn title(name: &ClientName) -> &str {
     if name.client_id.trim().is_empty() { "(no client id)" } else { &name.client_id }
 }
 
-fn notes(all: &ClientsResponse) -> Vec<String> {
-    all.missing_brokers.iter().map(|broker| format!("The list is incomplete: {broker}.")).collect()
+fn notes(response: &ClientsResponse) -> Vec<String> {
+    response.missing_brokers.iter().map(|broker| format!("The list is incomplete: {broker}.")).collect()
 }
 
 fn rate_text(client: &ClientStatus, name: &str, baseline: &Baseline) -> String {
@@ -163,6 +168,7 @@ fn rate_text(client: &ClientStatus, name: &str, baseline: &Baseline) -> String {
     match name {
         "received" | "sent" => format!("{}/s", bytes(rate)),
         "throttled_ms" => format!("{rate:.0} ms/s"),
+        // A low rate gets a decimal, so that it is not rounded to zero.
         _ if rate > 0.0 && rate < 10.0 => format!("{rate:.1}/s"),
         _ => format!("{}/s", count(rate.round() as i64)),
     }

@@ -13,9 +13,9 @@ use super::topic_head::TopicHead;
 use super::topics::missing_partitions;
 use crate::PageError;
 use crate::chart::{Charts, chart};
-use crate::context::PageContext;
+use crate::context::{BrokerAnswers, PageContext};
 use crate::limits::COORDINATOR_TIMEOUT;
-use crate::queries::{Consumer, Deliveries, Query};
+use crate::queries::{Consumer, Deliveries, LagSample, Query};
 use crate::render::{count, duration, link};
 use crate::view::{Action, Paging, Search, View};
 
@@ -34,22 +34,24 @@ struct GroupRow<'a> {
     name: &'a str,
     state: &'a str,
     kind: &'a str,
+    /// The lag in records.
     lag: String,
+    /// The lag in time: the age of the oldest unread record.
     behind: String,
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
-    let (listed, lag_result, seconds_result) = tokio::join!(
+    let (listing_result, lag_result, seconds_result) = tokio::join!(
         context.admin.list_available_groups(),
         context.ask_all::<HashMap<String, i64>>(&Query::Lags),
         context.ask_all::<HashMap<String, u64>>(&Query::LagSeconds),
     );
-    let (mut groups, errors) = listed?;
-    let (lags_by_broker, lag_notes) = lag_result;
+    let (mut groups, errors) = listing_result?;
+    let BrokerAnswers { answers: lags_by_broker, notes: lag_notes } = lag_result;
     // Earlier releases refuse the query for seconds, which is not worth a note.
-    let (seconds_by_broker, _) = seconds_result;
+    let seconds_by_broker = seconds_result.answers;
 
-    // A broker that is down fails both requests. To name it once, the lag's notes are shown only if the listing is complete.
+    // A broker that is down fails both the listing and the query for lags. One note about it is enough.
     let notes = if errors.is_empty() {
         lag_notes
     } else {
@@ -95,7 +97,7 @@ struct Consumers<'a> {
 pub(super) async fn of_topic(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Describe)?;
     let query = Query::Consumers { topic: topic.name.to_string() };
-    let (head, (answers, notes)) =
+    let (head, BrokerAnswers { answers, notes }) =
         tokio::join!(TopicHead::new(context, &topic), context.ask_all::<Vec<Consumer>>(&query));
 
     // Remove duplicates: two brokers may both list a group while its coordinator changes.
@@ -130,18 +132,25 @@ struct LagRow<'a> {
     topic: &'a str,
     partition: i32,
     committed: String,
+    /// The partition's end offset and the lag in records, if both are known.
     end_and_lag: Option<(i64, String)>,
+    /// The lag in time.
     behind: String,
+    /// The number of records that were deleted before the group read them.
     lost: i64,
     /// The link to the group's next record, if there is one and the user may read it.
     record_link: Option<String>,
     move_link: String,
 }
 
+/// The part of a group's page that only share groups have.
 struct ShareDetails {
     total: DeliveryCells,
     topics: Vec<(String, DeliveryCells)>,
+    /// The dead letters that are not written yet.
     waiting: Vec<WaitingLetters>,
+    /// Notes about the numbers that are missing.
+    notes: Vec<String>,
 }
 
 struct DeliveryCells {
@@ -174,11 +183,19 @@ async fn describe(context: &PageContext, name: &str) -> Result<Group, PageError>
         ))
     };
 
-    let described = tokio::time::timeout(COORDINATOR_TIMEOUT, context.admin.describe_groups(&[name])).await;
-    let described = described.map_err(|_| unavailable("The request timed out."))?;
-    match described.and_then(|mut groups| groups.remove(name).transpose()) {
-        Ok(Some(group)) if group.state != "Dead" => Ok(group),
-        Ok(_) => Err(PageError::new(404, format!("There is no group {name}."))),
+    let response = tokio::time::timeout(COORDINATOR_TIMEOUT, context.admin.describe_groups(&[name]))
+        .await
+        .map_err(|_| unavailable("The request timed out."))?;
+    let not_found = || PageError::new(404, format!("There is no group {name}."));
+    let description = match response {
+        Ok(mut groups) => groups.remove(name).ok_or_else(not_found)?,
+        Err(error) => Err(error),
+    };
+
+    match description {
+        // Kafka describes a group that does not exist as dead.
+        Ok(group) if group.state == "Dead" => Err(not_found()),
+        Ok(group) => Ok(group),
         Err(error) if error.is_denied() || error.is_not_found() => Err(error.into()),
         Err(error) => Err(unavailable(&error.to_string())),
     }
@@ -192,10 +209,10 @@ async fn waiting_dead_letters(context: &PageContext, group: &str) -> Result<Vec<
     }
 }
 
-/// Sums up a share group's deliveries over all brokers, with notes about what is missing. Other groups have none.
-async fn share_details(context: &PageContext, group: &Group) -> (Option<ShareDetails>, Vec<String>) {
+/// Sums up a share group's deliveries over all brokers. Returns `None` for other kinds of groups.
+async fn share_details(context: &PageContext, group: &Group) -> Option<ShareDetails> {
     if group.kind() != GroupKind::Share {
-        return (None, Vec::new());
+        return None;
     }
 
     let query = Query::Deliveries { group: group.group.clone() };
@@ -203,7 +220,7 @@ async fn share_details(context: &PageContext, group: &Group) -> (Option<ShareDet
         context.ask_all::<BTreeMap<String, Deliveries>>(&query),
         waiting_dead_letters(context, &group.group)
     );
-    let (answers, mut notes) = delivery_result;
+    let BrokerAnswers { answers, mut notes } = delivery_result;
     let waiting = waiting_result.unwrap_or_else(|reason| {
         notes.push(format!("The waiting dead letters are missing: {reason}"));
         Vec::new()
@@ -216,7 +233,7 @@ async fn share_details(context: &PageContext, group: &Group) -> (Option<ShareDet
     }
     let total = sums.values().copied().fold(Deliveries::default(), Deliveries::merged).into();
     let topics = sums.into_iter().map(|(topic, sum)| (topic, sum.into())).collect();
-    (Some(ShareDetails { total, topics, waiting }), notes)
+    Some(ShareDetails { total, topics, waiting, notes })
 }
 
 fn lag_row<'a>(context: &PageContext, group: &str, lag: &'a PartitionProgress) -> LagRow<'a> {
@@ -227,7 +244,7 @@ fn lag_row<'a>(context: &PageContext, group: &str, lag: &'a PartitionProgress) -
     // The form suggests a shift by one, because most often a record that the consumer fails on is to be skipped.
     let move_link = link("change", fields.into_iter().chain([("to", "shift"), ("at", "1")]));
 
-    // The link leads to the list from that offset on, because the offset itself may be a transaction's marker, or deleted.
+    // The link leads to a list instead of one record, because the offset may be a transaction marker, or deleted.
     let offset = lag.committed.unwrap_or(0);
     let at = offset.to_string();
     let has_next_record = lag.end.is_some_and(|end| offset < end);
@@ -251,17 +268,18 @@ pub(super) async fn details(context: &PageContext) -> Page {
     let group = describe(context, name).await?;
 
     let history = Query::LagHistory { group: name.to_owned() };
-    let (progress, history_result, share_result, causes) = tokio::join!(
+    let (progress, history_result, mut share, clients_response) = tokio::join!(
         context.admin.group_progress(&group),
-        context.ask_all::<Vec<(i64, i64)>>(&history),
+        context.ask_all::<Vec<LagSample>>(&history),
         share_details(context, &group),
         context.services.all_clients(&context.access, ClientsRequest::Rebalances { group: name.to_owned() }),
     );
-    let (histories, mut notes) = history_result;
-    let (share, share_notes) = share_result;
+    let BrokerAnswers { answers: histories, mut notes } = history_result;
 
-    notes.extend(share_notes);
-    notes.extend(causes.missing_brokers.iter().map(|broker| format!("No rebalances from {broker}.")));
+    if let Some(share) = &mut share {
+        notes.append(&mut share.notes);
+    }
+    notes.extend(clients_response.missing_brokers.iter().map(|broker| format!("No rebalances from {broker}.")));
     notes.sort();
     notes.dedup();
 
@@ -277,8 +295,10 @@ pub(super) async fn details(context: &PageContext) -> Page {
     let total = all_lags.iter().filter_map(|partition| partition.lag).sum::<i64>();
     let is_complete = has_offsets && unknown_lag_count == 0;
 
-    let mut points: BTreeMap<_, _> =
-        histories.into_iter().flat_map(|(_, points)| points).map(|(at, lag)| (at, lag as f64)).collect();
+    let mut points = BTreeMap::new();
+    for (_broker, samples) in histories {
+        points.extend(samples.into_iter().map(|(at_ms, lag)| (at_ms, lag as f64)));
+    }
     // The chart gets the current lag only if it is complete, because a part of the lag would look like a drop.
     if is_complete {
         points.insert(context.services.clock.now_ms(), total as f64);
@@ -294,7 +314,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
     let content = GroupDetails {
         state: &group.state,
         kind: group.group_type,
-        rebalances: causes.rebalances,
+        rebalances: clients_response.rebalances,
         member_count: count(group.members.len() as i64),
         lag: format!("{}{}", if is_complete { "" } else { "at least " }, count(total)),
         share,

@@ -81,7 +81,7 @@ pub(super) async fn list(context: &PageContext) -> Page {
 
 pub(super) async fn details(context: &PageContext) -> Page {
     let mut mirror = context.admin.mirror_status(context.request.field("mirror")).await?;
-    // The first page has the topics that need attention.
+    // Topics with a problem come first (`false` sorts first), so that they are on the first page.
     mirror.topics.sort_by_key(|topic| !has_problem(topic));
     let (topics, paging) = context.page_of(&mirror.topics)?;
     Ok(details_view(&mirror, topics, paging).into())
@@ -97,7 +97,7 @@ fn has_problem(topic: &MirrorTopicStatus) -> bool {
     matches!(topic.state, MirrorState::Stopped | MirrorState::Skipped) || topic.diverged.is_some()
 }
 
-fn lag((records, seconds): (Option<i64>, Option<u64>)) -> Lag {
+fn lag(records: Option<i64>, seconds: Option<u64>) -> Lag {
     let unknown = || UNKNOWN.to_owned();
     Lag { records: records.map_or_else(unknown, count), time: seconds.map_or_else(unknown, duration) }
 }
@@ -108,6 +108,7 @@ fn summary(mirror: &MirrorStatus) -> Summary<'_> {
     if mirror.error.is_some() {
         problems += 1;
     }
+    let (lag_records, lag_seconds) = mirror_lag(mirror);
 
     Summary {
         name: &mirror.name,
@@ -115,7 +116,7 @@ fn summary(mirror: &MirrorStatus) -> Summary<'_> {
         source: mirror_source_name(&mirror.spec.source),
         topics: count(topics as i64),
         groups: count(mirror.groups as i64),
-        lag: lag(mirror_lag(mirror)),
+        lag: lag(lag_records, lag_seconds),
         problems: count(problems as i64),
     }
 }
@@ -131,7 +132,7 @@ fn topic_row(topic: &MirrorTopicStatus) -> TopicRow<'_> {
         state: topic.state.name(),
         exists: topic.state != MirrorState::Skipped,
         partitions: count(topic.partition_count.into()),
-        lag: lag((topic.lag_records, topic.lag_seconds)),
+        lag: lag(topic.lag_records, topic.lag_seconds),
         notes: [topic.reason.clone(), error, diverged].into_iter().flatten().collect(),
     }
 }

@@ -110,6 +110,7 @@ const PAGES: &[Route] = &[
     Route::post("change", Navigation::Hidden, |context| changes::apply(context).boxed()),
 ];
 
+/// The sidebar, in which the link with the label `section` is highlighted.
 pub(super) fn navigation(section: &str) -> Vec<NavigationGroup> {
     let mut groups: Vec<NavigationGroup> = Vec::new();
     for route in PAGES {
@@ -125,12 +126,16 @@ pub(super) fn navigation(section: &str) -> Vec<NavigationGroup> {
 
 /// Finds the route of a request. A page without a route for POST is also shown for a POST.
 fn route_of(path: &str, is_post: bool) -> Option<&'static Route> {
-    let find = |is_post| PAGES.iter().find(|route| route.path == path && route.is_post == is_post);
-    find(is_post).or_else(|| find(false))
+    let routes = || PAGES.iter().filter(|route| route.path == path);
+    if is_post && let Some(route) = routes().find(|route| route.is_post) {
+        return Some(route);
+    }
+    routes().find(|route| !route.is_post)
 }
 
+/// Whether a GET of this path finds a page.
 pub(super) fn exists(path: &str) -> bool {
-    route_of(path, false).is_some()
+    PAGES.iter().any(|route| route.path == path && !route.is_post)
 }
 
 pub(super) async fn respond(
@@ -146,14 +151,17 @@ pub(super) async fn respond(
         Some(Navigation::Hidden) | None => "",
     };
     let frame = Frame { cluster: cluster_name(services), user: &user, section, follows_change: false };
+    // A successful change redirects to a page with the field `done`.
     let follows_change = !request.field("done").is_empty();
 
     let page = run_route(console, services, session, request, route);
-    match tokio::time::timeout(PAGE_TIMEOUT, page).await {
-        Ok(Ok(Reply::View(view))) => Frame { follows_change, ..frame }.page(200, &view),
-        Ok(Ok(Reply::Bare(response))) => response,
-        Ok(Err(error)) => frame.error(&error),
-        Err(_) => frame.error(&PageError::unavailable("The request to the cluster timed out.")),
+    let Ok(result) = tokio::time::timeout(PAGE_TIMEOUT, page).await else {
+        return frame.error(&PageError::unavailable("The request to the cluster timed out."));
+    };
+    match result {
+        Ok(Reply::View(view)) => Frame { follows_change, ..frame }.page(200, &view),
+        Ok(Reply::Bare(response)) => response,
+        Err(error) => frame.error(&error),
     }
 }
 
@@ -178,7 +186,7 @@ async fn run_route(
     }
 }
 
-/// Fails unless this broker's catalog is current. The user may have been deleted at another broker.
+/// Fails unless this broker's catalog is current. An old catalog could admit a user who has been deleted.
 async fn confirm_catalog(services: &Services) -> Result<(), PageError> {
     if services.cluster.membership.confirm_catalog().await {
         return Ok(());

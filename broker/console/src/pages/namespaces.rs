@@ -1,4 +1,5 @@
-//! Namespaces with their owners and usage, and the largest holders of the limits that all share.
+//! Namespaces with their owners and usage. The page also lists the limits that all namespaces share, each with its
+//! largest *holders*, which use the most of it.
 
 use askama::Template;
 use lockgate_common::extensions::{LimitUsage, NamespaceUsage, PrincipalUsage};
@@ -26,13 +27,14 @@ struct Namespaces<'a> {
 struct NamespaceRow<'a> {
     prefix: &'a str,
     owners: String,
+    /// The stored, produced and fetched bytes, followed by the use of each limit.
     cells: Vec<String>,
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
     let mut usage = context.admin.usage().await?;
     usage.namespaces.retain(|namespace| context.matches(&namespace.prefix));
-    usage.principals.sort_by_key(|it| std::cmp::Reverse(it.produced_bytes + it.fetched_bytes));
+    usage.principals.sort_by_key(|principal| std::cmp::Reverse(principal.produced_bytes + principal.fetched_bytes));
     let (namespaces, paging) = context.page_of(&usage.namespaces)?;
 
     let used_limits = usage.limits.iter().filter(|limit| limit.used > 0);
@@ -51,9 +53,9 @@ pub(super) async fn list(context: &PageContext) -> Page {
 
 fn namespace_row<'a>(context: &PageContext, usage: &'a NamespaceUsage) -> NamespaceRow<'a> {
     let mut owners = String::new();
-    if let Some(stored) = context.access.image().namespaces.get(&usage.prefix) {
-        owners = Vec::from_iter(stored.spec.owners.iter().map(String::as_str)).join(", ");
-        if stored.owners_may_purge {
+    if let Some(namespace) = context.access.image().namespaces.get(&usage.prefix) {
+        owners = Vec::from_iter(namespace.spec.owners.iter().map(String::as_str)).join(", ");
+        if namespace.owners_may_purge {
             owners += " (may purge deleted topics)";
         }
     }

@@ -9,7 +9,7 @@ use lockgate_common::extensions::SettingValue;
 
 use super::{Page, mirrors};
 use crate::chart::{Chart, Charts, chart};
-use crate::context::PageContext;
+use crate::context::{BrokerAnswers, PageContext};
 use crate::queries::{BROKER_GONE, BrokerLoad, Query, SAMPLE_MS, Sample, runbook};
 use crate::render::{bytes, count, duration};
 use crate::view::View;
@@ -40,6 +40,7 @@ struct AlertRow<'a> {
     name: &'a str,
     /// The brokers, groups, mirrors or settings that the alert is about.
     places: String,
+    /// The paragraphs of the alert's [`runbook`].
     runbook: Vec<Vec<String>>,
 }
 
@@ -87,18 +88,18 @@ pub(super) async fn overview(context: &PageContext) -> Page {
 
     let minutes = context.request.number::<u8>("minutes")?.unwrap_or(60);
     let query = Query::Load { samples: usize::from(minutes) * 60_000 / SAMPLE_MS as usize };
-    let (status, (loads, mut notes), mirrors) =
+    let (status, BrokerAnswers { answers: loads, mut notes }, mirrors) =
         tokio::join!(context.admin.cluster_status(), context.ask_all::<BrokerLoad>(&query), mirrors::all(context));
 
     if let Err(error) = &status {
         notes.push(format!("The status of brokers and shards is missing: {error}"));
     }
     let status = status.as_ref().ok();
-    let statuses = status.map(|status| status.brokers.as_slice()).unwrap_or_default();
+    let broker_statuses = status.map(|status| status.brokers.as_slice()).unwrap_or_default();
     let shards = status.map(|status| status.shards.as_slice()).unwrap_or_default();
     let differences = status.map(|status| status.differing_settings.as_slice()).unwrap_or_default();
 
-    for broker in statuses {
+    for broker in broker_statuses {
         notes.extend(broker.problems.iter().map(|problem| format!("Broker {}: {}.", broker.id, problem.message)));
     }
     let mirrors = mirrors.unwrap_or_else(|error| {
@@ -106,7 +107,7 @@ pub(super) async fn overview(context: &PageContext) -> Page {
         Vec::new()
     });
 
-    let brokers = statuses.iter().map(|broker| BrokerRow {
+    let brokers = broker_statuses.iter().map(|broker| BrokerRow {
         status: broker,
         is_controller: status.is_some_and(|status| status.controller == Some(broker.id)),
         up: duration(broker.up_seconds),
@@ -154,13 +155,13 @@ fn balancing(balancer: &BalancerStatus) -> Balancing<'_> {
 /// Merges the alerts of brokers, mirrors and differing settings into one row for each alert name.
 fn alerts<'a>(
     loads: &'a [(i32, BrokerLoad)],
-    statuses: &[MirrorStatus],
+    mirror_statuses: &[MirrorStatus],
     differences: &[SettingValue],
 ) -> Vec<AlertRow<'a>> {
-    let mut places: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    let mut places_by_alert: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (id, load) in loads {
         for alert in &load.alerts {
-            let places = places.entry(&alert.name).or_default();
+            let places = places_by_alert.entry(&alert.name).or_default();
             if let Some(group) = &alert.group {
                 places.insert(format!("group {group}"));
             } else if let Some((other, address)) = &alert.broker {
@@ -171,19 +172,21 @@ fn alerts<'a>(
             }
         }
     }
-    for mirror in statuses {
+
+    for mirror in mirror_statuses {
         for name in mirrors::alerts(mirror) {
-            places.entry(name).or_default().insert(format!("mirror {}", mirror.name));
+            places_by_alert.entry(name).or_default().insert(format!("mirror {}", mirror.name));
         }
     }
     for difference in differences {
-        places.entry("LockgateSettingsDiffer").or_default().insert(difference.setting.clone());
+        places_by_alert.entry("LockgateSettingsDiffer").or_default().insert(difference.setting.clone());
     }
 
-    places.into_iter().map(|(name, places)| alert_row(name, places)).collect()
+    places_by_alert.into_iter().map(|(name, places)| alert_row(name, places)).collect()
 }
 
 fn alert_row(name: &str, places: BTreeSet<String>) -> AlertRow<'_> {
+    // Only the alert about a lost broker can lack a place: earlier releases do not say which broker it is.
     let places = if places.is_empty() {
         "the brokers' logs name it, as \"broker lost\"".to_owned()
     } else {
@@ -196,8 +199,8 @@ fn charts(loads: &[(i32, BrokerLoad)]) -> [Chart; 6] {
     let requests = sums(loads, |sample| sample.produce_requests);
     let produce_ms = sums(loads, |sample| sample.produce_ms);
     let mut latency = Vec::new();
-    for (&(at, total_ms), &(_, requests)) in produce_ms.iter().zip(&requests) {
-        let mean = if requests > 0.0 { total_ms / requests } else { 0.0 };
+    for (&(at, total_ms), &(_, request_count)) in produce_ms.iter().zip(&requests) {
+        let mean = if request_count > 0.0 { total_ms / request_count } else { 0.0 };
         latency.push((at, mean));
     }
 
@@ -217,28 +220,30 @@ fn charts(loads: &[(i32, BrokerLoad)]) -> [Chart; 6] {
 /// Adds up one value of the samples over all brokers, for each time.
 fn sums(loads: &[(i32, BrokerLoad)], value_of: fn(&Sample) -> f64) -> Vec<(i64, f64)> {
     // A time is left out until all brokers have taken its sample.
-    let newest = loads.iter().filter_map(|(_, load)| Some(load.samples.last()?.at_ms)).min().unwrap_or(0);
+    let newest_samples = loads.iter().filter_map(|(_, load)| load.samples.last());
+    let complete_until_ms = newest_samples.map(|sample| sample.at_ms).min().unwrap_or(0);
 
     let mut sums = BTreeMap::new();
-    for sample in loads.iter().flat_map(|(_, load)| &load.samples).filter(|sample| sample.at_ms <= newest) {
+    for sample in loads.iter().flat_map(|(_, load)| &load.samples).filter(|sample| sample.at_ms <= complete_until_ms) {
         *sums.entry(sample.at_ms).or_insert(0.0) += value_of(sample);
     }
     Vec::from_iter(sums)
 }
 
+/// Counts the events of one kind in all samples, which hold rates per second.
+fn event_count(loads: &[(i32, BrokerLoad)], rate_of: fn(&Sample) -> f64) -> f64 {
+    let rates: f64 = sums(loads, rate_of).iter().map(|(_, rate)| rate).sum();
+    (rates * SAMPLE_MS as f64 / 1e3).round()
+}
+
 /// Says how many errors of each kind the chart covers.
 fn error_causes(loads: &[(i32, BrokerLoad)]) -> String {
-    // Samples hold rates per second. Multiplied by the seconds between samples, they give a count.
-    let total = |rate_of| {
-        let rates: f64 = sums(loads, rate_of).iter().map(|(_, rate)| rate).sum();
-        (rates * SAMPLE_MS as f64 / 1e3).round()
-    };
     let causes = [
-        ("refused batches", total(|sample| sample.refused_batches)),
-        ("denials", total(|sample| sample.denials)),
-        ("failed logins", total(|sample| sample.authentication_failures)),
-        ("refused connections", total(|sample| sample.refused_connections)),
-        ("failed requests", total(|sample| sample.failures)),
+        ("refused batches", event_count(loads, |sample| sample.refused_batches)),
+        ("denials", event_count(loads, |sample| sample.denials)),
+        ("failed logins", event_count(loads, |sample| sample.authentication_failures)),
+        ("refused connections", event_count(loads, |sample| sample.refused_connections)),
+        ("failed requests", event_count(loads, |sample| sample.failures)),
     ];
 
     let causes = causes.iter().filter(|(_, total)| *total > 0.0).map(|(cause, total)| format!("{cause}: {total}"));

@@ -19,6 +19,7 @@ pub(super) struct TopicHead {
     pub(super) topic: String,
     tabs: Vec<Tab>,
     records: String,
+    /// Size and retention are `None` if the user may not see them.
     size: Option<String>,
     retention: Option<String>,
     pub(super) partition_bytes: BTreeMap<i32, u64>,
@@ -82,6 +83,7 @@ async fn size(context: &PageContext, topic: &Topic) -> TopicSize {
 
     let mut sum = TopicSize::default();
     for answer in answers {
+        // Skip a leader that has timed out or failed.
         let Ok(Ok(size)) = answer else { continue };
         sum.partitions += size.partitions;
         sum.offsets = sum.offsets.saturating_add(size.offsets);
@@ -123,9 +125,12 @@ fn retention(policy: &str, time_ms: Option<u64>, size: Option<u64>) -> String {
 
 /// Formats a time in the largest unit that gives it exactly.
 pub(super) fn period(ms: u64) -> String {
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")];
-    let (size, unit) = units.into_iter().find(|(size, _)| ms >= *size && ms.is_multiple_of(*size)).unwrap_or((1, "ms"));
-    format!("{} {unit}", ms / size)
+    for (unit_ms, unit) in [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")] {
+        if ms >= unit_ms && ms.is_multiple_of(unit_ms) {
+            return format!("{} {unit}", ms / unit_ms);
+        }
+    }
+    format!("{ms} ms")
 }
 
 #[cfg(test)]

@@ -11,14 +11,20 @@ use lockgate_services::acknowledgement::advice::Advice;
 use super::Page;
 use super::topic_head::{TopicHead, period};
 use crate::changes::{may_lose_records, partitions_of};
-use crate::context::{PageContext, all};
+use crate::context::{BrokerAnswers, PageContext, all};
 use crate::queries::{Query, TopicLoad, may_see_load};
 use crate::render::{bytes, count, link};
 use crate::view::{Action, Paging, Search, View};
 
-/// The load of all topics, or `only` of one, summed over the brokers. Also returns a note for each broker without an answer.
-async fn loads(context: &PageContext, only: Option<String>) -> (HashMap<String, TopicLoad>, Vec<String>) {
-    let (answers, notes) = context.ask_all::<HashMap<String, TopicLoad>>(&Query::Topics { only }).await;
+struct TopicLoads {
+    loads: HashMap<String, TopicLoad>,
+    /// A note about each broker that has not answered.
+    notes: Vec<String>,
+}
+
+/// The load of all topics, or `only` of one, summed over the brokers.
+async fn loads(context: &PageContext, only: Option<String>) -> TopicLoads {
+    let BrokerAnswers { answers, notes } = context.ask_all::<HashMap<String, TopicLoad>>(&Query::Topics { only }).await;
     let mut sums: HashMap<_, TopicLoad> = HashMap::new();
     for (topic, load) in answers.into_iter().flat_map(|(_, loads)| loads) {
         let sum = sums.entry(topic).or_default();
@@ -26,12 +32,12 @@ async fn loads(context: &PageContext, only: Option<String>) -> (HashMap<String, 
         sum.produced += load.produced;
         sum.fetched += load.fetched;
     }
-    (sums, notes)
+    TopicLoads { loads: sums, notes }
 }
 
 /// The advice of all brokers in words. Brokers of earlier releases have none.
 async fn advice(context: &PageContext, topic: &str) -> Vec<String> {
-    let (answers, _) = context.ask_all::<Vec<Advice>>(&Query::Advice { topic: topic.to_owned() }).await;
+    let answers = context.ask_all::<Vec<Advice>>(&Query::Advice { topic: topic.to_owned() }).await.answers;
     let all: BTreeSet<_> = answers.into_iter().flat_map(|(_, advice)| advice).collect();
     all.into_iter().map(|advice| advice_text(advice).to_owned()).collect()
 }
@@ -87,7 +93,7 @@ impl From<TopicLoad> for LoadCells {
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
-    let (loads, notes) = loads(context, None).await;
+    let TopicLoads { loads, notes } = loads(context, None).await;
     let load_of = |name: &str| loads.get(name).copied().unwrap_or_default();
     let topics = context.access.image().topics.values().map(|topic| (topic.name.as_str(), topic.partitions));
     let mut topics: Vec<_> =
@@ -133,6 +139,7 @@ struct PartitionRow {
     index: i32,
     leader: String,
     size: String,
+    /// The first offset and the end offset, if the leader has answered.
     offsets: Option<(i64, i64)>,
 }
 
@@ -140,35 +147,41 @@ struct ConfigRow<'a> {
     name: &'a str,
     value: &'a str,
     rank: ConfigRank,
+    /// The remark beside the value: its default, or where it comes from.
     tag: String,
     has_effect: bool,
 }
 
+/// Where a config's value comes from, in the order of the table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ConfigRank {
+    /// It is set on the topic.
     Own,
+    /// It is the cluster's value, which differs from the built-in default.
     Inherited,
     Default,
 }
 
 /// Lists the first offset and the end offset of each partition whose leader answers.
 async fn offsets(context: &PageContext, partitions: &[TopicPartition]) -> HashMap<i32, (i64, i64)> {
-    let firsts = context.admin.list_offsets(partitions, OffsetSpec::Earliest).await.unwrap_or_default();
+    let first_offsets = context.admin.list_offsets(partitions, OffsetSpec::Earliest).await.unwrap_or_default();
     // A leader that has not answered is not waited for a second time.
-    let answered: Vec<_> = firsts.iter().filter(|(_, first)| first.is_ok()).map(|(at, _)| at.clone()).collect();
-    let ends = context.admin.list_offsets(&answered, OffsetSpec::Latest).await.unwrap_or_default();
+    let available_partitions: Vec<_> =
+        first_offsets.iter().filter(|(_, first)| first.is_ok()).map(|(partition, _)| partition.clone()).collect();
+    let end_offsets = context.admin.list_offsets(&available_partitions, OffsetSpec::Latest).await.unwrap_or_default();
 
     let mut offsets = HashMap::new();
-    for (at, end) in ends {
-        if let Some(Ok(first)) = firsts.get(&at)
+    for (partition, end) in end_offsets {
+        if let Some(Ok(first)) = first_offsets.get(&partition)
             && let Ok(end) = end
         {
-            offsets.insert(at.partition, (*first, end));
+            offsets.insert(partition.partition, (*first, end));
         }
     }
     offsets
 }
 
+/// The note that the offsets of this many partitions are missing.
 pub(super) fn missing_partitions(number: usize) -> String {
     let partitions = if number == 1 { "1 partition".to_owned() } else { format!("{number} partitions") };
     format!(
@@ -182,7 +195,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
     let partitions = partitions_of(&topic);
     let (partitions, paging) = context.page_of(&partitions)?;
 
-    let ((loads, mut notes), advice, head, offsets) = tokio::join!(
+    let (TopicLoads { loads, mut notes }, advice, head, offsets) = tokio::join!(
         loads(context, Some(name.to_owned())),
         advice(context, name),
         TopicHead::new(context, &topic),
@@ -243,6 +256,7 @@ fn config_row(entry: &ConfigEntry) -> ConfigRow<'_> {
     let has_effect = definition.is_none_or(|config| !config.doc.starts_with("No effect"));
 
     let (rank, tag) = if entry.source == ConfigSource::Topic {
+        // Synonyms are the config's values at all levels. The first from another level would apply without this one.
         let inherited = entry.synonyms.iter().find(|synonym| synonym.source != entry.source);
         let default =
             inherited.and_then(|synonym| synonym.value.as_deref()).or(definition.map(|config| config.default));

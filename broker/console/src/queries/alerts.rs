@@ -1,4 +1,4 @@
-//! The alerts of the monitoring role that a broker can decide on by itself, with their runbooks.
+//! Evaluates the alerts of `lockgate.rules.yml` for which one broker's own state is enough, and finds their runbooks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{History, SAMPLE_MS, Sample};
 
-/// `make docs` copies it to `docs/alerts.md`, so its links are relative to that folder.
+/// The runbooks of all alerts. `make docs` copies the file to `docs/alerts.md`, so its links are relative to `docs`.
 const RUNBOOKS: &str = include_str!("../../runbooks.md");
 const DAY_SECONDS: i64 = 86_400;
 pub(crate) const BROKER_GONE: &str = "LockgateBrokerGone";
@@ -21,6 +21,13 @@ const RECORD_STUCK_AFTER: Duration = Duration::from_secs(600);
 const RECORDS_DISCARDED_FOR: Duration = Duration::from_secs(900);
 /// A growing lag raises an alert only if it was above this many records at the start of the compared time.
 const MIN_GROWING_LAG: i64 = 1_000;
+/// How many samples show whether a lag grows. The lag is sampled once a minute, so they span 15 minutes.
+const LAG_GROWTH_SAMPLES: usize = 16;
+/// A limit counts as nearly reached above this fraction of it.
+const NEAR_LIMIT: f64 = 0.8;
+const MAX_TRANSACTION_SECONDS: i64 = 300;
+const MAX_UNDURABLE_MS: u64 = 5_000;
+const MAX_CLOCK_SKEW_SECONDS: i64 = 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Alert {
@@ -41,58 +48,80 @@ impl Alert {
     }
 }
 
+/// The mean of one value of the samples over the last minutes.
+fn mean_over_minutes(history: &History, minutes: usize, value_of: fn(&Sample) -> f64) -> f64 {
+    let count = minutes * 60_000 / SAMPLE_MS as usize;
+    history.newest(count).iter().map(value_of).sum::<f64>() / count as f64
+}
+
+fn is_nearly_reached(limit: &LimitUsage) -> bool {
+    limit.max.is_some_and(|max| limit.used as f64 > NEAR_LIMIT * max as f64)
+}
+
+/// Whether restore points are on, and the newest one is older than two intervals and ten minutes.
+fn is_restore_point_old(state: &ObservedState) -> bool {
+    let points = state.cluster.restore_points;
+    points.interval_seconds > 0 && points.age_seconds > 2 * points.interval_seconds + 600
+}
+
+/// Whether less than 5 % of the volume is free, not counting its reserve.
+fn is_disk_full(state: &ObservedState) -> bool {
+    let (free_bytes, volume_bytes) = state.volume;
+    free_bytes.saturating_sub(state.volume_reserve) < volume_bytes / 20
+}
+
 /// Lists each alert with whether it fires. The thresholds are those of `lockgate.rules.yml`.
 fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 27] {
-    // The mean of a value over the last minutes.
-    let mean = |minutes: usize, value_of: fn(&Sample) -> f64| {
-        let count = minutes * 60_000 / SAMPLE_MS as usize;
-        history.newest(count).iter().map(value_of).sum::<f64>() / count as f64
-    };
     let now = state.clock_ms / 1_000;
     let cluster = &state.cluster;
-    let (free_bytes, volume_bytes) = state.volume;
-    let is_near = |limit: &LimitUsage| limit.max.is_some_and(|max| limit.used as f64 > 0.8 * max as f64);
-    let points = cluster.restore_points;
-    let mut copies = cluster.shards.iter().filter_map(|shard| shard.journal_copies);
+    let restore_points = cluster.restore_points;
+    let mut journal_copies = cluster.shards.iter().filter_map(|shard| shard.journal_copies);
+    let mut namespace_limits = state.usage.namespaces.iter().flat_map(|namespace| &namespace.limits);
     let (authority_start, authority_end) = state.authority_validity;
+
+    let failed_logins_per_second = mean_over_minutes(history, 5, |sample| sample.authentication_failures);
+    let timeouts_per_second = mean_over_minutes(history, 15, |sample| sample.timed_out_transactions);
+    let refusals_per_second = mean_over_minutes(history, 5, |sample| sample.refused_connections);
 
     [
         ("LockgateBucketUnavailable", state.bucket_outage.is_some()),
-        ("LockgateTransactionOpen", state.oldest_transaction_seconds > 300),
+        ("LockgateTransactionOpen", state.oldest_transaction_seconds > MAX_TRANSACTION_SECONDS),
         ("LockgateCatalogUntrusted", !cluster.catalog_trusted),
         ("LockgateShardUnserved", cluster.unserved_shards > 0),
-        ("LockgateBucketSlow", cluster.shards.iter().any(|shard| shard.undurable_ms > 5_000)),
+        ("LockgateBucketSlow", cluster.shards.iter().any(|shard| shard.undurable_ms > MAX_UNDURABLE_MS)),
         ("LockgateJournalLost", cluster.journals_lost > 0),
-        ("LockgateJournalCopiesMissing", copies.any(|copies| copies.kept < copies.wanted)),
+        ("LockgateJournalCopiesMissing", journal_copies.any(|copies| copies.kept < copies.wanted)),
         ("LockgateShardDamaged", cluster.count_damage(NoticedDamage::OFFLINE) > 0),
         ("LockgateObjectsMissing", cluster.count_damage(NoticedDamage::MISSING_OBJECTS) > 0),
         ("LockgateRecordsUnreadable", cluster.count_damage(NoticedDamage::UNREADABLE) > 0),
         ("LockgateMergesFailing", cluster.count_damage(NoticedDamage::FAILING_MERGES) > 0),
-        (
-            "LockgateRestorePointOld",
-            points.interval_seconds > 0 && points.age_seconds > 2 * points.interval_seconds + 600,
-        ),
-        ("LockgateBackupCopyOld", points.copy_age_seconds > points.copy_max_age_seconds),
-        ("LockgateClockSkew", cluster.skew_seconds.abs() > 20),
+        ("LockgateRestorePointOld", is_restore_point_old(state)),
+        ("LockgateBackupCopyOld", restore_points.copy_age_seconds > restore_points.copy_max_age_seconds),
+        ("LockgateClockSkew", cluster.skew_seconds.abs() > MAX_CLOCK_SKEW_SECONDS),
         ("LockgatePartitionOffline", state.partitions_offline > 0),
         ("LockgateSegmentDamaged", state.damaged_segments > 0),
-        ("LockgateDiskFull", free_bytes.saturating_sub(state.volume_reserve) < volume_bytes / 20),
+        ("LockgateDiskFull", is_disk_full(state)),
         ("LockgateCertificateEnds", state.certificates.iter().any(|(_, end)| end - now < DAY_SECONDS)),
         ("LockgateAuthorityEnds", authority_end - now < 30 * DAY_SECONDS),
         ("LockgateAuthorityInvalid", !(authority_start..=authority_end).contains(&now)),
-        ("LockgateAuthenticationFailures", mean(5, |sample| sample.authentication_failures) > 1.0),
+        ("LockgateAuthenticationFailures", failed_logins_per_second > 1.0),
         ("LockgateGroupsOmitted", state.group_series_omitted > 0),
-        ("LockgateTransactionsTimeOut", mean(15, |sample| sample.timed_out_transactions) > 0.0),
-        ("LockgateConnectionsRefused", mean(5, |sample| sample.refused_connections) > 0.0),
-        ("LockgateLimitNear", state.usage.limits.iter().any(is_near)),
-        ("LockgateNamespaceLimitNear", state.usage.namespaces.iter().flat_map(|it| &it.limits).any(is_near)),
+        ("LockgateTransactionsTimeOut", timeouts_per_second > 0.0),
+        ("LockgateConnectionsRefused", refusals_per_second > 0.0),
+        ("LockgateLimitNear", state.usage.limits.iter().any(is_nearly_reached)),
+        ("LockgateNamespaceLimitNear", namespace_limits.any(is_nearly_reached)),
         ("LockgateTokenKeysExpire", !state.expiring_token_keys.is_empty()),
     ]
 }
 
+/// The alerts that fire for this broker and for its groups. `is_visible` tells whether the user may see a group.
 pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl Fn(&str) -> bool) -> Vec<Alert> {
-    let own = conditions(state, history).into_iter().filter(|(_, holds)| *holds).map(|(name, _)| Alert::new(name));
-    let mut alerts: Vec<_> = own.collect();
+    let mut alerts = Vec::new();
+    for (name, fires) in conditions(state, history) {
+        if fires {
+            alerts.push(Alert::new(name));
+        }
+    }
 
     for group in &state.single_groups {
         if !is_visible(&group.group) || group.exemption == Some(Exemption::All) {
@@ -109,7 +138,6 @@ pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl 
 }
 
 /// Whether `LockgateGroupLags` fires for a group.
-/// The history has only the lag in records, so its growth stands in for the growth of the lag in time.
 fn lags(group: &ObservedGroup, history: &History) -> bool {
     let seconds = group.lags.iter().filter(|lag| !lag.is_uncommitted).filter_map(|lag| lag.seconds).max().unwrap_or(0);
     if let Some(limit) = group.max_lag_seconds {
@@ -119,15 +147,17 @@ fn lags(group: &ObservedGroup, history: &History) -> bool {
         return true;
     }
 
-    // The lag is sampled once a minute, so 16 samples span 15 minutes.
-    let samples = history.lags_of(&group.group);
-    let Some(recent_samples) = samples.last_chunk::<16>() else { return false };
-    let [(_, earlier_lag), .., (_, current_lag)] = *recent_samples;
-    let is_growing = earlier_lag > MIN_GROWING_LAG && current_lag > earlier_lag;
+    let is_growing = is_lag_growing(&group.group, history);
+    if group.members > 0 { is_growing && seconds > FAR_BEHIND_SECONDS } else { is_growing && group.exemption.is_none() }
+}
 
-    // A group with members also has to be far behind in time. One without members alerts unless it is exempt.
-    let matters = if group.members > 0 { seconds > FAR_BEHIND_SECONDS } else { group.exemption.is_none() };
-    matters && is_growing
+/// Whether a group's lag in records has grown. It stands in for the lag in time, which the history does not have.
+fn is_lag_growing(group: &str, history: &History) -> bool {
+    let samples = history.lags_of(group);
+    let Some(recent_samples) = samples.last_chunk::<LAG_GROWTH_SAMPLES>() else { return false };
+    let (_at_ms, earlier_lag) = recent_samples[0];
+    let (_at_ms, current_lag) = recent_samples[LAG_GROWTH_SAMPLES - 1];
+    earlier_lag > MIN_GROWING_LAG && current_lag > earlier_lag
 }
 
 pub(super) fn of_lost_brokers(membership: &Membership) -> Vec<Alert> {
@@ -135,7 +165,7 @@ pub(super) fn of_lost_brokers(membership: &Membership) -> Vec<Alert> {
     lost.map(|(id, address)| Alert { broker: Some((id, address.to_string())), ..Alert::new(BROKER_GONE) }).collect()
 }
 
-/// `is_broken` tells whether a group's dead letter topic refuses letters.
+/// The alerts of the visible share groups. `is_broken` tells whether a group's dead letter topic refuses records.
 pub(super) fn of_shares(
     shares: Vec<ObservedShare>,
     is_visible: impl Fn(&str) -> bool,
@@ -156,7 +186,8 @@ pub(super) fn of_shares(
     firing.into_iter().map(|(name, group)| Alert::of_group(name, group)).collect()
 }
 
-/// The paragraphs of an alert's runbook, each with text and code in turns. Links become the names of their pages.
+/// The paragraphs of an alert's runbook. Each is split at its backticks, so its pieces alternate between text and code.
+/// A Markdown link becomes its text, followed by its target as code.
 pub(crate) fn runbook(alert: &str) -> Vec<Vec<String>> {
     let section =
         RUNBOOKS.split("\n## ").find_map(|section| section.strip_prefix(alert)?.strip_prefix('\n')).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What a broker knows of groups: those that it coordinates, and the deliveries from the partitions that it leads.
+//! Answers about the groups that this broker coordinates, and about deliveries from the partitions that it leads.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub(super) fn consumers(
     let mut consumers = Vec::new();
     for group in groups {
         let lags = group.lags.iter().filter(|partition| &*partition.topic == topic).map(|partition| partition.lag);
+        // There is no sum if the group has no offsets in the topic.
         let Some(lag) = lags.reduce(i64::saturating_add) else { continue };
         let Some(&kind) = kinds.get(&group.group) else { continue };
 
@@ -55,7 +56,7 @@ pub(super) fn seconds_behind(lags: &[PartitionLag], sees_topic: impl Fn(&str) ->
     Some(oldest)
 }
 
-/// Numbers of a share group's records.
+/// Counts of a share group's records, by the state of their delivery.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Deliveries {
     pub(crate) in_flight: u64,
@@ -80,6 +81,7 @@ impl Deliveries {
     }
 }
 
+/// A share group's deliveries by topic, for the topics that the user may see.
 pub(super) fn deliveries(
     shares: Vec<ObservedShare>,
     group: &str,

@@ -1,4 +1,5 @@
-//! Three hours of this broker's load, and of the lag of its groups. This is the console's only work while no page is open.
+//! Three hours of samples of this broker's load, and of the lag of its groups. Taking them is the console's only work
+//! while no page is open.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -21,14 +22,20 @@ const LAG_SAMPLES: usize = SAMPLES / SAMPLES_PER_LAG;
 /// Maximum number of groups with a history. If there are more, those with the largest lag are kept.
 const MAX_GROUPS: usize = 256;
 // The whole history stays below 1 MiB.
-const _: () = assert!(SAMPLES * size_of::<Sample>() + MAX_GROUPS * LAG_SAMPLES * size_of::<(i64, i64)>() < 1 << 20);
+const _: () = assert!(SAMPLES * size_of::<Sample>() + MAX_GROUPS * LAG_SAMPLES * size_of::<LagSample>() < 1 << 20);
+/// How early a timer may fire without causing a second sample for the same time.
+const TIMER_TOLERANCE_MS: i64 = SAMPLE_MS / 10;
 
-/// The broker's load at one time. Rates are per second, since the sample before.
+/// A time (ms since 1970), and a group's total lag in records at that time. Brokers exchange it as a JSON pair.
+pub(crate) type LagSample = (i64, i64);
+
+/// The broker's load at one time. Except for `connections`, the values are rates per second since the previous sample.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Sample {
     /// The time is a multiple of [`SAMPLE_MS`], so that the samples of brokers can be added.
     pub(crate) at_ms: i64,
+    /// Bytes received. `sent` is in bytes, too.
     pub(crate) received: f64,
     pub(crate) sent: f64,
     pub(crate) produce_requests: f64,
@@ -51,15 +58,17 @@ pub(crate) struct Sample {
 #[derive(Default)]
 pub(crate) struct History {
     samples: Mutex<VecDeque<Sample>>,
-    /// The times and lags of each group. The key is a hash, because a group's name can have 32 KiB.
-    lags: Mutex<HashMap<u64, VecDeque<(i64, i64)>>>,
+    /// The samples of each group. The key is a hash of the group's name, which can have 32 KiB.
+    lags: Mutex<HashMap<u64, VecDeque<LagSample>>>,
     hasher: RandomState,
 }
 
+/// Appends an item, and drops the oldest one if the buffer is full.
 fn push_bounded<T>(buffer: &mut VecDeque<T>, item: T, capacity: usize) {
     if buffer.len() == capacity {
         buffer.pop_front();
     }
+    // Growing by doubling would allocate more than `capacity`.
     buffer.reserve_exact(capacity - buffer.len());
     buffer.push_back(item);
 }
@@ -70,7 +79,7 @@ impl History {
         samples.iter().skip(samples.len().saturating_sub(count)).copied().collect()
     }
 
-    pub(super) fn lags_of(&self, group: &str) -> Vec<(i64, i64)> {
+    pub(super) fn lags_of(&self, group: &str) -> Vec<LagSample> {
         match self.lags.lock().get(&self.hasher.hash_one(group)) {
             Some(samples) => samples.iter().copied().collect(),
             None => Vec::new(),
@@ -82,10 +91,11 @@ impl History {
         groups.sort_unstable_by(|(name, lag), (other_name, other_lag)| other_lag.cmp(lag).then(name.cmp(other_name)));
 
         let mut lags = self.lags.lock();
-        let mut earlier = std::mem::take(&mut *lags);
+        let mut previous_lags = std::mem::take(&mut *lags);
         for (group, lag) in groups.into_iter().take(MAX_GROUPS) {
             let key = self.hasher.hash_one(&*group);
-            let samples = lags.entry(key).or_insert(earlier.remove(&key).unwrap_or_default());
+            let previous_samples = previous_lags.remove(&key).unwrap_or_default();
+            let samples = lags.entry(key).or_insert(previous_samples);
             push_bounded(samples, (at_ms, lag), LAG_SAMPLES);
         }
     }
@@ -118,6 +128,7 @@ impl Totals {
         }
     }
 
+    /// The sample with the rates between the `earlier` totals and these.
     fn since(&self, earlier: &Self, at_ms: i64) -> Sample {
         let seconds = (self.at - earlier.at).as_secs_f64();
         let rate = |counter: fn(&Self) -> u64| counter(self).saturating_sub(counter(earlier)) as f64 / seconds;
@@ -148,14 +159,19 @@ impl Totals {
     }
 }
 
+/// The next multiple of [`SAMPLE_MS`] that is more than [`TIMER_TOLERANCE_MS`] away.
+fn next_sample_ms(now_ms: i64) -> i64 {
+    let current_interval = (now_ms + TIMER_TOLERANCE_MS) / SAMPLE_MS;
+    (current_interval + 1) * SAMPLE_MS
+}
+
+/// Takes samples for the console's charts and alerts, until the task is dropped.
 pub async fn record_history(console: Arc<Console>, services: Arc<Services>) {
     let history = &console.history;
     let mut earlier = Totals::read(&services);
     for number in 0usize.. {
         let now_ms = services.clock.now_ms();
-        // Sleep until the next multiple of `SAMPLE_MS`. The added tenth keeps a timer that was a little early from giving
-        // a second sample for the same time.
-        let at_ms = ((now_ms + SAMPLE_MS / 10) / SAMPLE_MS + 1) * SAMPLE_MS;
+        let at_ms = next_sample_ms(now_ms);
         tokio::time::sleep(Duration::from_millis(at_ms.abs_diff(now_ms))).await;
 
         let totals = Totals::read(&services);
@@ -165,8 +181,8 @@ pub async fn record_history(console: Arc<Console>, services: Arc<Services>) {
         if number.is_multiple_of(SAMPLES_PER_LAG)
             && let Ok(source) = console.source()
         {
-            let every_topic = |_: &str| true;
-            history.add_lags(at_ms, super::total_lags(source.groups(), every_topic));
+            let lags_in_all_topics = super::total_lags(source.groups(), |_topic| true);
+            history.add_lags(at_ms, lags_in_all_topics);
         }
     }
 }

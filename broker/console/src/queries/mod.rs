@@ -1,4 +1,7 @@
-//! What pages ask single brokers: load, alerts, sizes, lag and records. The broker that answers checks the ACLs.
+//! Queries that a page sends to one broker: for load, alerts, sizes, lag and records.
+//!
+//! [`ask`] answers a query locally, or sends it to another broker, where it arrives at [`answer_relayed`]. Queries and
+//! answers are JSON. The broker that answers checks the ACLs.
 
 mod alerts;
 mod groups;
@@ -13,7 +16,7 @@ pub(super) use alerts::{Alert, BROKER_GONE, runbook};
 use bytes::Bytes;
 pub(super) use groups::{Consumer, Deliveries};
 pub use history::record_history;
-pub(super) use history::{History, SAMPLE_MS, Sample};
+pub(super) use history::{History, LagSample, SAMPLE_MS, Sample};
 use lockgate_auth::Access;
 use lockgate_catalog::Topic;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
@@ -28,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 pub(super) use size::TopicSize;
 
-use super::{Console, PageError, link};
+use super::{Console, ConsoleSource, PageError, link};
 
 /// The refusal of a query that a broker does not know. All releases have this text.
 const OTHER_RELEASE: &str = "it runs another release";
@@ -53,46 +56,33 @@ impl From<QueryError> for PageError {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Query {
     /// A [`BrokerLoad`] with this many of the newest samples.
-    Load {
-        samples: usize,
-    },
+    Load { samples: usize },
     /// A [`TopicLoad`] by name, for all topics or one.
-    Topics {
-        only: Option<String>,
-    },
+    Topics { only: Option<String> },
     /// The list of advice on a topic.
-    Advice {
-        topic: String,
-    },
+    Advice { topic: String },
     /// The total lag of groups by name.
     Lags,
     /// The age of the oldest unread record of groups by name.
     LagSeconds,
-    /// Times and the total lag of a group.
-    LagHistory {
-        group: String,
-    },
+    /// The [`LagSample`]s of a group.
+    LagHistory { group: String },
     /// The [`Deliveries`] of a share group by topic.
-    Deliveries {
-        group: String,
-    },
+    Deliveries { group: String },
     /// The list of a topic's [`Consumer`]s.
-    Consumers {
-        topic: String,
-    },
+    Consumers { topic: String },
     /// A [`TopicSize`].
-    TopicSize {
-        topic: String,
-    },
+    TopicSize { topic: String },
+    /// A [`records::ScanResult`].
     Records(Scan),
     /// A scan with [`records::ScanOptions`]. It is a query of its own, so that releases without the options refuse it.
     RecordsWithOptions(Scan),
+    /// A [`records::LookupResult`].
     Record(Lookup),
+    /// A [`records::ProduceResult`].
     Produce(Produce),
-    /// The optional [`link::LinkUser`] of a login link. The secret takes the place of an ACL.
-    TakeLink {
-        secret: String,
-    },
+    /// The [`link::LinkUser`] of a login link, if it is valid. No ACL is checked: knowing the secret is enough.
+    TakeLink { secret: String },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -103,6 +93,7 @@ pub(super) struct BrokerLoad {
     pub(super) resident_bytes: u64,
 }
 
+/// Fails with status 403 unless the user may do the operation on the resource.
 pub(super) fn require(
     access: &Access,
     operation: Operation,
@@ -115,7 +106,7 @@ pub(super) fn require(
     Err(PageError::new(403, format!("{} needs {operation:?} on {resource:?} {name}.", access.session().principal)))
 }
 
-/// Finds a topic on which the user may do the operation. A user without the right does not learn whether the topic exists.
+/// Finds a topic on which the user may do the operation. A user without the right does not learn whether it exists.
 pub(super) fn topic(access: &Access, operation: Operation, name: &str) -> Result<Arc<Topic>, PageError> {
     require(access, operation, ResourceType::Topic, name)?;
     access.image().topic(name).cloned().ok_or_else(|| PageError::new(404, format!("There is no topic {name}.")))
@@ -162,47 +153,18 @@ pub(crate) async fn answer_relayed(
 
 async fn answer(console: &Console, services: &Services, access: &Access, query: Query) -> Result<Value, PageError> {
     let source = console.source()?;
-    let is_visible = |group: &str| access.allows_unaudited(Operation::Describe, ResourceType::Group, group);
+    let is_visible = |group: &str| may_see_group(access, group);
     let sees_topic = |topic: &str| access.sees_topic(topic);
 
     Ok(match query {
-        Query::Load { samples } => {
-            require(access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
-            let state = tokio::task::spawn_blocking(move || source.state()).await.map_err(PageError::unavailable)?;
-
-            let mut alerts = alerts::firing(&state, &console.history, is_visible);
-            alerts.extend(alerts::of_lost_brokers(&services.cluster.membership));
-            let is_broken = |group: &str| services.dead_letter_problem(access.image(), group).is_some();
-            alerts.extend(alerts::of_shares(services.metrics.shares(), is_visible, is_broken));
-
-            json!(BrokerLoad {
-                samples: console.history.newest(samples),
-                alerts,
-                partitions: state.partitions,
-                resident_bytes: lockgate_monitoring::metrics::ProcessUsage::read().resident_bytes,
-            })
-        }
+        Query::Load { samples } => json!(broker_load(console, services, access, source, samples).await?),
         Query::Topics { only } => json!(console.rates.load(services, access, only.as_deref()).await),
-        Query::Advice { topic } => {
-            let advice = if may_see_load(access, &topic) { advise(services) } else { Vec::new() };
-            advice.into_iter().filter(|(name, _)| name.as_str() == topic).map(|(_, advice)| json!(advice)).collect()
-        }
-        Query::Lags => {
-            let lags = total_lags(source.groups(), sees_topic).into_iter().filter(|(group, _)| is_visible(group));
-            lags.map(|(group, lag)| (group.to_string(), lag)).collect()
-        }
-        Query::LagSeconds => {
-            let visible = source.groups().into_iter().filter(|group| is_visible(&group.group));
-            visible
-                .filter_map(|group| Some((group.group.to_string(), groups::seconds_behind(&group.lags, sees_topic)?)))
-                .collect()
-        }
+        Query::Advice { topic } => advice_on(services, access, &topic),
+        Query::Lags => lags_by_group(source.groups(), access),
+        Query::LagSeconds => lag_seconds_by_group(source.groups(), access),
         Query::LagHistory { group } => {
             require(access, Operation::Describe, ResourceType::Group, &group)?;
-            // The history has only the sum over all topics, so it is shown only to a user who may see all of them.
-            let own = source.groups().into_iter().find(|other| *other.group == group);
-            let sees_all = own.is_some_and(|own| own.lags.iter().all(|partition| sees_topic(&partition.topic)));
-            json!(if sees_all { console.history.lags_of(&group) } else { Vec::new() })
+            json!(lag_history(&console.history, source.groups(), access, &group))
         }
         Query::Deliveries { group } => {
             require(access, Operation::Describe, ResourceType::Group, &group)?;
@@ -226,6 +188,68 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
         Query::Produce(produce) => json!(produce.run(&source.services(), access.session()).await),
         Query::TakeLink { secret } => json!(link::take(console, services, &secret)),
     })
+}
+
+fn may_see_group(access: &Access, group: &str) -> bool {
+    access.allows_unaudited(Operation::Describe, ResourceType::Group, group)
+}
+
+async fn broker_load(
+    console: &Console,
+    services: &Services,
+    access: &Access,
+    source: Arc<dyn ConsoleSource>,
+    sample_count: usize,
+) -> Result<BrokerLoad, PageError> {
+    require(access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
+    let state = tokio::task::spawn_blocking(move || source.state()).await.map_err(PageError::unavailable)?;
+
+    let is_visible = |group: &str| may_see_group(access, group);
+    let mut alerts = alerts::firing(&state, &console.history, is_visible);
+    alerts.extend(alerts::of_lost_brokers(&services.cluster.membership));
+    let is_broken = |group: &str| services.dead_letter_problem(access.image(), group).is_some();
+    alerts.extend(alerts::of_shares(services.metrics.shares(), is_visible, is_broken));
+
+    Ok(BrokerLoad {
+        samples: console.history.newest(sample_count),
+        alerts,
+        partitions: state.partitions,
+        resident_bytes: lockgate_monitoring::metrics::ProcessUsage::read().resident_bytes,
+    })
+}
+
+fn advice_on(services: &Services, access: &Access, topic: &str) -> Value {
+    let advice = if may_see_load(access, topic) { advise(services) } else { Vec::new() };
+    advice.into_iter().filter(|(name, _)| name.as_str() == topic).map(|(_, advice)| json!(advice)).collect()
+}
+
+fn lags_by_group(groups: Vec<ObservedGroup>, access: &Access) -> Value {
+    total_lags(groups, |topic| access.sees_topic(topic))
+        .into_iter()
+        .filter(|(group, _)| may_see_group(access, group))
+        .map(|(group, lag)| (group.to_string(), lag))
+        .collect()
+}
+
+fn lag_seconds_by_group(groups: Vec<ObservedGroup>, access: &Access) -> Value {
+    let mut seconds_by_group = serde_json::Map::new();
+    for group in groups {
+        if may_see_group(access, &group.group)
+            && let Some(seconds) = groups::seconds_behind(&group.lags, |topic| access.sees_topic(topic))
+        {
+            seconds_by_group.insert(group.group.to_string(), seconds.into());
+        }
+    }
+    Value::Object(seconds_by_group)
+}
+
+/// The lag samples of the group `name`, if it is among the `groups` that this broker coordinates.
+fn lag_history(history: &History, groups: Vec<ObservedGroup>, access: &Access, name: &str) -> Vec<LagSample> {
+    let Some(group) = groups.into_iter().find(|group| &*group.group == name) else { return Vec::new() };
+
+    // The history has only the sum over all topics, so it is shown only to a user who may see all of them.
+    let sees_all_topics = group.lags.iter().all(|partition| access.sees_topic(&partition.topic));
+    if sees_all_topics { history.lags_of(name) } else { Vec::new() }
 }
 
 /// Each group's total lag in the included topics. Groups without offsets in such a topic are left out.

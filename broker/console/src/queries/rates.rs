@@ -1,4 +1,5 @@
-//! Sizes and rates of topics at this broker. Rates are measured between page views, so they cost nothing without any.
+//! Sizes and rates of topics at this broker. A rate is the difference between two *readings* of the byte counters.
+//! Only a page view takes a reading, so rates cost nothing while the console is not used.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -11,14 +12,16 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
-/// Rates are reused for `MIN_INTERVAL`, and a reading that is older than `MAX_INTERVAL` is of no use.
+/// A page within this time after a reading takes no new one, and shows the same rates.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
+/// An older reading says too little about the present, and is discarded.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// The first page waits this long for a second reading. In less time, a topic with a batch a second would look idle.
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TopicLoad {
+    /// The stored size.
     pub(crate) bytes: f64,
     /// The rates are in bytes per second.
     pub(crate) produced: f64,
@@ -31,13 +34,19 @@ struct Reading {
     totals: HashMap<String, [u64; 2]>,
 }
 
+struct TopicTotals {
+    produced_bytes: u64,
+    fetched_bytes: u64,
+}
+
 impl Reading {
     fn take(metrics: &Metrics) -> Self {
         Self { at: Instant::now(), totals: metrics.topic_totals() }
     }
 
-    fn of(&self, topic: &str) -> [u64; 2] {
-        self.totals.get(topic).copied().unwrap_or_default()
+    fn of(&self, topic: &str) -> TopicTotals {
+        let [produced_bytes, fetched_bytes] = self.totals.get(topic).copied().unwrap_or_default();
+        TopicTotals { produced_bytes, fetched_bytes }
     }
 }
 
@@ -52,7 +61,7 @@ struct ReadingPair {
 pub(crate) struct TopicRates(Mutex<Option<ReadingPair>>);
 
 impl TopicRates {
-    /// The load of each topic. Topics that have neither bytes nor traffic on this broker are left out.
+    /// The load of each topic, or `only` of one. Topics without bytes and traffic on this broker are left out.
     pub(super) async fn load(
         &self,
         services: &Services,
@@ -72,16 +81,17 @@ impl TopicRates {
         let mut loads = HashMap::new();
         for topic in access.image().topics.values() {
             let name = topic.name.as_str();
-            if only.is_some_and(|only| only != name) || !may_see_load(access, name) {
+            let is_requested = only.is_none_or(|only| only == name);
+            if !is_requested || !may_see_load(access, name) {
                 continue;
             }
 
-            let [produced_before, fetched_before] = earlier.of(name);
-            let [produced, fetched] = later.of(name);
+            let before = earlier.of(name);
+            let after = later.of(name);
             let load = TopicLoad {
                 bytes: sizes.get(&topic.id).copied().unwrap_or(0) as f64,
-                produced: produced.saturating_sub(produced_before) as f64 / seconds,
-                fetched: fetched.saturating_sub(fetched_before) as f64 / seconds,
+                produced: after.produced_bytes.saturating_sub(before.produced_bytes) as f64 / seconds,
+                fetched: after.fetched_bytes.saturating_sub(before.fetched_bytes) as f64 / seconds,
             };
             if load != TopicLoad::default() {
                 loads.insert(name.to_owned(), load);
@@ -106,8 +116,8 @@ impl TopicRates {
     }
 }
 
-/// Whether the user may see a topic's size and rates. As in Kafka, its readers may, and those who may describe both it
-/// and the cluster.
+/// Whether the user may see a topic's size and rates. As in Kafka, that takes Read on the topic, or Describe on both
+/// the topic and the cluster.
 pub(crate) fn may_see_load(access: &Access, topic: &str) -> bool {
     let may = |operation| access.allows_unaudited(operation, ResourceType::Topic, topic);
     may(Operation::Read) || (may(Operation::Describe) && access.allows_on_cluster(Operation::Describe))

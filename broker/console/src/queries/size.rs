@@ -11,13 +11,13 @@ use super::may_see_load;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct TopicSize {
-    /// The number of partitions that are counted.
+    /// The number of the topic's partitions that this broker serves.
     pub(crate) partitions: i32,
     /// The number of offsets between the starts and the ends of these partitions.
     pub(crate) offsets: i64,
     /// The stored bytes, or 0 for a user who may not see them.
     pub(crate) bytes: u64,
-    /// The same by partition. Brokers of earlier releases do not send it.
+    /// The stored bytes of each partition. Brokers of earlier releases do not send them.
     #[serde(default)]
     pub(crate) partition_bytes: BTreeMap<i32, u64>,
 }

@@ -1,4 +1,5 @@
-//! The page of one record, and its downloads. Key and value, its *parts*, are each shown as a JSON tree, raw and in hex.
+//! The page of one record, and its downloads. Key and value are the record's *parts*. Each is shown as a JSON tree,
+//! raw and in hex.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
@@ -50,13 +51,17 @@ struct RecordPage {
     record: RecordDetail,
 }
 
+/// A key or value, with each of the views that fit its content.
 #[derive(Default)]
 struct PartView {
     name: &'static str,
     format: String,
     size: String,
+    /// The integer that data of 4 or 8 bytes may stand for.
     number: Option<i64>,
+    /// Why the data could not be decoded.
     problem: Option<String>,
+    /// The lines of the JSON tree. Empty for other content.
     tree: Vec<TreeLine>,
     raw: Option<String>,
     hex: Option<Hex>,
@@ -99,32 +104,44 @@ fn printable(byte: u8) -> char {
 impl PartView {
     fn new(side: Side, part: Part<'_>) -> Self {
         let content = part.content();
-        let (tree, is_tree_cut) =
-            if let Content::Json(json) = content { tree(json, SHOWN_TEXT_BYTES) } else { (Vec::new(), false) };
-        let (raw, is_raw_cut) = match content {
-            Content::Null | Content::Binary(_) => (None, false),
-            Content::Json(_) if part.decoded.is_some() => {
-                let shown = content.line(SHOWN_TEXT_BYTES);
-                (Some(shown.text), shown.is_cut)
-            }
-            Content::Json(text) | Content::Text(text) => {
-                let (shown_text, is_cut) = shortened([text], SHOWN_TEXT_BYTES);
-                (Some(shown_text), is_cut)
-            }
-        };
-
-        Self {
+        let mut view = Self {
             name: side.name(),
-            format: part.decoded.as_ref().map_or(content.format(), |(_, schema)| schema.as_str()).to_owned(),
+            format: part.decoded.as_ref().map_or(content.format(), |decoded| decoded.format.as_str()).to_owned(),
             size: part.stored.map_or_else(String::new, |stored| render::bytes(stored.len() as f64)),
             // The number is also shown beside text and decoded data, because a number may happen to look like those.
             number: part.stored.and_then(|stored| Content::Binary(stored).number()),
             problem: part.problem.clone(),
-            tree,
-            is_cut: is_tree_cut || is_raw_cut,
-            raw,
             hex: part.stored.filter(|stored| !stored.is_empty()).map(Hex::new),
+            ..Self::default()
+        };
+
+        if let Content::Json(json) = content {
+            let (lines, is_cut) = tree(json, SHOWN_TEXT_BYTES);
+            view.tree = lines;
+            view.is_cut = is_cut;
         }
+
+        match content {
+            Content::Null | Content::Binary(_) => {}
+            // Decoded data has no stored text, so its raw view is the JSON in one line.
+            Content::Json(_) if part.decoded.is_some() => {
+                let line = content.line(SHOWN_TEXT_BYTES);
+                view.raw = Some(line.text);
+                view.is_cut |= line.is_cut;
+            }
+            Content::Json(text) | Content::Text(text) => {
+                let (shown_text, is_cut) = shortened([text], SHOWN_TEXT_BYTES);
+                view.raw = Some(shown_text);
+                view.is_cut |= is_cut;
+            }
+        }
+        view
+    }
+
+    /// A part with only a raw view, from the text that a scan has returned.
+    fn from_scan(side: Side, shown: Shown) -> Self {
+        let Shown { format, text, is_cut, number } = shown;
+        Self { name: side.name(), number, format, raw: Some(text), is_cut, ..Self::default() }
     }
 
     /// The names of the views that this key or value has. The first one is shown.
@@ -144,6 +161,7 @@ impl PartView {
 }
 
 impl TreeLine {
+    /// The line's CSS class.
     fn class(&self) -> &'static str {
         match self.kind {
             LineKind::Open => "open",
@@ -155,7 +173,7 @@ impl TreeLine {
     }
 }
 
-/// What a partition's leader can send of a record.
+/// How much of a record its partition's leader can send.
 enum Availability {
     Whole(StoredRecord),
     /// Only a scan can show the record, and only its start.
@@ -176,10 +194,12 @@ impl Source {
         let topic = context.topic(Operation::Read)?;
         let partition = partition_field(&context.request, "partition", &topic)?;
         let offset = context.request.number("offset")?;
-        let (Some(partition), Some(offset)) = (partition, offset) else {
-            return Err(PageError::invalid("The link needs a partition and an offset."));
-        };
-        Ok(Self { topic, partition, offset })
+        if let Some(partition) = partition
+            && let Some(offset) = offset
+        {
+            return Ok(Self { topic, partition, offset });
+        }
+        Err(PageError::invalid("The link needs a partition and an offset."))
     }
 
     fn missing(&self) -> PageError {
@@ -212,6 +232,7 @@ impl Source {
         }
     }
 
+    /// Returns the whole record, and fails if only its start is available.
     pub(super) async fn whole(&self, context: &PageContext) -> Result<StoredRecord, PageError> {
         match self.find(context).await? {
             Availability::Whole(stored) => Ok(stored),
@@ -234,9 +255,12 @@ impl Source {
                 parts.push(PartView::new(side, schemas.decode(&topic, side, decoders, &view).await));
             }
 
-            let headers = view.each_header().take(SHOWN_HEADERS);
-            let headers =
-                headers.map(|(name, value)| [Some(name), value].map(|part| Content::of(part).line(SHOWN_HEADER_BYTES)));
+            let mut headers = Vec::new();
+            for (name, value) in view.each_header().take(SHOWN_HEADERS) {
+                let shown_name = Content::of(Some(name)).line(SHOWN_HEADER_BYTES);
+                let shown_value = Content::of(value).line(SHOWN_HEADER_BYTES);
+                headers.push([shown_name, shown_value]);
+            }
 
             RecordDetail {
                 id,
@@ -245,7 +269,7 @@ impl Source {
                 mark: stored.transaction.map(mark),
                 note: None,
                 parts,
-                headers: headers.collect(),
+                headers,
                 header_count: view.each_header().count(),
                 links: Vec::new(),
             }
@@ -253,7 +277,7 @@ impl Source {
         .await
     }
 
-    /// Decodes a record, and adds the links to what the user can do with it.
+    /// Decodes a record, and adds the links to download it, send it again and delete its key.
     async fn show_with_links(&self, context: &PageContext, stored: StoredRecord) -> Result<RecordDetail, PageError> {
         let has_key = stored.record.view().key.is_some();
         let has_value = stored.record.view().value.is_some();
@@ -280,26 +304,18 @@ impl Source {
 
     /// Shows the start of a record that is not available as a whole. It uses a scan, which every release answers.
     async fn show_start(&self, context: &PageContext, reason: String) -> Result<RecordDetail, PageError> {
-        let all = Scan::new(&self.topic, self.partition, ScanStart::From(self.offset));
-        let one = Scan { limit: Some(1), as_lines: false, ..all };
-        let found = scan(context, &self.topic, one).await?.records.pop_front();
-        let record = found.filter(|record| record.offset == self.offset).ok_or_else(|| self.missing())?;
+        let from_offset = Scan::new(&self.topic, self.partition, ScanStart::From(self.offset));
+        let one_record = Scan { limit: Some(1), as_lines: false, ..from_offset };
+        let first_record = scan(context, &self.topic, one_record).await?.records.pop_front();
+        let record = first_record.filter(|record| record.offset == self.offset).ok_or_else(|| self.missing())?;
 
-        let part = |side: Side, Shown { format, text, is_cut, number }| PartView {
-            name: side.name(),
-            number,
-            format,
-            raw: Some(text),
-            is_cut,
-            ..PartView::default()
-        };
         Ok(RecordDetail {
             id: format!("{}-{}", self.partition, self.offset),
             timestamp: record.timestamp,
             time: render::time(record.timestamp),
             mark: record.transaction.map(mark),
             note: Some(format!("{reason} The console shows only its text; lockgate consume reads all of it.")),
-            parts: vec![part(Side::Key, record.key), part(Side::Value, record.value)],
+            parts: vec![PartView::from_scan(Side::Key, record.key), PartView::from_scan(Side::Value, record.value)],
             headers: record.headers,
             header_count: record.header_count,
             links: Vec::new(),
@@ -315,6 +331,7 @@ pub(in crate::pages) async fn record(context: &PageContext) -> Page {
         Availability::StartOnly { reason } => source.show_start(context, reason).await?,
     };
 
+    // The script asks for a fragment to show the record inside the list.
     if !context.request.field("fragment").is_empty() {
         record.links.push(("Own page", source.link("record") + &decoders));
         return Ok(Reply::fragment(&record));
@@ -365,11 +382,12 @@ fn header_json(name: &[u8], value: Option<&[u8]>) -> Value {
     Value::from_iter([json_member("name", Some(name)), json_member("value", value)])
 }
 
-/// Bytes that are not UTF-8 are written in base64, under another name.
+/// The name and value of a JSON member for these bytes. If they are not UTF-8, the member is `<field>_base64`.
 fn json_member(field: &str, bytes: Option<&[u8]>) -> (String, Value) {
-    match bytes.map(str::from_utf8).transpose() {
+    let Some(bytes) = bytes else { return (field.to_owned(), Value::Null) };
+    match str::from_utf8(bytes) {
         Ok(text) => (field.to_owned(), json!(text)),
-        Err(_) => (format!("{field}_base64"), json!(BASE64_STANDARD.encode(bytes.unwrap_or_default()))),
+        Err(_) => (format!("{field}_base64"), json!(BASE64_STANDARD.encode(bytes))),
     }
 }
 

@@ -25,10 +25,13 @@ struct Advice {
 #[derive(Default)]
 struct Export {
     lines: Vec<Line>,
+    /// The size of all lines.
     bytes: usize,
+    /// The number of records from aborted or open transactions.
     uncommitted: usize,
 }
 
+/// One record in the file. Lines sort by partition, then by offset.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Line {
     partition: i32,
@@ -54,7 +57,8 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
         }
     }
 
-    let name = format!("{}{}.jsonl", topic.name.as_str(), if notes.is_empty() { "" } else { "-incomplete" });
+    let is_complete = notes.is_empty();
+    let name = format!("{}{}.jsonl", topic.name.as_str(), if is_complete { "" } else { "-incomplete" });
     if export.uncommitted > 0 {
         notes.push(format!(
             "Records of aborted or open transactions: {}. The file cannot mark them; read_committed leaves them out.",
@@ -62,7 +66,8 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
         ));
     }
 
-    if !notes.is_empty() && request.field("anyway").is_empty() {
+    let has_accepted_notes = !request.field("anyway").is_empty();
+    if !notes.is_empty() && !has_accepted_notes {
         let advice = Advice { search: link_with_fields("records", &search_fields(request)) };
         let anyway = Action::new("Download anyway", context.link_with("anyway", "1"));
         return Ok(View::new(format!("Download: {}", topic.name.as_str()), &advice).notes(notes).action(anyway).into());
@@ -89,6 +94,7 @@ impl Export {
             let result = scan(context, topic, search).await.map_err(|error| error.message)?;
 
             for record in result.records {
+                // The leader sends no line for a record that exceeds the limit by itself.
                 let json = match record.json_line {
                     Some(json) if self.bytes + json.len() <= DOWNLOAD_BYTES => json,
                     _ => return Err(format!("the results have more than {} MiB", DOWNLOAD_BYTES >> 20)),

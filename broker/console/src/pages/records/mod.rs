@@ -29,14 +29,14 @@ use crate::queries::{Query, QueryError};
 use crate::render::{self, link, parse_time};
 use crate::view::{Action, Reply, View};
 use crate::{PageError, PageRequest};
-use paging::{Pager, PartitionCursor};
+use paging::{FailedPartitions, Pager, PartitionCursor, Progress, RecordsRead};
 
 /// A longer cursor is sent as a form, because servers and proxies limit URLs (bytes).
 const MAX_LINK_BYTES: usize = 2_000;
 /// The scans of a page share its byte limit equally, but each gets at least one part in this many. A smaller part
 /// would not be worth a request.
 const MAX_SHARES: usize = 64;
-/// A number that the user types is a time (ms since 1970) if it is at least this large, and else an offset. This is in 2001.
+/// A typed number is a time (ms since 1970) if it is at least this large, and else an offset. This time is in 2001.
 const FIRST_TYPED_TIME_MS: i64 = 1_000_000_000_000;
 
 #[derive(Template)]
@@ -54,7 +54,7 @@ struct RecordList {
     notes: Vec<String>,
     rows: Vec<Row>,
     is_tail: bool,
-    /// The page has ended at its limits, or a tail is behind: the script asks for the next one at once.
+    /// Whether the script asks for the next page at once: this one ran out of bytes or time, or a tail is behind.
     continues: bool,
     status: String,
     /// The number of offsets that were passed, and their total.
@@ -66,7 +66,7 @@ impl HtmlSafe for RecordList {}
 
 struct NextPage {
     label: &'static str,
-    /// `None` if it would be too long.
+    /// `None` if the link would be too long. The button then posts `fields` as a form.
     link: Option<String>,
     fields: Vec<(String, String)>,
 }
@@ -85,12 +85,6 @@ struct Row {
 
 impl Row {
     fn new(request: &PageRequest, topic: &str, record: ShownRecord) -> Self {
-        // Brokers of earlier releases send more than a line.
-        let line = |shown: Shown| {
-            let (text, is_cut) = shortened([&shown.text], LINE_BYTES);
-            Shown { text, is_cut: is_cut || shown.is_cut, ..shown }
-        };
-
         Self {
             link: record_link("record", topic, record.partition, record.offset) + &decoder_fields(request),
             timestamp: record.timestamp,
@@ -99,12 +93,19 @@ impl Row {
             offset: record.offset,
             size: record.size.map_or_else(String::new, |size| render::bytes(size as f64)),
             mark: record.transaction.map(mark),
-            key: line(record.key),
-            value: line(record.value),
+            key: cut_to_line(record.key),
+            value: cut_to_line(record.value),
         }
     }
 }
 
+/// Cuts a key or value to the length of a line. Brokers of earlier releases send more than that.
+fn cut_to_line(shown: Shown) -> Shown {
+    let (text, is_cut) = shortened([&shown.text], LINE_BYTES);
+    Shown { text, is_cut: is_cut || shown.is_cut, ..shown }
+}
+
+/// The label beside a record whose transaction is not committed.
 fn mark(transaction: Uncommitted) -> &'static str {
     match transaction {
         Uncommitted::Aborted => "aborted",
@@ -117,12 +118,14 @@ fn record_link(path: &str, topic: &str, partition: i32, offset: i64) -> String {
 }
 
 fn decoders(request: &PageRequest) -> Decoders {
-    let chosen =
-        |field| Decoder::ALL.into_iter().find(|decoder| decoder.name() == request.field(field)).unwrap_or_default();
-    Decoders { key: chosen("key_as"), value: chosen("value_as") }
+    Decoders { key: decoder_named(request.field("key_as")), value: decoder_named(request.field("value_as")) }
 }
 
-/// The end of a link that keeps the chosen decoders.
+fn decoder_named(name: &str) -> Decoder {
+    Decoder::ALL.into_iter().find(|decoder| decoder.name() == name).unwrap_or_default()
+}
+
+/// The query fields to append to a link, so that its page uses the same decoders.
 fn decoder_fields(request: &PageRequest) -> String {
     let Decoders { key, value } = decoders(request);
     let mut fields = String::new();
@@ -157,6 +160,7 @@ pub(super) async fn records(context: &PageContext) -> Page {
         Err(error) => (RecordList::default(), Some(error.message)),
     };
 
+    // The script asks for a fragment: only the list, without the page around it.
     if !request.field("fragment").is_empty() {
         return match problem {
             Some(problem) => Err(PageError::invalid(problem)),
@@ -174,8 +178,10 @@ pub(super) async fn records(context: &PageContext) -> Page {
     Ok(view.action_if(context.may_on_topic(Operation::Write, name), produce).into())
 }
 
-/// Where the search starts. The field `at` has an offset or a time, whose record comes first in either direction. The
-/// field `start` has the direction, or says which of the two `at` is.
+/// Where the search starts. The field `at` has an offset or a time, whose record comes first in either direction.
+///
+/// If the field `start` is `newest` or `oldest`, it is the direction, and the meaning of `at` is guessed. If it is
+/// `time` or `offset`, it is the meaning of `at`, and the search goes forwards.
 fn start(request: &PageRequest, now_ms: i64) -> Result<ScanStart, PageError> {
     let at = request.field("at").trim();
     let is_backwards = is_backwards(request);
@@ -213,6 +219,7 @@ fn start_at_time(at: &str, is_backwards: bool, now_ms: i64) -> Result<ScanStart,
     Ok(if is_backwards { ScanStart::BeforeTime(time.saturating_add(1)) } else { ScanStart::Time(time) })
 }
 
+/// The partition in the field `name`, or `None` if the field is empty.
 fn partition_field(request: &PageRequest, name: &str, topic: &Topic) -> Result<Option<i32>, PageError> {
     match request.number(name)? {
         Some(index) if !(0..topic.partitions).contains(&index) => {
@@ -229,14 +236,14 @@ fn wanted_partitions(request: &PageRequest, topic: &Topic) -> Result<Range<i32>,
     }
 }
 
-/// Starts a search, or continues it from the field `cursor`, which has the partitions that the page before did not finish.
+/// Starts a search, or continues it from the field `cursor`.
 fn pager(request: &PageRequest, topic: &Topic, now_ms: i64) -> Result<Pager, PageError> {
     let is_tail = !request.field("tail").is_empty();
     let start = if is_tail { ScanStart::From(i64::MAX) } else { start(request, now_ms)? };
-    let wanted = wanted_partitions(request, topic)?;
+    let wanted_indexes = wanted_partitions(request, topic)?;
     if request.field("cursor").is_empty() {
         return Ok(Pager {
-            partitions: wanted.map(|index| PartitionCursor::new(index, None)).collect(),
+            partitions: wanted_indexes.map(|index| PartitionCursor::new(index, None)).collect(),
             start,
             is_tail,
         });
@@ -244,18 +251,18 @@ fn pager(request: &PageRequest, topic: &Topic, now_ms: i64) -> Result<Pager, Pag
 
     let damaged = || PageError::invalid("The link is damaged.");
     let mut partitions = PartitionCursor::parse_all(request.field("cursor")).ok_or_else(damaged)?;
-    let mut known = BTreeSet::new();
+    let mut indexes_in_cursor = BTreeSet::new();
     for cursor in &partitions {
-        let is_repeated = !known.insert(cursor.partition);
+        let is_repeated = !indexes_in_cursor.insert(cursor.partition);
         if is_repeated || cursor.partition >= topic.partitions {
             return Err(damaged());
         }
     }
 
     if is_tail {
-        // These partitions were added to the topic during the tail.
-        let added = wanted.filter(|index| !known.contains(index));
-        partitions.extend(added.map(|index| PartitionCursor::new(index, Some(0))));
+        // A partition that the cursor lacks was added during the tail, so all its records are new.
+        let added_indexes = wanted_indexes.filter(|index| !indexes_in_cursor.contains(index));
+        partitions.extend(added_indexes.map(|index| PartitionCursor::new(index, Some(0))));
     }
     Ok(Pager { partitions, start, is_tail })
 }
@@ -265,6 +272,7 @@ fn leader(context: &PageContext, topic: &Topic, partition: i32) -> Result<i32, P
     leader.map(|leader| leader.id).ok_or_else(|| PageError::unavailable("the partition has no leader"))
 }
 
+/// Has the partition's leader run a scan.
 async fn scan(context: &PageContext, topic: &Topic, scan: Scan) -> Result<ScanResult, PageError> {
     let leader = leader(context, topic, scan.partition)?;
     let query =
@@ -289,79 +297,111 @@ fn search(request: &PageRequest, topic: &Topic, partition: i32, start: ScanStart
     }
 }
 
+/// The state of a search, as the line above the records reports it. All numbers count offsets.
+#[derive(Clone, Copy)]
+enum SearchStatus {
+    TailBehind {
+        left: u64,
+    },
+    TailWaiting,
+    /// The list has no filter and was not cut short, so there is no progress to report.
+    Browsing,
+    Searching {
+        passed: u64,
+        total: u64,
+    },
+    Finished {
+        passed: u64,
+    },
+}
+
+impl SearchStatus {
+    fn text(self) -> String {
+        let count = |number: u64| render::count(number.try_into().unwrap_or(i64::MAX));
+        match self {
+            Self::TailBehind { left } => format!("Live: {} offsets behind.", count(left)),
+            Self::TailWaiting => "Live: waiting for new records.".to_owned(),
+            Self::Browsing => String::new(),
+            Self::Searching { passed, total } => format!("Searched {} of {} offsets.", count(passed), count(total)),
+            Self::Finished { passed } => format!("Searched all {} offsets.", count(passed)),
+        }
+    }
+}
+
+/// Reads one page of records, and adds the status and the buttons that lead on.
 async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordList {
     let request = &context.request;
     let is_tail = pager.is_tail;
-    let key = request.field("key");
-    let text = request.field("text");
+    let has_text_filter = !request.field("text").is_empty();
+    let has_filter = has_text_filter || !request.field("key").is_empty();
 
     let shares = pager.partitions.len().min(MAX_SHARES) as u16;
     let read = pager.read(|partition, start, limit| {
         scan(context, topic, Scan { shares, limit: Some(limit), ..search(request, topic, partition, start) })
     });
-    let (records, is_stopped) = read.await;
+    let RecordsRead { records, is_over_budget } = read.await;
 
-    // Both are counts of offsets. The field `passed` has those that earlier pages of this search have covered.
-    let (passed, left) = pager.progress();
-    let passed = passed.saturating_add(request.field("passed").parse().unwrap_or(0));
-    let waits_for_failed = true;
-    let cursor = pager.cursor(waits_for_failed);
-    let has_failures = pager.failures().next().is_some();
-    let has_progress = !is_tail && (is_stopped || !key.is_empty() || !text.is_empty());
-    let total = passed.saturating_add(left);
-    let is_behind = is_tail && left > 0;
+    let Progress { offsets_passed, offsets_left } = pager.progress();
+    let passed_on_earlier_pages = request.field("passed").parse().unwrap_or(0);
+    let passed_in_total = offsets_passed.saturating_add(passed_on_earlier_pages);
+    let cursor = pager.cursor(FailedPartitions::WaitFor);
 
-    let count = |number: u64| render::count(number.try_into().unwrap_or(i64::MAX));
-    let status = if is_behind {
-        format!("Live: {} offsets behind.", count(left))
+    let is_tail_behind = is_tail && offsets_left > 0;
+    let status = if is_tail_behind {
+        SearchStatus::TailBehind { left: offsets_left }
     } else if is_tail {
-        "Live: waiting for new records.".to_owned()
-    } else if !has_progress {
-        String::new()
+        SearchStatus::TailWaiting
+    } else if !has_filter && !is_over_budget {
+        SearchStatus::Browsing
     } else if cursor.is_empty() {
-        format!("Searched all {} offsets.", count(passed))
+        SearchStatus::Finished { passed: passed_in_total }
     } else {
-        format!("Searched {} of {} offsets.", count(passed), count(total))
+        SearchStatus::Searching { passed: passed_in_total, total: passed_in_total.saturating_add(offsets_left) }
     };
 
     let mut next_pages = Vec::new();
     if !cursor.is_empty() {
-        next_pages.push(next_page(request, if is_tail { "Show new records" } else { "Read on" }, &cursor, passed));
+        let label = if is_tail { "Show new records" } else { "Read on" };
+        next_pages.push(next_page(request, label, &cursor, passed_in_total));
     }
     if pager.is_waiting() {
-        let waits_for_failed = false;
-        next_pages.push(next_page(request, "Read on out of order", &pager.cursor(waits_for_failed), passed));
+        let unordered_cursor = pager.cursor(FailedPartitions::Overtake);
+        next_pages.push(next_page(request, "Read on out of order", &unordered_cursor, passed_in_total));
     }
 
     let mut rows: Vec<_> = records.into_iter().map(|record| Row::new(request, topic.name.as_str(), record)).collect();
     if is_tail {
+        // A tail reads forwards, but shows the newest record on top.
         rows.reverse();
     }
+
+    let has_failures = pager.failures().next().is_some();
     RecordList {
-        notes: notes(&pager, !text.is_empty()),
+        notes: notes(&pager, has_text_filter),
         rows,
         is_tail,
-        continues: !has_failures && (is_stopped || is_behind),
-        status,
-        progress: (has_progress && !cursor.is_empty()).then_some((passed, total)),
+        continues: !has_failures && (is_over_budget || is_tail_behind),
+        status: status.text(),
+        progress: if let SearchStatus::Searching { passed, total } = status { Some((passed, total)) } else { None },
         next_pages,
     }
 }
 
-fn next_page(request: &PageRequest, label: &'static str, cursor: &str, passed: u64) -> NextPage {
+fn next_page(request: &PageRequest, label: &'static str, cursor: &str, offsets_passed: u64) -> NextPage {
     let mut fields = search_fields(request);
-    fields.extend([("cursor".to_owned(), cursor.to_owned()), ("passed".to_owned(), passed.to_string())]);
+    fields.extend([("cursor".to_owned(), cursor.to_owned()), ("passed".to_owned(), offsets_passed.to_string())]);
     let link = link_with_fields("records", &fields);
     NextPage { label, link: (link.len() <= MAX_LINK_BYTES).then_some(link), fields }
 }
 
-fn notes(pager: &Pager, is_search: bool) -> Vec<String> {
+/// The notes about partitions that cannot be read, and about leaders of earlier releases.
+fn notes(pager: &Pager, has_text_filter: bool) -> Vec<String> {
     let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
     for (partition, reason) in pager.failures() {
         by_reason.entry(reason).or_default().push(partition.to_string());
     }
 
-    let sequel = if pager.is_waiting() {
+    let consequence = if pager.is_waiting() {
         "To keep the order, the list stops where such a record may come"
     } else {
         "Those records follow later"
@@ -371,10 +411,10 @@ fn notes(pager: &Pager, is_search: bool) -> Vec<String> {
         let plural = if partitions.len() == 1 { "" } else { "s" };
         let partitions = partitions.join(", ");
         let reason = reason.trim_end_matches('.');
-        notes.push(format!("Partition{plural} {partitions} cannot be read: {reason}. {sequel}."));
+        notes.push(format!("Partition{plural} {partitions} cannot be read: {reason}. {consequence}."));
     }
 
-    if pager.has_old_leader() && (is_search || pager.is_tail) {
+    if pager.has_old_leader() && (has_text_filter || pager.is_tail) {
         notes.push("A broker runs an earlier release. Its partitions have no live tail, and text is found only as it is stored.".to_owned());
     }
     notes

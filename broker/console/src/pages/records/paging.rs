@@ -4,8 +4,9 @@
 //! [`Pager`] repeatedly picks the partition whose timestamp comes first, and takes a record from its buffer. If that is
 //! empty, the partition is scanned first, or the page ends if the partition has failed.
 //!
-//! The *cursor* is a text in the link to the next page. It has each partition's offset and timestamp, so that page scans
-//! only the partitions that come next. A *tail* is the live view of new records.
+//! The *cursor* is a text in the link to the next page. It has each partition's offset and timestamp, so the next page
+//! scans only the partitions that come next. A [`PartitionCursor`] is one partition's entry in it, with the buffer.
+//! A *tail* is the live view of new records. A page's *budget* is [`PAGE_BYTES`] and [`PAGE_TIME`].
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -45,13 +46,13 @@ struct Rank {
 #[derive(Default)]
 pub(super) struct PartitionCursor {
     pub(super) partition: i32,
-    /// Where its next scan starts; `None` for the start that the form names.
+    /// The offset at which the next scan starts. `None` for the start that the search form names.
     next: Option<i64>,
-    /// The partition's last offset in the direction of reading.
+    /// The offset at which the partition ends, in the direction of reading. `None` until a scan reports it.
     end: Option<i64>,
-    /// The timestamp that it has reached.
+    /// The timestamp that the scans have reached. `None` until a scan reports one.
     time: Option<i64>,
-    /// Where this page began to read.
+    /// The offset at which this page began to read. `None` until a scan reports it.
     first: Option<i64>,
     /// The records that were found and are not shown yet.
     records: VecDeque<ShownRecord>,
@@ -88,6 +89,7 @@ impl PartitionCursor {
         }
     }
 
+    /// The timestamp of the first buffered record, or else the one that the scans have reached.
     fn next_time(&self) -> Option<i64> {
         self.records.front().map(|record| record.timestamp).or(self.time)
     }
@@ -105,25 +107,45 @@ impl PartitionCursor {
         matches!(self.state, State::Failed(_))
     }
 
-    /// Takes the records of a scan, and moves on to where the scan has ended.
+    /// Buffers the records of a scan, and moves on to where the scan has ended.
     fn take(&mut self, result: ScanResult, is_backwards: bool) {
         self.has_old_leader = result.offsets.is_none();
-        if let Some(offsets) = result.offsets {
-            let (first, end) = if is_backwards { (offsets.end, offsets.start) } else { (offsets.start, offsets.end) };
-            self.first = self.first.or(Some(first));
-            self.end = Some(end);
+        if let Some(offsets) = &result.offsets {
+            let scan_start = if is_backwards { offsets.end } else { offsets.start };
+            let partition_end = if is_backwards { offsets.start } else { offsets.end };
+            if self.first.is_none() {
+                self.first = Some(scan_start);
+            }
+            self.end = Some(partition_end);
+        }
+        self.next = self.offset_after(&result, is_backwards);
+
+        if let Some(timestamp) = result.last_timestamp {
+            self.time = Some(timestamp);
+        } else if let Some(last_record) = result.records.back() {
+            self.time = Some(last_record.timestamp);
+        }
+
+        self.state = if result.next.is_some() { State::Read } else { State::Finished };
+        self.records = result.records;
+    }
+
+    /// The offset at which to continue after a scan.
+    fn offset_after(&self, result: &ScanResult, is_backwards: bool) -> Option<i64> {
+        if result.next.is_some() {
+            return result.next;
         }
 
         // A finished scan names no next offset, but a live tail needs one. It continues at the partition's end or, if
         // the leader does not report that, after the last record.
-        let last = result.records.back();
-        let end = if self.has_old_leader { None } else { self.end };
-        let past_last = last.map(|record| if is_backwards { record.offset } else { record.offset + 1 });
-        self.next = result.next.or(end).or(past_last).or(self.next);
-
-        self.time = result.last_timestamp.or(last.map(|record| record.timestamp)).or(self.time);
-        self.state = if result.next.is_some() { State::Read } else { State::Finished };
-        self.records = result.records;
+        if !self.has_old_leader {
+            return self.end;
+        }
+        match result.records.back() {
+            Some(last_record) if is_backwards => Some(last_record.offset),
+            Some(last_record) => Some(last_record.offset + 1),
+            None => self.next,
+        }
     }
 }
 
@@ -135,6 +157,35 @@ fn optional_number(field: Option<&str>) -> Result<Option<i64>, std::num::ParseIn
     }
 }
 
+pub(super) struct RecordsRead {
+    pub(super) records: Vec<ShownRecord>,
+    /// Whether scans were left out because the page's budget was used up.
+    pub(super) is_over_budget: bool,
+}
+
+/// How far a page has come, in numbers of offsets over all partitions.
+pub(super) struct Progress {
+    pub(super) offsets_passed: u64,
+    /// Partitions whose end is not known yet do not count.
+    pub(super) offsets_left: u64,
+}
+
+/// How the next page treats the partitions that have failed, if they fail again.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum FailedPartitions {
+    /// It keeps the order of time, and so stops where a failed partition may have a record.
+    WaitFor,
+    /// It reads on in the other partitions. The missing records follow later, out of order.
+    Overtake,
+}
+
+/// The outcome of scanning several partitions at once.
+#[derive(Default)]
+struct ScanRound {
+    successful_scans: usize,
+    bytes_read: usize,
+}
+
 pub(super) struct Pager {
     pub(super) partitions: Vec<PartitionCursor>,
     pub(super) start: ScanStart,
@@ -144,53 +195,53 @@ pub(super) struct Pager {
 }
 
 impl Pager {
-    /// The records of a page, and whether the page's limits have ended it. `scan` gets a partition, a start and a number of records.
-    pub(super) async fn read<F>(&mut self, scan: impl Fn(i32, ScanStart, usize) -> F) -> (Vec<ShownRecord>, bool)
+    /// Reads the records of one page. `scan` is called with a partition, a start and the most records to return.
+    pub(super) async fn read<F>(&mut self, scan: impl Fn(i32, ScanStart, usize) -> F) -> RecordsRead
     where
         F: Future<Output = Result<ScanResult, PageError>>,
     {
         let mut records = Vec::new();
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut bytes_read = 0usize;
-        let mut has_read = false;
-        let mut is_stopped = false;
+        let mut successful_scans = 0;
+        let mut is_over_budget = false;
 
         while records.len() < RECORDS_PER_PAGE {
-            let Some(next) = self.next_partition(is_stopped) else { break };
-            if let Some(record) = next.records.pop_front() {
+            let Some(partition) = self.next_partition(is_over_budget) else { break };
+            if let Some(record) = partition.records.pop_front() {
                 records.push(record);
                 continue;
             }
-
-            if next.has_failed() {
+            if partition.has_failed() {
                 break;
             }
-            if has_read && (bytes_read >= PAGE_BYTES || began.elapsed() > PAGE_TIME) {
-                is_stopped = true;
-                // A tail still shows the records that other partitions have at hand.
+
+            // The partition needs a scan. The budget applies only after a successful one, so that pages make progress.
+            if successful_scans > 0 && (bytes_read >= PAGE_BYTES || started_at.elapsed() > PAGE_TIME) {
+                is_over_budget = true;
+                // A tail still shows the records that other partitions have buffered.
                 if self.is_tail {
                     continue;
                 }
                 break;
             }
 
-            if let Some(bytes) = self.scan_next_partitions(&scan, RECORDS_PER_PAGE - records.len()).await {
-                has_read = true;
-                bytes_read = bytes_read.saturating_add(bytes);
-            }
+            let round = self.scan_next_partitions(&scan, RECORDS_PER_PAGE - records.len()).await;
+            successful_scans += round.successful_scans;
+            bytes_read = bytes_read.saturating_add(round.bytes_read);
         }
-        (records, is_stopped)
+        RecordsRead { records, is_over_budget }
     }
 
-    /// The partition that has the page's next record, or may have it.
-    fn next_partition(&mut self, is_stopped: bool) -> Option<&mut PartitionCursor> {
+    /// The partition that has the page's next record, or may have it. `None` if no partition can supply a record.
+    fn next_partition(&mut self, is_over_budget: bool) -> Option<&mut PartitionCursor> {
         let is_backwards = self.start.is_backwards();
         let is_tail = self.is_tail;
         self.partitions
             .iter_mut()
             .filter(|cursor| match cursor.state {
                 _ if !cursor.records.is_empty() => true,
-                State::Unread | State::Read => !is_stopped,
+                State::Unread | State::Read => !is_over_budget,
                 State::Finished => false,
                 // A failed partition keeps its place in the order if its time is known. The page ends there.
                 State::Failed(_) => !is_tail && cursor.time.is_some(),
@@ -198,92 +249,95 @@ impl Pager {
             .min_by_key(|cursor| cursor.rank(is_backwards))
     }
 
-    /// Scans the partitions that come next, all at once. Returns the bytes read, or `None` if every scan has failed.
+    /// Scans the partitions that come next, all at once, and buffers their records.
     async fn scan_next_partitions<F>(
         &mut self,
         scan: &impl Fn(i32, ScanStart, usize) -> F,
-        wanted: usize,
-    ) -> Option<usize>
+        missing_records: usize,
+    ) -> ScanRound
     where
         F: Future<Output = Result<ScanResult, PageError>>,
     {
         let is_backwards = self.start.is_backwards();
         // The first scan of a partition asks only for twice its even share of a page.
-        let share = (2 * RECORDS_PER_PAGE / self.partitions.len().max(1)).max(MIN_RECORDS_PER_SCAN);
-        let mut round: Vec<_> = self.partitions.iter_mut().filter(|cursor| cursor.needs_scan()).collect();
-        round.sort_by_key(|cursor| cursor.rank(is_backwards));
-        round.truncate(CONCURRENT_PARTITIONS);
+        let first_limit = (2 * RECORDS_PER_PAGE / self.partitions.len().max(1)).max(MIN_RECORDS_PER_SCAN);
+
+        let mut cursors: Vec<_> = self.partitions.iter_mut().filter(|cursor| cursor.needs_scan()).collect();
+        cursors.sort_by_key(|cursor| cursor.rank(is_backwards));
+        cursors.truncate(CONCURRENT_PARTITIONS);
 
         let mut scans = Vec::new();
-        for cursor in &round {
+        for cursor in &cursors {
             let start = match cursor.next {
                 Some(offset) if is_backwards => ScanStart::Before(offset),
                 Some(offset) => ScanStart::From(offset),
                 None => self.start,
             };
-            let limit = if cursor.state == State::Unread { share.min(wanted) } else { wanted };
+            let limit = if cursor.state == State::Unread { first_limit.min(missing_records) } else { missing_records };
             scans.push(scan(cursor.partition, start, limit));
         }
         let answers = join_all(scans).await;
 
-        let mut bytes_read = None;
-        for (cursor, answer) in round.into_iter().zip(answers) {
+        let mut round = ScanRound::default();
+        for (cursor, answer) in cursors.into_iter().zip(answers) {
             match answer {
                 Ok(result) => {
-                    let bytes_so_far: usize = bytes_read.unwrap_or(0);
-                    bytes_read = Some(bytes_so_far.saturating_add(result.bytes_read));
+                    round.successful_scans += 1;
+                    round.bytes_read = round.bytes_read.saturating_add(result.bytes_read);
                     cursor.take(result, is_backwards);
                 }
                 Err(error) => cursor.state = State::Failed(error.message),
             }
         }
-        bytes_read
+        round
     }
 
-    /// The cursor of the next page, which is empty at the end.
-    /// With `waits_for_failed`, that page keeps the order of time: it stops where a failed partition may have a record.
-    pub(super) fn cursor(&self, waits_for_failed: bool) -> String {
-        let mut left = Vec::from_iter(&self.partitions);
+    /// The cursor of the next page. It is empty if all records have been shown.
+    pub(super) fn cursor(&self, failed_partitions: FailedPartitions) -> String {
+        let mut entries = Vec::from_iter(&self.partitions);
         if !self.is_tail {
-            left.retain(|cursor| cursor.state != State::Finished || !cursor.records.is_empty());
+            entries.retain(|cursor| {
+                let is_exhausted = cursor.state == State::Finished && cursor.records.is_empty();
+                !is_exhausted
+            });
         }
 
         // The next page begins with the partitions that this page did not get to scan.
-        left.sort_by_key(|cursor| match cursor.state {
+        entries.sort_by_key(|cursor| match cursor.state {
             State::Unread => 0,
             State::Read | State::Finished => 1,
             State::Failed(_) => 2,
         });
-        left.into_iter().map(|cursor| self.print(cursor, waits_for_failed)).collect::<Vec<_>>().join("_")
+        entries.into_iter().map(|cursor| self.print(cursor, failed_partitions)).collect::<Vec<_>>().join("_")
     }
 
-    /// Prints what [`PartitionCursor::parse`] reads.
-    fn print(&self, cursor: &PartitionCursor, waits_for_failed: bool) -> String {
-        // A failed partition holds back the others only if its time is known.
-        let is_given_up = cursor.has_failed() && !waits_for_failed;
-        let time = if self.is_tail || is_given_up { None } else { cursor.next_time() };
+    /// Formats one entry of the cursor, for [`PartitionCursor::parse`].
+    fn print(&self, cursor: &PartitionCursor, failed_partitions: FailedPartitions) -> String {
+        // A failed partition holds back the others only if its time is known, so omitting the time lets them overtake.
+        let is_overtaken = cursor.has_failed() && failed_partitions == FailedPartitions::Overtake;
+        let time = if self.is_tail || is_overtaken { None } else { cursor.next_time() };
 
         let numbers = [cursor.position(self.start.is_backwards()), cursor.end, time];
         let numbers = numbers.map(|number| number.map_or_else(String::new, |number| number.to_string()));
         format!("{}-{}", cursor.partition, numbers.join("-")).trim_end_matches('-').to_owned()
     }
 
-    /// How many offsets this page has passed, and how many are known to be left.
-    pub(super) fn progress(&self) -> (u64, u64) {
-        let mut passed = 0u64;
-        let mut left = 0u64;
+    pub(super) fn progress(&self) -> Progress {
+        let mut offsets_passed = 0u64;
+        let mut offsets_left = 0u64;
         for cursor in &self.partitions {
             let Some(position) = cursor.position(self.start.is_backwards()) else { continue };
             if let Some(first) = cursor.first {
-                passed = passed.saturating_add(position.abs_diff(first));
+                offsets_passed = offsets_passed.saturating_add(position.abs_diff(first));
             }
             if let Some(end) = cursor.end {
-                left = left.saturating_add(position.abs_diff(end));
+                offsets_left = offsets_left.saturating_add(position.abs_diff(end));
             }
         }
-        (passed, left)
+        Progress { offsets_passed, offsets_left }
     }
 
+    /// Each partition whose scan has failed, with the reason.
     pub(super) fn failures(&self) -> impl Iterator<Item = (i32, &str)> {
         self.partitions.iter().filter_map(|cursor| match &cursor.state {
             State::Failed(reason) => Some((cursor.partition, reason.as_str())),
@@ -291,7 +345,7 @@ impl Pager {
         })
     }
 
-    /// Whether the order makes the records of others wait for a partition that has failed.
+    /// Whether a failed partition holds back the records of the other partitions, to keep the order of time.
     pub(super) fn is_waiting(&self) -> bool {
         !self.is_tail && self.partitions.iter().any(|cursor| cursor.has_failed() && cursor.time.is_some())
     }
@@ -303,7 +357,8 @@ impl Pager {
 
 #[cfg(fuzzing)]
 pub(crate) fn fuzz_cursor(text: &str) {
-    let print = |partitions| Pager { partitions, start: ScanStart::From(0), is_tail: false }.cursor(true);
+    let print =
+        |partitions| Pager { partitions, start: ScanStart::From(0), is_tail: false }.cursor(FailedPartitions::WaitFor);
     let Some(printed) = PartitionCursor::parse_all(text).map(print) else { return };
     assert_eq!(PartitionCursor::parse_all(&printed).map(print), Some(printed));
 }
@@ -372,9 +427,11 @@ mod tests {
                         result
                     }))
                 };
-                found.extend(pager.read(answer).await.0.iter().map(|record| record.timestamp));
-                passed += pager.progress().0;
-                let Some(partitions) = PartitionCursor::parse_all(&pager.cursor(true)) else { break };
+                found.extend(pager.read(answer).await.records.iter().map(|record| record.timestamp));
+                passed += pager.progress().offsets_passed;
+                let Some(partitions) = PartitionCursor::parse_all(&pager.cursor(FailedPartitions::WaitFor)) else {
+                    break;
+                };
                 pager.partitions = partitions;
             }
             if start.is_backwards() {
@@ -397,9 +454,9 @@ mod tests {
         };
         let mut pager = first_page(0, ScanStart::From(0), false);
         pager.partitions = PartitionCursor::parse_all("0-0_1-7-9-3").expect("a cursor");
-        assert_eq!((pager.read(answer).await.0.len(), pager.is_waiting()), (1, true));
-        pager.partitions = PartitionCursor::parse_all(&pager.cursor(false)).expect("a cursor");
-        assert_eq!((pager.read(answer).await.0.len(), &*pager.cursor(true)), (2, "1-7-9"));
+        assert_eq!((pager.read(answer).await.records.len(), pager.is_waiting()), (1, true));
+        pager.partitions = PartitionCursor::parse_all(&pager.cursor(FailedPartitions::Overtake)).expect("a cursor");
+        assert_eq!((pager.read(answer).await.records.len(), &*pager.cursor(FailedPartitions::WaitFor)), (2, "1-7-9"));
     }
 
     #[tokio::test]
@@ -414,8 +471,8 @@ mod tests {
                 }
             }
             let answer = |index: i32, at, limit| ready(Ok(scan(&topic[index as usize], index, at, limit, 9)));
-            found.extend(pager.read(answer).await.0.iter().map(|record| record.timestamp));
-            pager.partitions = PartitionCursor::parse_all(&pager.cursor(true)).expect("a cursor");
+            found.extend(pager.read(answer).await.records.iter().map(|record| record.timestamp));
+            pager.partitions = PartitionCursor::parse_all(&pager.cursor(FailedPartitions::WaitFor)).expect("a cursor");
         }
         found.sort_unstable();
         assert!(found.into_iter().eq((4..164).step_by(2)));

@@ -1,4 +1,7 @@
-//! Producing a record, sending a stored one again, and deleting its key. Their forms are only posted, so that no record is in a URL.
+//! Producing a record, sending a stored one again, and deleting its key.
+//!
+//! Each page shows its form for a GET. For a POST it sends the record and redirects, or shows the form again with the
+//! problem. The forms are only posted, so that no record is in a URL. A *side* is a record's key or its value.
 
 use askama::Template;
 use lockgate_catalog::Topic;
@@ -14,6 +17,7 @@ use super::{leader, record_link};
 use crate::context::PageContext;
 use crate::limits::SENT_RECORD_BYTES;
 use crate::pages::Page;
+use crate::pages::schemas::{LATEST_VERSION, WITHOUT_DELETED};
 use crate::pages::topic_head::TopicHead;
 use crate::queries::records::{Produce, ProduceResult, Side, with_schemas};
 use crate::queries::{self, Query, QueryError};
@@ -31,6 +35,7 @@ struct ProduceForm<'a> {
     request: &'a PageRequest,
     /// The name of each side, and the subject of its schema.
     subjects: Vec<(&'static str, String)>,
+    /// Whether the record was held back for a warning, which the user can override.
     has_warning: bool,
 }
 
@@ -50,6 +55,7 @@ struct DeleteKeyForm<'a> {
 }
 
 impl ProduceForm<'_> {
+    /// The name of the Protobuf message that the user has entered for a side.
     fn message(&self, side: &str) -> &str {
         self.request.field(&format!("{side}_message"))
     }
@@ -63,44 +69,51 @@ pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
     let mut problem = None;
     let mut has_warning = false;
     if request.is_post {
-        let sent = match typed_record(context).await {
-            Ok((_, Some(warning))) if request.field("despite_warning").is_empty() => {
+        let ignores_warning = !request.field("despite_warning").is_empty();
+        match typed_record(context).await {
+            Ok(TypedRecord { warning: Some(warning), .. }) if !ignores_warning => {
                 has_warning = true;
-                Err(PageError::invalid(warning))
+                problem = Some(warning);
             }
-            Ok((record, _)) => {
-                let former_partition = None;
-                send(context, &topic, record, former_partition, "produce-record", "Produce a record").await
+            Ok(TypedRecord { record, .. }) => {
+                match send(context, &topic, record, None, "produce-record", "Produce a record").await {
+                    Ok(reply) => return Ok(reply),
+                    Err(error) => problem = Some(error.message),
+                }
             }
-            Err(error) => Err(error),
-        };
-        match sent {
-            Ok(reply) => return Ok(reply),
             Err(error) => problem = Some(error.message),
         }
     }
 
-    // A new form suggests the usual subject of key and value, if that subject exists.
-    let include_deleted = false;
     let mut subjects = Vec::new();
     for side in [Side::Key, Side::Value] {
-        let usual = side.subject(name);
-        let subject = if request.is_post {
-            request.field(&format!("{}_schema", side.name())).to_owned()
-        } else if context.admin.schema_registry().versions(&usual, include_deleted).await.is_ok() {
-            usual
-        } else {
-            String::new()
-        };
-        subjects.push((side.name(), subject));
+        subjects.push((side.name(), subject_in_form(context, name, side).await));
     }
 
     let form = ProduceForm { head: TopicHead::new(context, &topic).await, request, subjects, has_warning };
     Ok(View::new(name, &form).problem(problem).into())
 }
 
-/// The record of the form, and a warning if a value would not be stored as it is typed.
-async fn typed_record(context: &PageContext) -> Result<(OwnedRecord, Option<String>), PageError> {
+/// The subject with which the form is filled. A posted form keeps its own. A new form suggests the usual subject if
+/// that exists, and is otherwise empty.
+async fn subject_in_form(context: &PageContext, topic: &str, side: Side) -> String {
+    if context.request.is_post {
+        return context.request.field(&format!("{}_schema", side.name())).to_owned();
+    }
+
+    let usual_subject = side.subject(topic);
+    let exists = context.admin.schema_registry().versions(&usual_subject, WITHOUT_DELETED).await.is_ok();
+    if exists { usual_subject } else { String::new() }
+}
+
+/// The record that the user has entered in the form.
+struct TypedRecord {
+    record: OwnedRecord,
+    /// Set if key or value would not be stored exactly as entered.
+    warning: Option<String>,
+}
+
+async fn typed_record(context: &PageContext) -> Result<TypedRecord, PageError> {
     // Browsers send each line break as CR LF.
     let [key, value, headers] =
         ["key", "value", "headers"].map(|name| context.request.field(name).replace("\r\n", "\n"));
@@ -121,7 +134,9 @@ async fn typed_record(context: &PageContext) -> Result<(OwnedRecord, Option<Stri
         };
         pairs.push((name.as_bytes(), Some(value.as_bytes())));
     }
-    Ok((OwnedRecord::new(key.bytes.as_deref(), value.bytes.as_deref(), &pairs), key.warning.or(value.warning)))
+
+    let record = OwnedRecord::new(key.bytes.as_deref(), value.bytes.as_deref(), &pairs);
+    Ok(TypedRecord { record, warning: key.warning.or(value.warning) })
 }
 
 /// A key or value as it will be stored.
@@ -135,14 +150,15 @@ struct EncodedPart {
 /// Encodes a key or value with the latest schema of the subject that the form names, if it names one.
 async fn encoded(context: &PageContext, side: Side, text: Option<String>) -> Result<EncodedPart, PageError> {
     let name = side.name();
-    let [subject, message] =
-        ["schema", "message"].map(|field| context.request.field(&format!("{name}_{field}")).trim().to_owned());
-    let text = match text {
-        Some(text) if !subject.is_empty() => text,
-        plain => return Ok(EncodedPart { bytes: plain.map(String::into_bytes), warning: None }),
-    };
+    let subject = context.request.field(&format!("{name}_schema")).trim().to_owned();
+    let message = context.request.field(&format!("{name}_message")).trim().to_owned();
 
-    let id = context.admin.schema_registry().version(&subject, None).await?.id;
+    let Some(text) = text else { return Ok(EncodedPart { bytes: None, warning: None }) };
+    if subject.is_empty() {
+        return Ok(EncodedPart { bytes: Some(text.into_bytes()), warning: None });
+    }
+
+    let id = context.admin.schema_registry().version(&subject, LATEST_VERSION).await?.id;
     with_schemas(&context.console, &context.access, async move |mut schemas| {
         let Some(schema) = schemas.get(SchemaId::Id(id), &subject).await else {
             return Err(PageError::unavailable(format!("The schema {id} of {subject} cannot be loaded; try again.")));
@@ -175,14 +191,14 @@ pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
     if request.is_post {
         let topic = queries::topic(&context.access, Operation::Write, &target)?;
         let summary = format!("Send offset {} of partition {} of {name} again", source.offset, source.partition);
-        let former = if target == name {
+        let former_partition = if target == name {
             Some(source.partition)
         } else if target == origin_topic {
             origin_partition
         } else {
             None
         };
-        match send(context, &topic, stored.record.clone(), former, "resend-record", &summary).await {
+        match send(context, &topic, stored.record.clone(), former_partition, "resend-record", &summary).await {
             Ok(reply) => return Ok(reply),
             Err(error) => problem = Some(error.message),
         }
@@ -198,7 +214,7 @@ pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
     Ok(view.notes(vec![note.to_owned()]).action_if(may_read, Action::new("Send the original record", link)).into())
 }
 
-/// The topic and the partition that a dead letter names.
+/// The topic that a dead letter comes from, and the partition if it names one. `None` for other records.
 fn origin<'a>(letter: &RecordView<'a>) -> Option<(&'a str, Option<i32>)> {
     ORIGIN_PREFIXES.iter().find_map(|prefix| {
         let header = |name: &str| letter.header(&format!("{prefix}{name}"));
@@ -247,7 +263,8 @@ pub(in crate::pages) async fn delete_key(context: &PageContext) -> Page {
     Ok(view.problem(problem).notes(notes).into())
 }
 
-/// The record that a dead letter of a share group stands for. Sending the letter does not repeat all of it.
+/// The record from which a share group has made a dead letter. The page offers to send it instead of the dead letter,
+/// which lacks parts of it.
 struct Original {
     topic: String,
     link: String,
@@ -255,19 +272,25 @@ struct Original {
 }
 
 impl Original {
+    /// Returns `None` if the record is not a share group's dead letter.
     fn of(letter: &RecordView<'_>) -> Option<Self> {
-        let text = |name: &str| str::from_utf8(letter.header(&format!("__dlq.errors.{name}"))?).ok();
-        let topic = text("topic")?;
-        let link = record_link("resend", topic, text("partition")?.parse().ok()?, text("offset")?.parse().ok()?);
-        let note = match letter.key.or(letter.value) {
-            Some(_) => "This dead letter does not have the headers of its original record.",
-            None => "This dead letter has no key and no value, so sending it does not repeat its original record.",
+        let header = |name: &str| str::from_utf8(letter.header(&format!("__dlq.errors.{name}"))?).ok();
+        let topic = header("topic")?;
+        let partition = header("partition")?.parse().ok()?;
+        let offset = header("offset")?.parse().ok()?;
+
+        let link = record_link("resend", topic, partition, offset);
+        let note = if letter.key.is_some() || letter.value.is_some() {
+            "This dead letter does not have the headers of its original record."
+        } else {
+            "This dead letter has no key and no value, so sending it does not repeat its original record."
         };
         Some(Self { topic: topic.to_owned(), link, note })
     }
 }
 
-/// Sends a record to its partition's leader. The audit log gets every record that may be stored, without its content.
+/// Sends a record to its partition's leader. `former_partition` is set if the record was in this topic before.
+/// Unless the record is refused, the audit log gets `operation` and `summary`, but never the record's content.
 async fn send(
     context: &PageContext,
     topic: &Topic,

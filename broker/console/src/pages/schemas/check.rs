@@ -1,7 +1,7 @@
 //! Whether the registry would accept a schema as a subject's next version. Nothing is stored.
 
 use askama::Template;
-use lockgate_client::registry::{SchemaDefinition, optional, parse_reference};
+use lockgate_client::registry::{RegisteredSchema, SchemaDefinition, optional, parse_reference};
 use lockgate_schema_formats::{CompatibilityLevel, SchemaType};
 
 use super::listing::{Listing, readable_text};
@@ -73,6 +73,7 @@ impl Form {
         })
     }
 
+    /// The chosen compatibility level. `None` for that of the subject.
     fn level(&self) -> Result<Option<CompatibilityLevel>, PageError> {
         if self.level.is_empty() {
             return Ok(None);
@@ -81,7 +82,7 @@ impl Form {
     }
 }
 
-/// The form is posted because a schema does not fit into a URL.
+/// Shows the form, and for a POST also the verdict. The form is posted because a schema does not fit into a URL.
 pub(in crate::pages) async fn check(context: &PageContext) -> Page {
     if let Some(page) = page_without_registry(context) {
         return Ok(page);
@@ -95,25 +96,13 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
     };
     let head = latest.as_ref().map(|latest| SubjectHead::new(context, &latest.subject));
 
-    let mut verdict = None;
-    let mut differences = None;
-    let mut problem = None;
+    let mut outcome = CheckOutcome::default();
     if context.request.is_post {
-        match judge(context, &form, latest.is_some()).await {
-            Ok((found, schema)) => {
-                if let Some(latest) = latest
-                    && !matches!(found, Verdict::Known(..))
-                {
-                    differences = Some((latest.version, Listing::between(latest.definition, schema).await?));
-                }
-                verdict = Some(found);
-            }
-            // The error is shown with the form, so that the typed schema is not lost.
-            Err(error) => problem = Some(error.message),
-        }
+        outcome = check_posted_schema(context, &form, latest).await?;
     } else if let Some(latest) = latest {
         form.fill(&latest.definition);
     }
+    let CheckOutcome { verdict, differences, problem } = outcome;
 
     let title = head.as_ref().map_or("Check a schema", |head| head.subject.as_str()).to_owned();
     let kinds = SchemaType::ALL.map(|kind| (kind.name(), kind.name() == form.kind)).into();
@@ -121,6 +110,36 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
     Ok(View::new(title, &CheckPage { head, form, kinds, levels, verdict, differences }).problem(problem).into())
 }
 
+/// The parts of the page that a check fills in.
+#[derive(Default)]
+struct CheckOutcome {
+    verdict: Option<Verdict>,
+    /// The latest version, and the differences from it.
+    differences: Option<(i32, Listing)>,
+    /// Why there is no verdict.
+    problem: Option<String>,
+}
+
+async fn check_posted_schema(
+    context: &PageContext,
+    form: &Form,
+    latest: Option<RegisteredSchema>,
+) -> Result<CheckOutcome, PageError> {
+    let (verdict, schema) = match judge(context, form, latest.is_some()).await {
+        Ok(judgement) => judgement,
+        // The error is shown with the form, so that the typed schema is not lost.
+        Err(error) => return Ok(CheckOutcome { problem: Some(error.message), ..CheckOutcome::default() }),
+    };
+
+    let is_registered = matches!(verdict, Verdict::Known(..));
+    let differences = match latest {
+        Some(latest) if !is_registered => Some((latest.version, Listing::between(latest.definition, schema).await?)),
+        _ => None,
+    };
+    Ok(CheckOutcome { verdict: Some(verdict), differences, problem: None })
+}
+
+/// Asks the registry about the schema in the form. Returns the verdict, and that schema.
 async fn judge(
     context: &PageContext,
     form: &Form,
@@ -131,7 +150,7 @@ async fn judge(
     let schema = form.definition()?;
     let level = form.level()?;
 
-    // As in a registration, a stored version is found without a comparison.
+    // As in a registration, a schema that the subject already has is not checked for compatibility.
     if let Some(known) = registry.look_up(subject, &schema).await.map_err(refusal)? {
         let warning = registry.older_version_warning(&known.subject, known.version).await.map_err(refusal)?;
         return Ok((Verdict::Known(known.version, warning), schema));

@@ -12,7 +12,7 @@ use crate::PageError;
 use crate::limits::{DIFF_TIME, SHOWN_SCHEMA_BYTES, SHOWN_SCHEMA_LINES};
 use crate::queries::records::{Content, shortened};
 
-/// How many unchanged lines are shown around a change. They are enough to reach the name of a field from its other attributes.
+/// How many unchanged lines are shown around a change: enough to show the name of a field whose attribute has changed.
 const CONTEXT_LINES: usize = 6;
 
 #[derive(Template)]
@@ -47,13 +47,19 @@ struct Line {
 }
 
 impl Line {
-    fn new(mark: Mark, old: Option<usize>, new: Option<usize>, text: &str) -> Self {
-        let [old, new] = [old, new].map(|index| index.map(|index| (index + 1).to_string()).unwrap_or_default());
+    /// The indexes count from 0. An index is `None` if that text lacks the line.
+    fn new(mark: Mark, old_index: Option<usize>, new_index: Option<usize>, text: &str) -> Self {
         let (name, rest) = match text.find("\": ") {
             Some(closing_quote) if text.trim_start().starts_with('"') => text.split_at(closing_quote + 1),
             _ => ("", text),
         };
-        Self { mark, old, new, name: name.to_owned(), rest: rest.to_owned() }
+        Self {
+            mark,
+            old: line_number(old_index),
+            new: line_number(new_index),
+            name: name.to_owned(),
+            rest: rest.to_owned(),
+        }
     }
 
     fn omitted(count: usize) -> Self {
@@ -61,9 +67,13 @@ impl Line {
     }
 }
 
+fn line_number(index: Option<usize>) -> String {
+    index.map_or_else(String::new, |index| (index + 1).to_string())
+}
+
 /// The text, and whether its end is cut off. JSON is indented, because it is stored in one line.
 pub(super) fn readable_text(schema: &SchemaDefinition) -> (String, bool) {
-    let (mut text, is_cut) = match Content::of(Some(schema.schema.as_bytes())) {
+    let (mut text, mut is_cut) = match Content::of(Some(schema.schema.as_bytes())) {
         json @ Content::Json(_) => {
             let shown = json.indented(SHOWN_SCHEMA_BYTES);
             (shown.text, shown.is_cut)
@@ -71,9 +81,11 @@ pub(super) fn readable_text(schema: &SchemaDefinition) -> (String, bool) {
         _ => shortened([schema.schema.trim_end()], SHOWN_SCHEMA_BYTES),
     };
 
-    let Some((end, _)) = text.match_indices('\n').nth(SHOWN_SCHEMA_LINES - 1) else { return (text, is_cut) };
-    text.truncate(end);
-    (text, true)
+    if let Some((end_of_last_line, _)) = text.match_indices('\n').nth(SHOWN_SCHEMA_LINES - 1) {
+        text.truncate(end_of_last_line);
+        is_cut = true;
+    }
+    (text, is_cut)
 }
 
 impl Listing {
@@ -103,27 +115,33 @@ impl Listing {
     }
 }
 
+/// Describes the changes outside of the schemas' texts: of the type and of the references.
 fn other_changes(old: &SchemaDefinition, new: &SchemaDefinition) -> Vec<String> {
     let mut changes = Vec::new();
     if old.schema_type != new.schema_type {
         changes.push(format!("The type changes from {} to {}.", old.schema_type.name(), new.schema_type.name()));
     }
 
-    for (event, own, other) in [("removed", old, new), ("added", new, old)] {
-        let only_own = own.references.iter().filter(|one| !other.references.contains(one));
-        for SchemaReference { name, subject, version } in only_own {
-            let version = if *version > 0 { format!("version {version}") } else { "the latest version".to_owned() };
-            changes.push(format!("Reference {event}: {name}, {version} of {subject}"));
-        }
+    for reference in old.references.iter().filter(|reference| !new.references.contains(reference)) {
+        changes.push(reference_change("removed", reference));
+    }
+    for reference in new.references.iter().filter(|reference| !old.references.contains(reference)) {
+        changes.push(reference_change("added", reference));
     }
     changes
+}
+
+fn reference_change(event: &str, reference: &SchemaReference) -> String {
+    let SchemaReference { name, subject, version } = reference;
+    let version = if *version > 0 { format!("version {version}") } else { "the latest version".to_owned() };
+    format!("Reference {event}: {name}, {version} of {subject}")
 }
 
 /// The lines that differ, with some around them. Empty if there are no differences.
 fn changed_lines(old: &str, new: &str) -> Vec<Line> {
     let old: Vec<_> = old.lines().collect();
     let new: Vec<_> = new.lines().collect();
-    // Lines are compared without their commas, so that a new last member of an object does not change the one before it.
+    // Lines are compared without their commas, so that a new last member does not change the line before it.
     let old_keys: Vec<_> = old.iter().map(|line| line.trim_end_matches(',')).collect();
     let new_keys: Vec<_> = new.iter().map(|line| line.trim_end_matches(',')).collect();
     let operations =
@@ -131,24 +149,27 @@ fn changed_lines(old: &str, new: &str) -> Vec<Line> {
 
     let mut lines = Vec::new();
     // The index of the first line of the new text that is not listed yet.
-    let mut next = 0;
+    let mut first_unlisted = 0;
     for operation in group_diff_ops(operations, CONTEXT_LINES).into_iter().flatten() {
-        let (tag, olds, news) = operation.as_tag_tuple();
+        let (tag, old_range, new_range) = operation.as_tag_tuple();
         if tag == DiffTag::Equal {
-            if news.start > next {
-                lines.push(Line::omitted(news.start - next));
+            // Grouping has dropped the unchanged lines that are far from any change, which leaves a gap.
+            if new_range.start > first_unlisted {
+                lines.push(Line::omitted(new_range.start - first_unlisted));
             }
-            next = news.end;
-            lines.extend(olds.zip(news).map(|(from, to)| Line::new(Mark::Same, Some(from), Some(to), new[to])));
+            first_unlisted = new_range.end;
+            for (old_index, new_index) in old_range.zip(new_range) {
+                lines.push(Line::new(Mark::Same, Some(old_index), Some(new_index), new[new_index]));
+            }
         } else {
-            next += news.len();
-            lines.extend(olds.map(|from| Line::new(Mark::Removed, Some(from), None, old[from])));
-            lines.extend(news.map(|to| Line::new(Mark::Added, None, Some(to), new[to])));
+            first_unlisted += new_range.len();
+            lines.extend(old_range.map(|index| Line::new(Mark::Removed, Some(index), None, old[index])));
+            lines.extend(new_range.map(|index| Line::new(Mark::Added, None, Some(index), new[index])));
         }
     }
 
-    if !lines.is_empty() && new.len() > next {
-        lines.push(Line::omitted(new.len() - next));
+    if !lines.is_empty() && new.len() > first_unlisted {
+        lines.push(Line::omitted(new.len() - first_unlisted));
     }
     lines
 }

@@ -23,8 +23,8 @@ use crate::render::link;
 use crate::view::{Action, Paging, Reply, Search, View};
 
 // Arguments of the registry's client.
-const WITHOUT_DELETED: bool = false;
-const LATEST_VERSION: Option<i32> = None;
+pub(super) const WITHOUT_DELETED: bool = false;
+pub(super) const LATEST_VERSION: Option<i32> = None;
 
 #[derive(Template)]
 #[template(path = "schemas_off.html")]
@@ -40,16 +40,17 @@ struct Subjects {
 
 struct SubjectRow {
     name: String,
-    /// The latest version, or why it cannot be read: the subject may have been deleted since it was listed, or be an alias of
-    /// one that the user may not read.
+    /// The latest version, or why it cannot be read: the subject may have been deleted since it was listed, or be an
+    /// alias of one that the user may not read.
     latest: Result<Facts, String>,
 }
 
+/// The summary of one version of a subject.
 struct Facts {
     kind: &'static str,
     version: i32,
     id: i32,
-    /// The compatibility level. It is unknown to a user who may read the version only as the reference of another schema.
+    /// The compatibility level. `None` if the user may read the version only because another schema refers to it.
     level: Option<&'static str>,
 }
 
@@ -81,8 +82,10 @@ impl HtmlSafe for VersionField {}
 #[template(path = "schema.html")]
 struct VersionPage {
     subject: String,
+    /// The tabs and the choice of versions. `None` if this version is deleted, or the user may not list the versions.
     head: Option<(SubjectHead, VersionField)>,
     facts: Facts,
+    /// The subject's latest version, unless the page shows that one.
     latest: Option<i32>,
     previous: Option<i32>,
     references: Vec<SchemaReference>,
@@ -116,7 +119,8 @@ impl VersionField {
     fn new(label: &'static str, name: &'static str, versions: &[i32], selected: i32) -> Self {
         let newest = versions.iter().rev().take(LISTED_VERSIONS);
         let mut options: Vec<_> = newest.map(|version| (*version, *version == selected)).collect();
-        if !options.contains(&(selected, true)) {
+        // The selected version is offered even if it is too old for the list.
+        if options.iter().all(|(version, _)| *version != selected) {
             options.push((selected, true));
         }
         Self { label, name, options }
@@ -135,7 +139,7 @@ impl Facts {
     }
 }
 
-/// The page in place of all others while the registry is off.
+/// The page that says that the registry is off, or `None` if it is on.
 fn page_without_registry(context: &PageContext) -> Option<Reply> {
     if context.services.config.schema_registry.enabled {
         return None;
@@ -143,13 +147,13 @@ fn page_without_registry(context: &PageContext) -> Option<Reply> {
     Some(View::new("Schemas", &RegistryOff).into())
 }
 
-/// Whether the user may describe the subject.
-/// It only decides what a page asks for, so that the audit log has no denials that the user has not caused.
+/// Whether the user may describe the subject. The registry enforces this itself. Pages check it only to skip requests
+/// that would be denied, which would fill the audit log with denials that the user has not caused.
 fn may_describe(context: &PageContext, subject: &str) -> bool {
     SubjectAccess(&context.access).allows(RegistryAction::Read, subject)
 }
 
-/// An error of the registry keeps its status.
+/// Converts a client error for the page. An error of the registry keeps its HTTP status.
 fn refusal(error: Error) -> PageError {
     match error {
         Error::Registry(error) => PageError::new(ApiError::new(error.error_code, "").status(), error.message),
@@ -161,7 +165,7 @@ fn version_before(versions: &[i32], version: i32) -> Option<i32> {
     versions.iter().copied().rfind(|other| *other < version)
 }
 
-/// The version that the fields `subject` and `version` name, by default the latest one; or that with the field `id`.
+/// The schema that the request names: by the field `id`, or else by `subject` and `version` (default: the latest).
 async fn requested_version(context: &PageContext) -> Result<RegisteredSchema, PageError> {
     let registry = context.admin.schema_registry();
     let subject = context.request.field("subject");
@@ -212,7 +216,8 @@ pub(super) async fn version(context: &PageContext) -> Page {
     let is_listed = versions.contains(&schema.version);
 
     let mut notes = Vec::new();
-    if facts.level.is_none() {
+    let is_readable_only_as_reference = facts.level.is_none();
+    if is_readable_only_as_reference {
         notes.push("You may read this version because a schema that you may read refers to it.".to_owned());
     } else if !is_listed {
         notes.push("This version is deleted. Records with its id can still be decoded.".to_owned());

@@ -4,7 +4,7 @@ use lockgate_schema_formats::numbers;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::schemas::{Part, Side};
+use super::schemas::{Decoded, Part, Side};
 use super::text::Content;
 use crate::limits::MAX_DECODED_BYTES;
 
@@ -40,7 +40,7 @@ impl Decoder {
         }
     }
 
-    /// Decodes a key or value as far as that needs no schema.
+    /// Decodes a key or value as a number or as text. `Auto` and `Schema` leave it undecoded, for the caller.
     pub(super) fn apply(self, side: Side, stored: Option<&[u8]>) -> Part<'_> {
         let part = Part { is_hex: self == Self::Hex, ..Part::plain(stored) };
         let Some(bytes) = stored else { return part };
@@ -59,7 +59,7 @@ impl Decoder {
             let problem = format!("The {} has {} bytes, so it is no {}.", side.name(), bytes.len(), self.name());
             return Part { problem: Some(problem), ..part };
         };
-        Part { decoded: Some((json, self.name().to_owned())), ..part }
+        Part { decoded: Some(Decoded { json, format: self.name().to_owned() }), ..part }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds records by text that was copied from a page: from the line, the tree, the raw view or the hex view.
 //!
-//! Those views format the same data differently. So a [`Pattern`] is tried in three forms: exactly as the user typed it,
+//! Those views format the same data differently. So a [`Pattern`] is tried in three forms: exactly as typed,
 //! without layout whitespace ([`Compact`]), and as the bytes that its hex digits stand for.
 
 use lockgate_log::records::RecordView;
@@ -22,6 +22,7 @@ pub(super) struct Filter<'a> {
 }
 
 struct Pattern<'a> {
+    /// The text as the user has entered it.
     typed: &'a str,
     /// The typed text without its layout; see [`Compact`].
     compact: String,
@@ -36,33 +37,22 @@ impl<'a> Filter<'a> {
         Self { key: Pattern::new(key, ignores_case), text: Pattern::new(text, ignores_case) }
     }
 
+    /// Whether the key pattern matches the whole key.
     pub(super) fn has_key(&self, key: &Part<'_>) -> bool {
-        let Pattern { typed, compact, bytes, ignores_case } = &self.key;
-        if typed.is_empty() || key.stored == Some(typed.as_bytes()) {
+        let pattern = &self.key;
+        if pattern.typed.is_empty() || key.stored == Some(pattern.typed.as_bytes()) {
             return true;
         }
 
-        let is_typed = |text: &str| {
-            text == *typed || (*ignores_case && text.chars().flat_map(fold_case).eq(typed.chars().flat_map(fold_case)))
-        };
         match key.content() {
             Content::Null => false,
-            Content::Text(text) => is_typed(text),
-            binary @ Content::Binary(stored) => {
-                bytes.as_deref() == Some(stored) || binary.number().is_some_and(|number| typed.parse() == Ok(number))
-            }
-            json @ Content::Json(_) => {
-                // Only as much of the key is formatted as could still match. Formatting adds at most one space to each
-                // typed character, and two quotes.
-                let shown = json.line(2 * typed.len() + 2);
-                if shown.is_cut {
-                    return false;
-                }
-                is_typed(shown.text.trim_matches('"')) || Compact::of(&shown.text, *ignores_case) == *compact
-            }
+            Content::Text(text) => pattern.equals_text(text),
+            Content::Binary(bytes) => pattern.equals_binary(bytes),
+            Content::Json(json) => pattern.equals_json(json),
         }
     }
 
+    /// Whether the text pattern occurs in the key, the value or a header.
     pub(super) fn has_text(&self, key: &Part<'_>, value: &Part<'_>, record: &RecordView<'_>) -> bool {
         let pattern = &self.text;
         pattern.typed.is_empty()
@@ -83,6 +73,30 @@ impl<'a> Pattern<'a> {
         }
     }
 
+    fn equals_text(&self, text: &str) -> bool {
+        if text == self.typed {
+            return true;
+        }
+        self.ignores_case && text.chars().flat_map(fold_case).eq(self.typed.chars().flat_map(fold_case))
+    }
+
+    /// Whether the pattern is these bytes in hex, or the integer that they encode.
+    fn equals_binary(&self, bytes: &[u8]) -> bool {
+        self.bytes.as_deref() == Some(bytes)
+            || Content::Binary(bytes).number().is_some_and(|number| self.typed.parse() == Ok(number))
+    }
+
+    /// Whether the pattern is this JSON, apart from its layout. A JSON string may be typed without its quotes.
+    fn equals_json(&self, json: &str) -> bool {
+        // Only as much of the key is formatted as could still match. Formatting adds at most one space to each
+        // typed character, and two quotes.
+        let line = Content::Json(json).line(2 * self.typed.len() + 2);
+        if line.is_cut {
+            return false;
+        }
+        self.equals_text(line.text.trim_matches('"')) || Compact::of(&line.text, self.ignores_case) == self.compact
+    }
+
     fn is_in_header(&self, name: &[u8], value: Option<&[u8]>) -> bool {
         let name = Part::plain(Some(name));
         let value = Part::plain(value);
@@ -98,42 +112,56 @@ impl<'a> Pattern<'a> {
     }
 
     fn is_in(&self, part: &Part<'_>) -> bool {
-        let is_stored = |wanted: &[u8]| part.stored.is_some_and(|stored| memmem::find(stored, wanted).is_some());
         // Decoded data is searched as JSON, because the encoding of a schema has bytes that only look like text.
         let is_exact_match = match &part.decoded {
-            Some((json, _)) => json.contains(self.typed),
-            None => is_stored(self.typed.as_bytes()),
+            Some(decoded) => decoded.json.contains(self.typed),
+            None => contains_bytes(part, self.typed.as_bytes()),
         };
         if is_exact_match {
             return true;
         }
 
-        match part.content() {
-            binary @ Content::Binary(stored) => {
-                // A NUL stands for the bytes that are not UTF-8, so that no match spans them.
-                let readable = stored.utf8_chunks().flat_map(|chunk| [chunk.valid(), "\0"]);
-                self.bytes.as_deref().is_some_and(is_stored)
-                    || binary.number().is_some_and(|number| number.to_string().contains(self.typed))
-                    || (self.ignores_case && self.is_in_text(readable))
-            }
-            content => {
-                self.bytes.as_deref().is_some_and(|bytes| bytes.len() >= MIN_HEX_BYTES_IN_TEXT && is_stored(bytes))
-                    || self.is_in_text(content.pieces())
-            }
+        let content = part.content();
+        if let Content::Binary(bytes) = content {
+            return self.is_in_binary(bytes);
         }
+
+        if let Some(hex_bytes) = &self.bytes
+            && hex_bytes.len() >= MIN_HEX_BYTES_IN_TEXT
+            && contains_bytes(part, hex_bytes)
+        {
+            return true;
+        }
+        self.is_in_text(content.pieces())
     }
 
-    /// Whether the joined pieces contain the pattern, ignoring layout. A sliding window limits the memory that this takes.
+    /// Whether binary data has the pattern as hex bytes, in the digits of its integer, or as text in another case.
+    fn is_in_binary(&self, bytes: &[u8]) -> bool {
+        if self.bytes.as_deref().is_some_and(|hex_bytes| memmem::find(bytes, hex_bytes).is_some()) {
+            return true;
+        }
+        if Content::Binary(bytes).number().is_some_and(|number| number.to_string().contains(self.typed)) {
+            return true;
+        }
+
+        // A NUL stands for the bytes that are not UTF-8, so that no match spans them.
+        let text_pieces = bytes.utf8_chunks().flat_map(|chunk| [chunk.valid(), "\0"]);
+        self.ignores_case && self.is_in_text(text_pieces)
+    }
+
+    /// Whether the joined pieces contain the pattern, ignoring layout. A sliding window limits the memory used.
     fn is_in_text(&self, pieces: impl Iterator<Item = impl AsRef<str>>) -> bool {
         if self.compact.is_empty() {
             return false;
         }
 
+        // With room for the pattern twice, each slide drops more text than it keeps, however long the pattern is.
+        let full_window_bytes = WINDOW_BYTES + 2 * self.compact.len();
         let mut window = Compact { ignores_case: self.ignores_case, ..Compact::default() };
         for piece in pieces {
             for letter in piece.as_ref().chars() {
                 window.push(letter);
-                if window.text.len() >= WINDOW_BYTES + 2 * self.compact.len() {
+                if window.text.len() >= full_window_bytes {
                     if window.text.contains(&self.compact) {
                         return true;
                     }
@@ -147,7 +175,12 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// Text without the whitespace that depends on its layout: none at the ends or beside JSON's punctuation, and one space elsewhere.
+fn contains_bytes(part: &Part<'_>, bytes: &[u8]) -> bool {
+    part.stored.is_some_and(|stored| memmem::find(stored, bytes).is_some())
+}
+
+/// Text without the whitespace that depends on its layout. Whitespace at the ends and beside JSON's punctuation is
+/// dropped, and any other run of it becomes one space.
 #[derive(Default)]
 struct Compact {
     text: String,
@@ -205,6 +238,7 @@ mod tests {
     use rand::prelude::*;
 
     use super::super::json::tests::random_json;
+    use super::super::schemas::Decoded;
     use super::*;
 
     fn finds(text: &str, value: &[u8]) -> bool {
@@ -269,7 +303,10 @@ mod tests {
 
     #[test]
     fn keys_match_as_a_whole() {
-        let decoded = |json: &str| Part { decoded: Some((json.to_owned(), String::new())), ..Part::plain(Some(&[0])) };
+        let decoded = |json: &str| Part {
+            decoded: Some(Decoded { json: json.to_owned(), format: String::new() }),
+            ..Part::plain(Some(&[0]))
+        };
         for (key, same, other) in [
             (Part::plain(Some(b"k1")), "k1", "k"),
             (Part::plain(Some(&[255, 0])), "ff 00", "ff"),

@@ -7,7 +7,7 @@ use lockgate_schema_formats::string_length;
 use super::text::shortened;
 use crate::limits::{TREE_DEPTH, TREE_LINES};
 
-/// Splits JSON into brackets, commas, colons and scalars. Strings keep only the escapes that they need to be read.
+/// Splits JSON into brackets, commas, colons and scalars. Strings are rewritten by [`readable`].
 pub(super) fn tokens(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
     let mut rest = json;
     std::iter::from_fn(move || {
@@ -32,6 +32,7 @@ fn is_invisible(letter: char) -> bool {
     letter.is_control() || matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// Rewrites a string token so that only quotes, backslashes and invisible characters are escaped.
 fn readable(token: &str) -> Cow<'_, str> {
     if !token.contains(|letter| letter == '\\' || is_invisible(letter)) {
         return token.into();
@@ -52,30 +53,43 @@ fn readable(token: &str) -> Cow<'_, str> {
 
 /// The tokens with a line break and an indentation for each member.
 pub(super) fn indented(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
-    let mut depth = 0usize;
-    let mut previous = b' ';
-    tokens(json).flat_map(move |token| {
-        let first = token.as_bytes()[0];
-        let is_opened = matches!(previous, b'{' | b'[');
-        let closes = matches!(first, b'}' | b']');
-        if is_opened {
-            depth += 1;
+    let mut indenter = Indenter::default();
+    tokens(json).flat_map(move |token| [indenter.advance(&token), token])
+}
+
+#[derive(Default)]
+struct Indenter {
+    depth: usize,
+    /// The first byte of the previous token, which tells its kind.
+    previous_byte: Option<u8>,
+}
+
+impl Indenter {
+    /// Moves on to the next token, and returns the whitespace that goes before it.
+    fn advance(&mut self, token: &str) -> Cow<'static, str> {
+        let first_byte = token.as_bytes()[0];
+        let follows_opening = matches!(self.previous_byte, Some(b'{' | b'['));
+        let is_closing = matches!(first_byte, b'}' | b']');
+        if follows_opening {
+            self.depth += 1;
         }
-        if closes {
-            depth = depth.saturating_sub(1);
+        if is_closing {
+            self.depth = self.depth.saturating_sub(1);
         }
 
-        // A line breaks after an opening bracket and before a closing one, but not inside `{}` and `[]`.
-        let is_empty_pair = is_opened && closes;
-        let breaks_at_bracket = (is_opened || closes) && !is_empty_pair;
-        let space = if breaks_at_bracket || previous == b',' {
-            Cow::Owned(format!("\n{}", "  ".repeat(depth)))
+        let whitespace = if follows_opening && is_closing {
+            // `{}` and `[]` stay on one line.
+            Cow::Borrowed("")
+        } else if follows_opening || is_closing || self.previous_byte == Some(b',') {
+            Cow::Owned(format!("\n{}", "  ".repeat(self.depth)))
+        } else if self.previous_byte == Some(b':') {
+            Cow::Borrowed(" ")
         } else {
-            Cow::Borrowed(if previous == b':' { " " } else { "" })
+            Cow::Borrowed("")
         };
-        previous = first;
-        [space, token]
-    })
+        self.previous_byte = Some(first_byte);
+        whitespace
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -98,17 +112,20 @@ pub(crate) struct TreeLine {
     pub(crate) has_comma: bool,
 }
 
-/// The lines with up to `limit` bytes of text, and whether the rest is cut off. Every `Open` has its `Close`.
-pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
+/// Lays JSON out as the lines of a tree. Also returns whether the tree was cut off: at `max_bytes` of text, at
+/// [`TREE_LINES`] or at [`TREE_DEPTH`]. Even then, every `Open` has its `Close`.
+pub(crate) fn tree(json: &str, max_bytes: usize) -> (Vec<TreeLine>, bool) {
     let mut lines = Vec::<TreeLine>::new();
     let mut tokens = tokens(json).peekable();
+    let mut bytes_left = max_bytes;
+    // The name of the member whose value comes next.
     let mut key = String::new();
     let mut depth = 0;
     let mut is_cut = false;
 
     while !is_cut && let Some(token) = tokens.next() {
-        let (mut text, is_shortened) = shortened([&token], limit);
-        limit -= text.len();
+        let (mut text, is_shortened) = shortened([&token], bytes_left);
+        bytes_left -= text.len();
         is_cut = is_shortened || lines.len() >= TREE_LINES;
 
         let kind = match token.as_bytes()[0] {
@@ -120,10 +137,11 @@ pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
             }
             // A string before a colon is a member's name, and goes on the line of its value.
             b'"' if tokens.peek().is_some_and(|next| next == ":") => {
-                tokens.next();
+                let _colon = tokens.next();
                 key = text;
                 continue;
             }
+            // An empty object or array takes one line.
             b'{' | b'[' => match tokens.next_if(|next| next == "}" || next == "]") {
                 Some(close) => {
                     text.push_str(&close);
@@ -140,7 +158,7 @@ pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
         match kind {
             LineKind::Open => depth += 1,
             LineKind::Close => depth -= 1,
-            _ => {}
+            LineKind::String | LineKind::Number | LineKind::Constant => {}
         }
         if depth > TREE_DEPTH {
             is_cut = true;

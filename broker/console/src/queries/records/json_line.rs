@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::reader::StoredRecord;
 
-/// The line with its line break.
-/// `None` if it has more than `max_bytes`, which many small headers reach long before the record does.
+/// Formats a record as one line of JSON, with its line break. Returns `None` if the line has more than `max_bytes`.
+/// That is checked after each header, because small headers are many times larger as JSON.
 pub(super) fn json_line(topic: &str, partition: i32, stored: &StoredRecord, max_bytes: usize) -> Option<String> {
     let StoredRecord { offset, timestamp, record, .. } = stored;
     if record.as_bytes().len() > max_bytes {
@@ -35,9 +35,11 @@ pub(super) fn json_line(topic: &str, partition: i32, stored: &StoredRecord, max_
     if line.len() > max_bytes { None } else { Some(line) }
 }
 
+/// Formats a JSON member. If the bytes are not UTF-8, the member is `<name>_base64`.
 fn member(name: &str, bytes: Option<&[u8]>) -> String {
-    match bytes.map(str::from_utf8).transpose() {
+    let Some(bytes) = bytes else { return format!(r#""{name}":null"#) };
+    match str::from_utf8(bytes) {
         Ok(text) => format!(r#""{name}":{}"#, json!(text)),
-        Err(_) => format!(r#""{name}_base64":"{}""#, BASE64_STANDARD.encode(bytes.unwrap_or_default())),
+        Err(_) => format!(r#""{name}_base64":"{}""#, BASE64_STANDARD.encode(bytes)),
     }
 }

@@ -37,11 +37,12 @@ impl Lookup {
         let topic = queries::topic(access, Operation::Read, &self.topic)?;
         let offset = self.offset;
         let partition = cluster.partition(&topic, self.partition).map_err(PageError::unavailable)?;
-        let found = with_schemas(console, access, async move |_| read(partition, offset).await).await?;
+        // The read needs no schemas, only the blocking thread that `with_schemas` provides.
+        let result = with_schemas(console, access, async move |_schemas| read(partition, offset).await).await?;
 
-        // What was read counts only if this broker is still the leader.
+        // The result counts only if this broker is still the leader.
         cluster.confirm_lease(&topic, self.partition).await.map_err(PageError::unavailable)?;
-        found.map_err(PageError::unavailable)
+        result.map_err(PageError::unavailable)
     }
 }
 
@@ -50,9 +51,7 @@ async fn read(partition: Arc<Partition>, offset: i64) -> Result<LookupResult, Lo
         return Ok(LookupResult::Missing);
     }
 
-    let is_backwards = false;
-    let skips_aborted = false;
-    let mut records = RecordReader::new(partition, offset..offset + 1, is_backwards, skips_aborted).step().await?;
+    let mut records = RecordReader::at(partition, offset).step().await?;
     Ok(match records.pop_front() {
         Some(stored) if stored.record.as_bytes().len() > WHOLE_RECORD_BYTES => LookupResult::TooLarge,
         Some(stored) => LookupResult::Found(stored),

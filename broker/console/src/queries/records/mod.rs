@@ -1,7 +1,7 @@
 //! Records at the leader of their partition: scans for a page, one whole record, and producing one.
 //!
-//! `reader` takes records from the log, `schemas` and `decoder` decode them, `text` and `json` make the text that a page shows, and `filter`
-//! searches that same text.
+//! `reader` takes records from the log, `schemas` and `decoder` decode them, `text` and `json` make the text that a
+//! page shows, and `filter` searches that same text.
 
 mod decoder;
 mod filter;
@@ -22,7 +22,7 @@ pub(crate) use scan::{Scan, ScanOptions, ScanResult, ScanStart, ShownRecord};
 pub(crate) use schemas::{Part, Side, with_schemas};
 pub(crate) use text::{Content, Shown, shortened};
 
-/// A record in the JSON of a query.
+/// Serializes a record as a base64 string, for the JSON of a query.
 mod base64_record {
     use base64::Engine;
     use base64::prelude::BASE64_STANDARD;

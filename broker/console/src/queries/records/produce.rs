@@ -1,5 +1,5 @@
-//! Produces one record at its partition's leader, through the handler of Kafka's Produce: ACLs, validation and the byte rate quota
-//! are those of a client.
+//! Produces one record at its partition's leader, through the handler of Kafka's Produce. ACLs, validation and the byte
+//! rate quota apply as they do to a client.
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 const VERSION: i16 = 9;
 /// The request's timeout is below the time for which another broker waits for the answer.
 const TIMEOUT_MS: i32 = 4_000;
+const ACKS_ALL: i16 = -1;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Produce {
@@ -46,7 +47,8 @@ impl Produce {
         let topic = TopicProduceData::default()
             .with_name(StrBytes::from_string(self.topic).into())
             .with_partition_data(vec![partition]);
-        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS).with_topic_data(vec![topic]);
+        let request =
+            ProduceRequest::default().with_acks(ACKS_ALL).with_timeout_ms(TIMEOUT_MS).with_topic_data(vec![topic]);
 
         let context = RequestContext {
             version: VERSION,
@@ -59,7 +61,8 @@ impl Produce {
             leases: ConfirmedLeases::NONE,
         };
 
-        // There is no connection to mute for a quota, so the next record is refused instead.
+        // A client that exceeds its quota is slowed down by pausing its connection. There is no connection here, so
+        // records are refused for that time instead.
         let quotas = &services.clients.quotas;
         let wait_ms = quotas.debt_ms(QuotaKey::ProducerByteRate, context.client());
         if wait_ms > 0 {
@@ -75,6 +78,7 @@ impl Produce {
                 Err(error) => return ProduceResult::Unknown(error.to_string()),
             },
         };
+        // The response has to wait only if the record was appended. After that, an error leaves open whether it stays.
         let is_appended = !pending.is_ready();
 
         let response = pending.response().await.expect("acks=all has a response");

@@ -4,7 +4,7 @@
 //! up to [`STEP_BYTES`], and removes their offsets from the range that is left. It fetches first if the queue is empty.
 
 use std::collections::VecDeque;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,7 +16,10 @@ use lockgate_log::{IsolationLevel, LogError, Partition, read_slice};
 use serde::{Deserialize, Serialize};
 
 const FETCH_BYTES: usize = 128 << 10;
-/// Memory for the records of one step, unless it has only one (bytes). A larger batch is decompressed again for each step.
+/// Makes a fetch return its first batch even if that is larger than [`FETCH_BYTES`].
+const AT_LEAST_ONE_BATCH: bool = true;
+/// The most memory for the records of one step, unless it has only one record (bytes). A batch that needs several
+/// steps is decompressed again for each.
 const STEP_BYTES: usize = 2 << 20;
 
 /// The state of a record's transaction, unless it is committed.
@@ -55,11 +58,26 @@ struct Batch {
     transaction: Option<Uncommitted>,
 }
 
-impl Batch {
-    /// Whether a batch belongs to the transaction that this producer began at this offset.
-    fn is_in_transaction(header: &BatchHeader, (producer_id, first_offset): (i64, i64)) -> bool {
-        header.attributes.transactional() && producer_id == header.producer_id && first_offset <= header.last_offset()
+/// An open or aborted transaction.
+struct Transaction {
+    producer_id: i64,
+    first_offset: i64,
+}
+
+impl Transaction {
+    /// Whether a batch belongs to this transaction, provided that no marker has ended the transaction before it.
+    fn contains(&self, header: &BatchHeader) -> bool {
+        header.attributes.transactional()
+            && self.producer_id == header.producer_id
+            && self.first_offset <= header.last_offset()
     }
+}
+
+/// The records that one step has decoded from a batch.
+struct DecodedRecords {
+    records: VecDeque<StoredRecord>,
+    /// False if the batch has more records in the range, which did not fit into the step.
+    is_batch_finished: bool,
 }
 
 pub(super) struct RecordReader {
@@ -74,7 +92,7 @@ pub(super) struct RecordReader {
     batches: VecDeque<Batch>,
     /// The offset up to which the last fetch reaches, in the direction of reading.
     fetched_to: i64,
-    /// How many offsets the next fetch goes back.
+    /// When reading backwards, how many offsets before the end of `left` the next fetch starts.
     window: i64,
 }
 
@@ -82,6 +100,11 @@ impl RecordReader {
     pub(super) fn new(partition: Arc<Partition>, left: Range<i64>, is_backwards: bool, skips_aborted: bool) -> Self {
         let batches = VecDeque::new();
         Self { partition, left, bytes_read: 0, is_backwards, skips_aborted, batches, fetched_to: 0, window: 1 }
+    }
+
+    /// A reader for the one record at `offset`, even if its transaction was aborted.
+    pub(super) fn at(partition: Arc<Partition>, offset: i64) -> Self {
+        Self::new(partition, offset..offset + 1, false, false)
     }
 
     /// The next records in the order of reading, perhaps none. Call it only while `self.left` is not empty.
@@ -93,7 +116,8 @@ impl RecordReader {
                     self.left.start = start.min(self.left.end);
                     return Ok(VecDeque::new());
                 }
-                fetched => fetched?,
+                Err(error) => return Err(error),
+                Ok(()) => {}
             }
         }
 
@@ -102,6 +126,7 @@ impl RecordReader {
             None => VecDeque::new(),
         };
         if self.batches.is_empty() {
+            // Also pass the fetched offsets that were never queued, such as those of transaction markers.
             self.advance(self.fetched_to);
         }
         Ok(records)
@@ -109,17 +134,24 @@ impl RecordReader {
 
     /// Takes the next records of a batch and advances past them. A batch that is not finished is queued again.
     fn take_records(&mut self, batch: Batch) -> Result<VecDeque<StoredRecord>, RecordError> {
-        let (records, is_whole) = self.records_of(&batch)?;
-        let (first, last) = match records.back() {
-            Some(record) if !is_whole => (record.offset, record.offset),
-            _ => (batch.header.base_offset, batch.header.last_offset()),
-        };
-        self.advance(if self.is_backwards { first } else { last + 1 });
+        let DecodedRecords { records, is_batch_finished } = self.records_of(&batch)?;
+        match records.back() {
+            Some(last_record) if !is_batch_finished => self.advance_past(last_record.offset..=last_record.offset),
+            _ => self.advance_past(batch.header.base_offset..=batch.header.last_offset()),
+        }
 
-        if !is_whole {
+        if !is_batch_finished {
             self.batches.push_front(batch);
         }
         Ok(records)
+    }
+
+    fn advance_past(&mut self, offsets: RangeInclusive<i64>) {
+        if self.is_backwards {
+            self.advance(*offsets.start());
+        } else {
+            self.advance(offsets.end() + 1);
+        }
     }
 
     /// Shrinks the remaining range up to `to`: from its end when reading backwards, and otherwise from its start.
@@ -132,18 +164,18 @@ impl RecordReader {
         }
     }
 
+    /// Reads the next batches from the log into the queue.
     async fn fetch(&mut self) -> Result<(), LogError> {
         let Range { start, end } = self.left;
         loop {
             let from = if self.is_backwards { end.saturating_sub(self.window).max(start) } else { start };
-            let at_least_one_batch = true;
             let fetched =
-                self.partition.fetch(from, FETCH_BYTES, at_least_one_batch, IsolationLevel::ReadUncommitted).await?;
-            let reached = if fetched.slice.is_empty() { end } else { fetched.slice.next_offset };
+                self.partition.fetch(from, FETCH_BYTES, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await?;
+            let fetched_end = if fetched.slice.is_empty() { end } else { fetched.slice.next_offset };
 
-            // Logs can only be read forwards, so a backwards read fetches the last `window` offsets before `end`. If the
-            // fetch does not reach `end`, it is repeated with half the window. After a success the window doubles.
-            if self.is_backwards && reached < end {
+            // Logs can only be read forwards, so a backwards read fetches the last `window` offsets before `end`. If
+            // the fetch does not reach `end`, it is repeated with half the window. After a success the window doubles.
+            if self.is_backwards && fetched_end < end {
                 self.window = (self.window / 2).max(1);
                 continue;
             }
@@ -151,39 +183,51 @@ impl RecordReader {
 
             let bytes = read_slice(fetched.slice).await?;
             self.bytes_read += bytes.len();
-            self.fetched_to = if self.is_backwards { from } else { reached };
-            return self.queue_batches(&bytes, from..reached, fetched.bounds.last_stable);
+            self.fetched_to = if self.is_backwards { from } else { fetched_end };
+            return self.queue_batches(&bytes, from..fetched_end, fetched.bounds.last_stable);
         }
     }
 
-    /// Queues the fetched batches that have records, each with the state of its transaction. Here a transaction is a
-    /// producer id with its first offset.
+    fn open_transactions(&self) -> Result<Vec<Transaction>, LogError> {
+        let mut transactions = Vec::new();
+        for producer in self.partition.active_producers()? {
+            let has_open_transaction = producer.transaction_start >= 0;
+            if has_open_transaction {
+                transactions
+                    .push(Transaction { producer_id: producer.producer_id, first_offset: producer.transaction_start });
+            }
+        }
+        Ok(transactions)
+    }
+
+    fn aborted_transactions(&self, offsets: Range<i64>) -> Result<Vec<Transaction>, LogError> {
+        let pairs = self.partition.aborted_transactions(offsets.start, offsets.end)?;
+        Ok(pairs.into_iter().map(|(producer_id, first_offset)| Transaction { producer_id, first_offset }).collect())
+    }
+
+    /// Queues the fetched batches that have records, each with the state of its transaction.
     fn queue_batches(&mut self, bytes: &Bytes, offsets: Range<i64>, last_stable: i64) -> Result<(), LogError> {
         // Open transactions are read before the aborted ones, so that a transaction that is aborted
         // meanwhile does not look committed.
-        let producers = if offsets.end > last_stable { self.partition.active_producers()? } else { Vec::new() };
-        let open: Vec<_> = producers
-            .iter()
-            .filter(|producer| producer.transaction_start >= 0)
-            .map(|producer| (producer.producer_id, producer.transaction_start))
-            .collect();
-        let mut aborted = self.partition.aborted_transactions(offsets.start, offsets.end)?;
+        let open_transactions = if offsets.end > last_stable { self.open_transactions()? } else { Vec::new() };
+        let mut aborted_transactions = self.aborted_transactions(offsets)?;
 
         for batch in RecordBatches::new(bytes) {
             let (header, batch) = batch.map_err(RecordError::from)?;
-            let covers = |transaction: &(i64, i64)| Batch::is_in_transaction(&header, *transaction);
             if header.attributes.control() {
                 // The marker ends its transaction, so the producer's later batches are not part of it.
-                aborted.retain(|transaction| !covers(transaction));
+                aborted_transactions.retain(|transaction| !transaction.contains(&header));
                 continue;
             }
 
-            let transaction = if aborted.iter().any(covers) {
-                if self.skips_aborted {
-                    continue;
-                }
+            let is_aborted = aborted_transactions.iter().any(|transaction| transaction.contains(&header));
+            if is_aborted && self.skips_aborted {
+                continue;
+            }
+
+            let transaction = if is_aborted {
                 Some(Uncommitted::Aborted)
-            } else if open.iter().any(covers) {
+            } else if open_transactions.iter().any(|transaction| transaction.contains(&header)) {
                 Some(Uncommitted::Open)
             } else {
                 None
@@ -199,14 +243,16 @@ impl RecordReader {
         Ok(())
     }
 
-    /// Reads as many of a batch's remaining records as fit into a step, and tells whether these are all.
-    fn records_of(&mut self, batch: &Batch) -> Result<(VecDeque<StoredRecord>, bool), RecordError> {
+    /// Decodes as many of a batch's remaining records as fit into a step, and adds to `bytes_read`.
+    fn records_of(&mut self, batch: &Batch) -> Result<DecodedRecords, RecordError> {
         let Batch { header, bytes, transaction } = batch;
         let mut records = VecDeque::new();
         let mut memory = 0;
-        let mut is_whole = true;
+        let mut is_batch_finished = true;
+
         for record in read_batch(header, bytes)? {
             let record = record?;
+            // The fetch has counted the stored bytes. Decompressed bytes count on top of those.
             if header.attributes.codec() != Some(Codec::None) {
                 self.bytes_read += record.as_bytes().len();
             }
@@ -227,15 +273,16 @@ impl RecordReader {
                 while memory > STEP_BYTES {
                     let Some(oldest) = records.pop_back() else { break };
                     memory -= StoredRecord::memory(&oldest);
-                    is_whole = false;
+                    is_batch_finished = false;
                 }
                 records.push_front(stored);
             } else if memory > STEP_BYTES && !records.is_empty() {
-                return Ok((records, false));
+                is_batch_finished = false;
+                break;
             } else {
                 records.push_back(stored);
             }
         }
-        Ok((records, is_whole))
+        Ok(DecodedRecords { records, is_batch_finished })
     }
 }

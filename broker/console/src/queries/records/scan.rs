@@ -1,6 +1,7 @@
 //! Searches a partition for records, forwards or backwards, within limits of bytes and time.
 //!
-//! Brokers of earlier releases send and answer scans too. They ignore the fields that have a default, and leave them out.
+//! The broker that renders a page sends a [`Scan`] to the partition's leader, and gets a [`ScanResult`]. Either broker
+//! may run an earlier release, which neither reads nor writes the newer fields. Those fields therefore have defaults.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -24,7 +25,7 @@ use super::text::{Content, Shown};
 use crate::limits::{DOWNLOAD_BYTES, LINE_BYTES, PAGE_BYTES, PAGE_TIME, RECORDS_PER_PAGE};
 use crate::{Console, PageError, queries};
 
-/// What a scan without `as_lines` returns of a record.
+// How much of a record a scan returns if `as_lines` is off.
 const VALUE_BYTES: usize = 16 << 10;
 const KEY_BYTES: usize = 1 << 10;
 const HEADERS: usize = 32;
@@ -37,7 +38,9 @@ const EXPORT_BYTES: usize = 2 << 20;
 pub(crate) enum ScanStart {
     /// The scan goes backwards from this offset, without including it.
     Before(i64),
+    /// The scan goes forwards from this offset.
     From(i64),
+    /// The scan goes forwards from the first record at or after this time.
     Time(i64),
     /// The scan goes backwards from the first record at or after this time, without including it.
     /// Earlier releases refuse this start.
@@ -71,7 +74,7 @@ pub(crate) struct Scan {
 }
 
 /// The options that would make the result wrong if an earlier release ignored them.
-/// A scan with any of them is therefore another [`Query`](queries::Query).
+/// A scan with any of them is therefore sent as a separate kind of [`Query`](queries::Query), which those refuse.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ScanOptions {
     pub(crate) ignores_case: bool,
@@ -87,6 +90,7 @@ pub(crate) struct ShownRecord {
     pub(crate) timestamp: i64,
     pub(crate) key: Shown,
     pub(crate) value: Shown,
+    /// The name and the value of the first headers.
     pub(crate) headers: Vec<[Shown; 2]>,
     pub(crate) header_count: usize,
     pub(crate) size: Option<usize>,
@@ -103,7 +107,7 @@ pub(crate) struct ScanResult {
     pub(crate) records: VecDeque<ShownRecord>,
     /// Where the next scan starts. `None` at the end.
     pub(crate) next: Option<i64>,
-    /// The offsets from the start of this scan to the partition's end in its direction.
+    /// The offsets from the start of this scan to the partition's end in its direction. Earlier releases send `None`.
     pub(crate) offsets: Option<Range<i64>>,
     /// The timestamp of the last record that was examined.
     pub(crate) last_timestamp: Option<i64>,
@@ -151,17 +155,19 @@ impl Scan {
             }
         };
 
-        // What was read counts only if this broker is still the leader.
+        // The result counts only if this broker is still the leader.
         cluster.confirm_lease(&topic, index).await.map_err(PageError::unavailable)?;
         scanned.map_err(PageError::unavailable)
     }
 
+    /// The partition's offsets that are visible at the scan's isolation level.
     fn readable(&self, partition: &Partition) -> Range<i64> {
         let bounds = partition.bounds();
         let end = if self.read_committed { bounds.last_stable } else { bounds.high_watermark };
         bounds.log_start..end.max(bounds.log_start)
     }
 
+    /// The readable offsets from the scan's start on, in its direction.
     async fn offsets(&self, partition: &Partition) -> Result<Range<i64>, LogError> {
         let Range { start, end } = self.readable(partition);
         let offset = match self.start {
@@ -186,43 +192,60 @@ impl Scan {
         let is_backwards = self.start.is_backwards();
         let mut reader = RecordReader::new(partition, offsets.clone(), is_backwards, self.read_committed);
         let filter = Filter::new(&self.key, &self.text, self.options.ignores_case);
-        let max_records = if self.options.is_export { EXPORT_RECORDS } else { RECORDS_PER_PAGE };
-        let limit = self.limit.unwrap_or(max_records).min(max_records);
+        let record_limit = self.record_limit();
         let max_bytes_read = PAGE_BYTES / usize::from(self.shares.max(1));
 
-        let mut line_bytes = 0;
+        let mut export_bytes = 0;
         let mut result = ScanResult { offsets: Some(offsets.clone()), ..Default::default() };
-        let mut left = offsets;
-        'steps: while !left.is_empty() {
+        let mut offsets_left = offsets;
+        'steps: while !offsets_left.is_empty() {
             for stored in reader.step().await? {
                 if let Some(shown) = self.show_if_wanted(&stored, &filter, &mut schemas).await {
-                    line_bytes += shown.json_line.as_ref().map_or(0, String::len);
+                    export_bytes += shown.json_line.as_ref().map_or(0, String::len);
                     result.records.push_back(shown);
                 }
                 result.last_timestamp = Some(stored.timestamp);
-                if result.records.len() >= limit || line_bytes >= EXPORT_BYTES || Instant::now() > deadline {
+
+                let is_result_full = result.records.len() >= record_limit || export_bytes >= EXPORT_BYTES;
+                if is_result_full || Instant::now() > deadline {
                     // The reader is already past the whole step, but the next scan has to continue after this record.
-                    left = if is_backwards { left.start..stored.offset } else { stored.offset + 1..left.end };
+                    if is_backwards {
+                        offsets_left.end = stored.offset;
+                    } else {
+                        offsets_left.start = stored.offset + 1;
+                    }
                     break 'steps;
                 }
             }
 
-            left = reader.left.clone();
+            offsets_left = reader.left.clone();
             if reader.bytes_read >= max_bytes_read || Instant::now() > deadline {
                 break;
             }
         }
 
-        let next = if left.is_empty() {
+        let next = if offsets_left.is_empty() {
             None
         } else if is_backwards {
-            Some(left.end)
+            Some(offsets_left.end)
         } else {
-            Some(left.start)
+            Some(offsets_left.start)
         };
         Ok(ScanResult { next, bytes_read: reader.bytes_read, ..result })
     }
 
+    /// The most records that the scan returns.
+    fn record_limit(&self) -> usize {
+        let max_records = if self.options.is_export { EXPORT_RECORDS } else { RECORDS_PER_PAGE };
+        self.limit.unwrap_or(max_records).min(max_records)
+    }
+
+    /// Formats a key or value: as a short line if `as_lines` is on, and otherwise indented.
+    fn layout(&self, content: Content<'_>, max_indented_bytes: usize) -> Shown {
+        if self.as_lines { content.line(LINE_BYTES) } else { content.indented(max_indented_bytes) }
+    }
+
+    /// Decodes and formats a record. Returns `None` if it does not match the filter.
     async fn show_if_wanted(
         &self,
         stored: &StoredRecord,
@@ -240,20 +263,22 @@ impl Scan {
             return None;
         }
 
-        let layout = |content: Content<'_>, limit| {
-            if self.as_lines { content.line(LINE_BYTES) } else { content.indented(limit) }
-        };
-        let headers = record.each_header().take(if self.as_lines { 0 } else { HEADERS });
-        let headers =
-            headers.map(|(name, value)| [Some(name), value].map(|part| layout(Content::of(part), HEADER_BYTES)));
+        let mut headers = Vec::new();
+        if !self.as_lines {
+            for (name, value) in record.each_header().take(HEADERS) {
+                let shown_name = Content::of(Some(name)).indented(HEADER_BYTES);
+                let shown_value = Content::of(value).indented(HEADER_BYTES);
+                headers.push([shown_name, shown_value]);
+            }
+        }
 
         Some(ShownRecord {
             partition: self.partition,
             offset: stored.offset,
             timestamp: stored.timestamp,
-            key: key.show(|content| layout(content, KEY_BYTES)),
-            value: value.show(|content| layout(content, VALUE_BYTES)),
-            headers: headers.collect(),
+            key: key.show(|content| self.layout(content, KEY_BYTES)),
+            value: value.show(|content| self.layout(content, VALUE_BYTES)),
+            headers,
             header_count: record.each_header().count(),
             size: Some(stored.size()),
             transaction: stored.transaction,

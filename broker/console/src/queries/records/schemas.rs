@@ -29,7 +29,7 @@ impl Side {
         }
     }
 
-    /// The usual subject of its schema.
+    /// The usual subject for the schema of a topic's keys or values.
     pub(crate) fn subject(self, topic: &str) -> String {
         format!("{topic}-{}", self.name())
     }
@@ -37,13 +37,19 @@ impl Side {
 
 /// A record's key or value, or the name or value of one of its headers.
 pub(crate) struct Part<'a> {
+    /// The bytes in the log. `None` for null.
     pub(crate) stored: Option<&'a [u8]>,
-    /// The JSON, and the name of the schema or decoder.
-    pub(crate) decoded: Option<(String, String)>,
+    pub(crate) decoded: Option<Decoded>,
     /// Why it is not decoded, although its schema is known or a decoder is chosen.
     pub(crate) problem: Option<String>,
     /// Whether the bytes are shown in hex even if they are text.
     pub(super) is_hex: bool,
+}
+
+pub(crate) struct Decoded {
+    pub(crate) json: String,
+    /// The name of the schema or decoder that has produced the JSON.
+    pub(crate) format: String,
 }
 
 impl<'a> Part<'a> {
@@ -52,23 +58,35 @@ impl<'a> Part<'a> {
     }
 
     pub(crate) fn content(&self) -> Content<'_> {
-        match (&self.decoded, self.stored) {
-            (Some((json, _)), _) => Content::Json(json),
-            (None, Some(bytes)) if self.is_hex => Content::Binary(bytes),
-            (None, stored) => Content::of(stored),
+        if let Some(decoded) = &self.decoded {
+            return Content::Json(&decoded.json);
+        }
+        match self.stored {
+            Some(bytes) if self.is_hex => Content::Binary(bytes),
+            stored => Content::of(stored),
         }
     }
 
+    /// Formats the content with `layout`. Decoded data is labelled with its schema or decoder.
     pub(super) fn show(&self, layout: impl FnOnce(Content<'_>) -> Shown) -> Shown {
-        let shown = layout(self.content());
-        Shown { format: self.decoded.as_ref().map_or(shown.format, |(_, schema)| schema.clone()), ..shown }
+        let mut shown = layout(self.content());
+        if let Some(decoded) = &self.decoded {
+            shown.format = decoded.format.clone();
+        }
+        shown
     }
 }
 
+/// The schemas that one user may read, from this broker's replica of the registry.
 pub(crate) struct Schemas {
-    /// What is needed to bring the replica up to date. `None` once it has caught up.
-    catch_up: Option<(Arc<Replica>, Arc<Services>)>,
+    /// The first look-up takes this, and brings the replica up to date with it.
+    catch_up: Option<CatchUp>,
     parsed: RecordSchemas,
+}
+
+struct CatchUp {
+    replica: Arc<Replica>,
+    services: Arc<Services>,
 }
 
 /// Runs `work` on a blocking thread, with the user's schemas. A semaphore limits how many such threads run at once.
@@ -79,7 +97,7 @@ pub(crate) async fn with_schemas<T: Send + 'static>(
 ) -> Result<T, PageError> {
     let permit = console.scans.clone().acquire_owned().await;
     let schemas = Schemas {
-        catch_up: Some((console.schemas.clone(), console.source()?.services())),
+        catch_up: Some(CatchUp { replica: console.schemas.clone(), services: console.source()?.services() }),
         parsed: RecordSchemas::new(console.schemas.clone(), access.clone()),
     };
     let task = tokio::task::spawn_blocking(move || {
@@ -90,6 +108,8 @@ pub(crate) async fn with_schemas<T: Send + 'static>(
 }
 
 impl Schemas {
+    /// Decodes a record's key or value with the chosen decoder, or with the schema whose id it carries. Data without
+    /// an id, or whose schema is not available to the user, stays undecoded.
     pub(crate) async fn decode<'a>(
         &mut self,
         topic: &str,
@@ -117,8 +137,8 @@ impl Schemas {
         let subject = side.subject(topic);
         let Some((id, bytes)) = framing::unframe(data, header) else { return part };
         let Some(schema) = self.get(id, &subject).await else { return part };
-        let number = if let SchemaId::Id(id) = id { format!(" {id}") } else { String::new() };
-        let name = format!("{} schema{number}", schema.kind().name());
+        let id_suffix = if let SchemaId::Id(id) = id { format!(" {id}") } else { String::new() };
+        let name = format!("{} schema{id_suffix}", schema.kind().name());
 
         let decoded = schema.decode_readable(&bytes);
         // A number of 8 bytes can happen to begin with the id of another subject's schema.
@@ -130,8 +150,9 @@ impl Schemas {
                 let advice = "Choose the decoder \"schema\" in the list to use it";
                 part.problem = Some(format!("These 8 bytes also fit the {name}, which is not in {subject}. {advice}."));
             }
+            // A number is not expected to match the schema, so the error is not reported.
             Err(_) if is_number => {}
-            Ok(json) => part.decoded = Some((json, name)),
+            Ok(json) => part.decoded = Some(Decoded { json, format: name }),
             Err(error) => part.problem = Some(format!("The {} does not match the {name}: {error}", side.name())),
         }
         part
@@ -139,8 +160,10 @@ impl Schemas {
 
     /// Looks up a schema. The first call lets the local replica of the registry catch up.
     pub(crate) async fn get(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
-        if let Some((replica, services)) = self.catch_up.take() {
-            // A failure is tolerated: records whose schemas the replica lacks are then shown as bytes.
+        let pending_catch_up = self.catch_up.take();
+        if let Some(CatchUp { replica, services }) = pending_catch_up {
+            // Most of the page's time is left for reading records. If the replica fails to catch up, records whose
+            // schemas it lacks are shown as bytes.
             let _ = tokio::time::timeout(PAGE_TIME / 4, replica.catch_up(&services)).await;
         }
         self.parsed.get(id, subject).await

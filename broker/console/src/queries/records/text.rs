@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::json;
 
+/// The bytes of a key, value or header, classified by how they can be displayed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Content<'a> {
     Null,
@@ -16,6 +17,7 @@ pub(crate) enum Content<'a> {
     Binary(&'a [u8]),
 }
 
+/// A [`Content`] formatted for a page.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Shown {
     /// How the data is shown: `null`, `text`, `JSON`, `hex`, or the name of its schema.
@@ -45,7 +47,7 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// What binary data of 4 or 8 bytes means if Java's `IntegerSerializer` or `LongSerializer` has written it.
+    /// The integer in binary data of 4 or 8 bytes, as Java's `IntegerSerializer` and `LongSerializer` write it.
     pub(crate) fn number(self) -> Option<i64> {
         match self {
             Self::Binary(bytes) if matches!(bytes.len(), 4 | 8) => numbers::integer(bytes),
@@ -53,7 +55,7 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// The whole text, with JSON in one line.
+    /// The content as one line of text. It comes in lazy pieces, so that a caller can stop early.
     pub(super) fn pieces(self) -> Box<dyn Iterator<Item = Cow<'a, str>> + 'a> {
         match self {
             Self::Null => Box::new(std::iter::empty()),
@@ -72,17 +74,19 @@ impl<'a> Content<'a> {
 
     /// Shows the content in one line, with at most `limit` bytes of text.
     pub(crate) fn line(self, limit: usize) -> Shown {
-        self.shown(shortened(self.pieces(), limit))
+        self.shown(self.pieces(), limit)
     }
 
+    /// Like [`Self::line`], but JSON is indented over several lines.
     pub(crate) fn indented(self, limit: usize) -> Shown {
         match self {
-            Self::Json(text) => self.shown(shortened(json::indented(text), limit)),
-            _ => self.line(limit),
+            Self::Json(text) => self.shown(json::indented(text), limit),
+            Self::Null | Self::Text(_) | Self::Binary(_) => self.line(limit),
         }
     }
 
-    fn shown(self, (text, is_cut): (String, bool)) -> Shown {
+    fn shown(self, pieces: impl Iterator<Item = Cow<'a, str>>, limit: usize) -> Shown {
+        let (text, is_cut) = shortened(pieces, limit);
         Shown { format: self.format().to_owned(), text, is_cut, number: self.number() }
     }
 }
@@ -96,7 +100,7 @@ fn is_control(letter: char) -> bool {
     letter.is_control() && !matches!(letter, '\n' | '\r' | '\t')
 }
 
-/// Joins pieces up to `limit` bytes, and says whether there was more.
+/// Joins pieces up to `limit` bytes. Returns the text, and whether it was cut off.
 pub(crate) fn shortened(pieces: impl IntoIterator<Item = impl AsRef<str>>, limit: usize) -> (String, bool) {
     let mut text = String::new();
     for piece in pieces {
