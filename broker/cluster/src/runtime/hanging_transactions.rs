@@ -1,7 +1,8 @@
 //! Ends the transactions that a lost journal or a repair has left open, by asking their coordinators.
 //!
 //! A transaction that is open in a partition, and unchanged from one round to the next, is looked up at all coordinators.
-//! Their state decides whether it is left alone or gets its marker. If no coordinator knows it, it is aborted.
+//! The coordinator's state decides whether the transaction is left alone, or gets a commit or abort marker. A
+//! transaction that no coordinator knows is aborted.
 //!
 //! Every broker checks its partitions regularly. It would not be enough for the broker that noticed a loss to do so: the
 //! lost writes may have been a coordinator's, and that broker may fail too.
@@ -30,6 +31,7 @@ const TRANSACTIONS_PER_REQUEST: usize = 200;
 /// A transaction that is open in a partition of this broker.
 struct OpenTransaction {
     topic: Arc<Topic>,
+    /// The index of the partition in its topic.
     index: i32,
     producer: ActiveProducer,
 }
@@ -102,6 +104,7 @@ impl HangingTransactionCheck {
             return Vec::new();
         }
         let producers = partition.active_producers().unwrap_or_default();
+        // `transaction_start` is -1 for a producer without an open transaction.
         producers.into_iter().filter(|producer| producer.transaction_start >= 0).collect()
     }
 
@@ -132,18 +135,20 @@ impl HangingTransactionCheck {
     /// Returns the transactions of these producers, or `None` unless all coordinators have answered.
     async fn ask_coordinators(&self, producer_ids: Vec<i64>) -> Option<Vec<Transaction>> {
         let cluster = &self.services.cluster;
-        let partitions = cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name)?.partitions;
+        let log_topic = CoordinatorKind::Transaction.topic().name;
+        let log_partition_count = cluster.catalog.image().topic(log_topic)?.partitions;
         let view = cluster.membership.view()?;
 
         let peers = view.brokers.iter().filter(|(id, _)| **id != cluster.membership.id());
-        let mut answers =
-            join_all(peers.map(|(_, peer)| self.mesh.find_transactions(&peer.address, producer_ids.clone()))).await;
+        let requests = peers.map(|(_, peer)| self.mesh.find_transactions(&peer.address, producer_ids.clone()));
+        let mut answers = join_all(requests).await;
         answers.push(self.services.find_transactions(producer_ids).await);
 
         // The caller aborts a transaction that is not found. That is safe only if the whole transaction log was searched.
         let searched_partitions: BTreeSet<i32> =
             answers.iter().flat_map(|answer| answer.searched.iter().copied()).collect();
-        if !(0..partitions).all(|index| searched_partitions.contains(&index)) {
+        let is_whole_log_searched = (0..log_partition_count).all(|index| searched_partitions.contains(&index));
+        if !is_whole_log_searched {
             return None;
         }
         Some(answers.into_iter().flat_map(|answer| answer.transactions).collect())

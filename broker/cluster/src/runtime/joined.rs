@@ -1,4 +1,7 @@
-//! A registered broker before it serves: what request handlers need, and the start of the tasks that serve shards.
+//! A broker that has joined its cluster, and does not serve shards yet.
+//!
+//! The caller builds the broker's [`Services`] from the public parts of [`JoinedCluster`]. [`JoinedCluster::start`]
+//! then connects these services to the cluster, and spawns the background tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,12 +63,14 @@ pub struct JoinedCluster {
     pub(super) journal_reader: Arc<PeerJournalReader>,
     /// Timestamps and retention of records follow this clock.
     pub record_clock: Arc<dyn Clock>,
+    /// The names of the listeners that clients use for their first connection.
     pub(super) bootstrap_names: Vec<Arc<str>>,
+    /// `host:port` of these listeners on this broker.
     pub(super) bootstrap_addresses: Vec<String>,
     /// Statistics of requests to the bucket.
     pub requests: Arc<RequestStats>,
     pub(super) admin: Arc<ClusterAdmin>,
-    /// What all shards share, for metrics.
+    /// The memory budget and the statistics that all shards share. The metrics read them.
     pub(super) environment: ShardEnvironment,
     pub store: Arc<BucketStore>,
     pub catalog: Arc<Catalog>,
@@ -74,12 +79,12 @@ pub struct JoinedCluster {
 }
 
 impl JoinedCluster {
-    /// Sends requests to other brokers.
+    /// Returns the client with which the services send requests to other brokers.
     pub fn peer_client(&self) -> Arc<dyn PeerBrokers> {
         Arc::new(PeerClient(self.mesh.clone()))
     }
 
-    /// Answers requests of operators.
+    /// Returns the service that answers the requests of operators.
     pub fn admin(&self) -> Arc<dyn ClusterControl> {
         self.admin.clone()
     }
@@ -120,7 +125,7 @@ impl JoinedCluster {
             mesh: self.mesh.clone(),
             config: services.config.clone(),
         };
-        let shards = ShardManager {
+        let shard_manager = ShardManager {
             handle: self.handle.clone(),
             membership: self.membership.clone(),
             catalog_leader: Arc::new(self.catalog_leader(services, replicated_version, mover)),
@@ -141,7 +146,7 @@ impl JoinedCluster {
             tokio::spawn(essential("settings", run_until(stop.clone(), settings.run()))),
             tokio::spawn(essential("shared quotas", quotas.run(stop.clone()))),
             tokio::spawn(essential("balancer", self.admin.balancing.clone().run(stop.clone()))),
-            tokio::spawn(essential("shards", shards.run(self.notices, stop.clone()))),
+            tokio::spawn(essential("shards", shard_manager.run(self.notices, stop.clone()))),
             tokio::spawn(essential("catalog follower", follower.run(stop.clone()))),
             tokio::spawn(essential("peer listener", peer_listener)),
             tokio::spawn(essential("peer certificates", self.tls.watch(stop.clone()))),

@@ -1,4 +1,5 @@
-//! The recovery of journals: a new owner reads the writes that the bucket lacks from a member.
+//! The recovery of journals. A shard's new owner asks the journal members of the previous owner for the *tail*: the
+//! newest writes, which have not reached the bucket.
 //!
 //! The shard's database has a *row* that lists the members of its previous owner's journal. All of them are asked at once,
 //! and again after each failure. Each failure is reported to the controller, which measures how long the shard has waited.
@@ -32,21 +33,23 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Interval of the log message about a member that a shard waits for.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads from other brokers, or from this one if it was a member.
+/// Reads the tail of a journal from other brokers, or from this one if it was a member.
 pub(super) struct PeerJournalReader {
     mesh: Arc<PeerMesh>,
+    /// The writes that this broker keeps as a member.
     keeper: Arc<JournalKeeper>,
+    /// The incarnation of this broker.
     own: Incarnation,
     /// Whether restarted members count as lost before an operator has said so.
     accepts_loss: bool,
-    /// Silent members count as lost after this time (ms).
+    /// Silent members count as lost after this time (ms). With `None`, only an operator ends the wait.
     limit_ms: Option<u64>,
     pub(super) waits: Arc<MemberWaits>,
     /// How often a shard was opened without its journal, because its owner and all members had failed.
     pub(super) lost: AtomicU64,
 }
 
-/// What follows from a failed read of a member's writes.
+/// The next step after a failed read of a member's writes.
 enum AfterFailure {
     /// Another broker has opened the shard, so this opening fails.
     GiveUpShard,
@@ -60,11 +63,11 @@ impl JournalReader for PeerJournalReader {
         &self,
         shard: u32,
         epoch: u64,
-        members: Bytes,
-        last: u64,
+        encoded_row: Bytes,
+        last_durable: u64,
     ) -> BoxFuture<'_, Result<Vec<(u64, Bytes)>, StoreError>> {
         async move {
-            let mut row = JournalRow::decode(&members).ok_or_else(|| {
+            let mut row = JournalRow::decode(&encoded_row).ok_or_else(|| {
                 let reason = format!(
                     "shard {shard} has a list of journal members in an unknown format; use the release that wrote it"
                 );
@@ -73,7 +76,7 @@ impl JournalReader for PeerJournalReader {
 
             // This broker sorts first (`false` before `true`), because reading its own memory needs no request.
             row.members.sort_by_key(|member| member.incarnation != self.own);
-            self.search(shard, epoch, &row, last).await
+            self.search(shard, epoch, &row, last_durable).await
         }
         .boxed()
     }
@@ -125,14 +128,13 @@ impl PeerJournalReader {
         Ok(Vec::new())
     }
 
-    /// Repeats the question until the member answers, or counts as lost.
+    /// Asks a member for the tail again and again, until the member answers or counts as lost.
     async fn await_answer(
         &self,
         member: &JournalMember,
         request: TailRequest,
     ) -> Result<TailAnswer<Bytes>, StoreError> {
-        let TailRequest { shard, epoch, owner, .. } = request;
-        let report = |state| MemberReport { shard, owner, member: member.clone(), state, limit_ms: self.limit_ms };
+        let TailRequest { shard, epoch, .. } = request;
         let mut next_reminder = Instant::now();
 
         let answer = loop {
@@ -149,7 +151,7 @@ impl PeerJournalReader {
             };
 
             // If the controller cannot say how long the member has been silent, the wait goes on.
-            let wait = self.report_to_controller(report(state)).await;
+            let wait = self.report_to_controller(self.member_report(member, request, state)).await;
             if let Some(wait) = &wait
                 && wait.is_overdue()
             {
@@ -162,7 +164,8 @@ impl PeerJournalReader {
                     silent_ms,
                     "journal member counts as lost: `cluster.journal_wait_ms` has passed"
                 );
-                // The wait is not reported as over, so another attempt to open the shard need not wait again.
+                // This return skips `report_end_of_wait` on purpose. The controller then still has the member as
+                // overdue, so another attempt to open the shard need not wait again.
                 return Ok(TailAnswer::Lost);
             }
 
@@ -173,19 +176,30 @@ impl PeerJournalReader {
             tokio::time::sleep(RETRY_PAUSE).await;
         };
 
-        // The controller is told that the wait is over, so that it does not add this silence to that of a later opening of
-        // the shard. The report runs in a task, so that it does not delay this opening.
-        let waits = self.waits.clone();
-        let final_report = report(MemberState::Settled);
-        tokio::spawn(async move { waits.ask(Some(final_report)).await });
+        self.report_end_of_wait(member, request);
         answer
     }
 
+    /// Tells the controller that the wait for a member is over, so that the time waited is not counted for a later
+    /// opening of the shard. The report is sent by a task, so that it does not delay this opening.
+    fn report_end_of_wait(&self, member: &JournalMember, request: TailRequest) {
+        let waits = self.waits.clone();
+        let report = self.member_report(member, request, MemberState::Settled);
+        tokio::spawn(async move { waits.ask(Some(report)).await });
+    }
+
+    fn member_report(&self, member: &JournalMember, request: TailRequest, state: MemberState) -> MemberReport {
+        let TailRequest { shard, owner, .. } = request;
+        MemberReport { shard, owner, member: member.clone(), state, limit_ms: self.limit_ms }
+    }
+
+    /// Decides how to go on after a member has not returned the tail.
     fn after_failure(&self, error: &TailError, shard: ShardId, member: &JournalMember) -> AfterFailure {
         match error {
             TailError::NewerOwner => AfterFailure::GiveUpShard,
             // An operator has declared the member lost.
             _ if self.waits.is_forgotten(shard, member) => AfterFailure::CountAsLost,
+            // `TailError::Lost` means that the process which had the writes has ended.
             TailError::Lost if self.accepts_loss || member.incarnation == self.own => AfterFailure::CountAsLost,
             TailError::Lost => AfterFailure::KeepWaiting(MemberState::Restarted),
             TailError::Interrupted(_) => AfterFailure::KeepWaiting(MemberState::Running),
@@ -196,11 +210,15 @@ impl PeerJournalReader {
     /// Reports a member's state, and returns how long the shard has waited for it. Returns `None` if the request fails.
     async fn report_to_controller(&self, report: MemberReport) -> Option<AwaitedMember> {
         let mut reported_members = self.waits.ask(Some(report)).await.ok()?;
+        // The answer to a report lists at most the reported member.
         reported_members.pop()
     }
 
-    /// Asks this broker, and then the member's address. A restarted container keeps its journal folder but may get another
-    /// address, so the other brokers are asked last.
+    /// Makes one attempt to get a member's tail. It looks in up to three places:
+    ///
+    /// 1. On this broker, which may be the member, or may have the member's *journal folder* (its writes on disk).
+    /// 2. At the member's address.
+    /// 3. On all other brokers, because a restarted container keeps its journal folder but may get another address.
     async fn ask(&self, member: &JournalMember, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
         let local_result = self.keeper.read(member.incarnation, request);
         if local_result.is_ok() || member.incarnation == self.own {
@@ -243,9 +261,10 @@ impl PeerJournalReader {
     /// Returns `Unreachable` for a silent member, and `Interrupted` for a restarted member that cannot use the bucket. The
     /// latter may have the writes in its journal folder, so the time limit for silent members must not apply to it.
     async fn explain_unreachable(&self, member: &JournalMember, shard: ShardId, error: PeerError) -> TailError {
-        // A broker that completes TLS has lost the bucket only after its start, and no longer answers the question of
-        // `HeldFiles`. It is assumed to have a journal folder if this broker has one.
-        if matches!(error, PeerError::Unreachable { running: Some(_), .. }) {
+        // If the broker has completed the TLS handshake, it has lost the bucket only after its start. Only starting
+        // brokers answer `HeldFiles::are_at`, so this one is assumed to have a journal folder if we have one.
+        let has_completed_handshake = matches!(error, PeerError::Unreachable { running: Some(_), .. });
+        if has_completed_handshake {
             return if self.keeper.has_folder() {
                 TailError::Interrupted(error)
             } else {
@@ -260,7 +279,7 @@ impl PeerJournalReader {
         TailError::Unreachable(error)
     }
 
-    /// Logs what a shard waits for, since when, and what ends the wait.
+    /// Logs the member that a shard waits for, the time waited so far, and the event that would end the wait.
     fn remind(&self, request: TailRequest, member: &JournalMember, awaited: Option<&AwaitedMember>, error: &TailError) {
         let until = match error {
             TailError::Lost => format!("`lockgate broker forget {}`", member.address),

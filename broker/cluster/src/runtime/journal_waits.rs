@@ -19,6 +19,7 @@ use crate::rpc::{PeerError, PeerMesh};
 /// This broker's part in the waits of all shards.
 pub(super) struct MemberWaits {
     mesh: Arc<PeerMesh>,
+    /// The incarnation of this broker.
     own: Incarnation,
     /// The zero point of the times that are passed to [`JournalWaits`].
     started: Instant,
@@ -30,6 +31,7 @@ struct WaitState {
     view: Arc<View>,
     /// The members that shards wait for. It is empty unless this broker measures the waits.
     waits: JournalWaits,
+    /// The members that an operator has declared lost.
     forgotten: ForgottenMembers,
 }
 
@@ -38,12 +40,14 @@ impl MemberWaits {
         Arc::new(Self { mesh, own, started: Instant::now(), state: Mutex::default() })
     }
 
-    /// Takes each new view, until `stop`.
+    /// Passes each new view of the cluster to [`Self::observe`], until `stop` or the end of the driver.
     pub(super) async fn follow(self: Arc<Self>, mut status: watch::Receiver<DriverStatus>, stop: CancellationToken) {
         loop {
             let view = status.borrow_and_update().view.clone();
             self.observe(view);
-            if !matches!(stop.run_until_cancelled(status.changed()).await, Some(Ok(()))) {
+
+            let Some(change) = stop.run_until_cancelled(status.changed()).await else { return };
+            if change.is_err() {
                 return;
             }
         }
@@ -86,6 +90,7 @@ impl MemberWaits {
     /// lowest id that knows the request measures the waits.
     pub(super) async fn ask(&self, report: Option<MemberReport>) -> Result<Vec<AwaitedMember>, PeerError> {
         let view = self.view();
+        // The brokers are tried in this order: the controller, and then all brokers by their ids.
         let mut brokers: Vec<_> = view.brokers.values().collect();
         if let Some(controller) = view.controller_id.and_then(|id| view.brokers.get(&id)) {
             brokers.insert(0, controller);
@@ -93,8 +98,10 @@ impl MemberWaits {
 
         for broker in brokers {
             if broker.incarnation == self.own {
+                // No broker before this one knows the request, so this one measures the waits.
                 break;
             }
+            // `None` means that the broker's release lacks the request.
             if let Some(members) = self.mesh.await_members(&broker.address, report.as_ref()).await? {
                 return Ok(members);
             }

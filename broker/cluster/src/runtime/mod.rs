@@ -1,7 +1,8 @@
 //! A broker's part in its cluster: joins it on the shared bucket, serves the shards that the controller assigns, and leaves.
 //!
-//! [`ClusterBootstrap`] opens the bucket, [`JoinedCluster`] has what request handlers need, and [`ClusterRuntime`] owns the
-//! tasks. The decisions come from the state machines in [`lockgate_cluster_state`], which the [`driver`] runs.
+//! A broker goes through three stages: [`ClusterBootstrap`] opens the bucket, [`JoinedCluster`] provides the store and
+//! the catalog for the request handlers, and [`ClusterRuntime`] owns the background tasks. The decisions come from the
+//! state machines in [`lockgate_cluster_state`], which the [`driver`] runs.
 
 mod admin;
 mod balancing;
@@ -110,7 +111,7 @@ impl ClusterRuntime {
         }
     }
 
-    /// Checks that the other brokers use this bucket, and not one of which it is a copy.
+    /// Checks that this broker uses the same bucket as the others, and not a copy of it.
     ///
     /// A controller of an earlier release admits a broker that runs on a copy. So until all brokers have the bucket check, a
     /// joining broker connects to each of the others, and leaves before it gets a shard if one uses another bucket.
@@ -141,6 +142,7 @@ impl ClusterRuntime {
         let reason = refusal.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
         match reason {
             Some(reason) => reason,
+            // The sender has ended without a refusal, so none will ever come.
             None => std::future::pending().await,
         }
     }
@@ -150,7 +152,8 @@ impl ClusterRuntime {
     pub async fn drain(&self, time_limit: Duration) {
         let began = Instant::now();
         self.admin.stopping.store(true, Ordering::Release);
-        // Flushed writes can be recognized only while their owners run. This comes first, because they may be stopping too.
+        // The journal keeper can conclude that writes are flushed only while their shard's owner runs. The owners may
+        // be stopping too, so this is done before the handover.
         self.forget_flushed_memberships();
 
         self.handle.send_event(Event::Drain);
@@ -160,12 +163,17 @@ impl ClusterRuntime {
         }
 
         self.observer.journal_keeper.close();
+        self.wait_until_kept_writes_are_flushed(began, time_limit).await;
+    }
+
+    /// Waits until the bucket has all writes that this broker keeps as a journal member, or the drain's time is up.
+    async fn wait_until_kept_writes_are_flushed(&self, drain_began: Instant, time_limit: Duration) {
         loop {
             let shards = self.shards_that_need_this_member();
             if shards.is_empty() {
                 return;
             }
-            if began.elapsed() >= time_limit {
+            if drain_began.elapsed() >= time_limit {
                 tracing::warn!(
                     ?shards,
                     "drain timed out: this broker keeps journal writes that the bucket may lack; start it again without a reboot"
@@ -176,7 +184,8 @@ impl ClusterRuntime {
         }
     }
 
-    /// Has the journal keeper forget the memberships whose writes the bucket must have by now.
+    /// Has the journal keeper forget its part in each journal whose writes must be in the bucket by now. The keeper
+    /// does that whenever it lists the remaining shards.
     fn forget_flushed_memberships(&self) {
         let _remaining_shards = self.shards_that_need_this_member();
     }
@@ -184,6 +193,7 @@ impl ClusterRuntime {
     /// Forgets the flushed memberships, and returns the shards of which this broker still keeps unflushed journal writes.
     fn shards_that_need_this_member(&self) -> Vec<ShardId> {
         let view = self.handle.view();
+        // Without a lease from the controller, the view may be outdated.
         let current_view = if self.handle.has_catalog_lease() { Some(&*view) } else { None };
         self.observer.journal_keeper.needed_by(current_view, Instant::now())
     }
@@ -192,8 +202,8 @@ impl ClusterRuntime {
     pub async fn leave(self, time_limit: Duration) {
         let shards = self.observer.store.shards();
         let has_journals = self.handle.view().is_active(Feature::Journal);
-        let time_limit = if has_journals { time_limit.max(FINAL_FLUSH_TIMEOUT) } else { FINAL_FLUSH_TIMEOUT };
-        join_all(shards.iter().map(|shard| final_flush(shard, has_journals, time_limit))).await;
+        let flush_timeout = if has_journals { time_limit.max(FINAL_FLUSH_TIMEOUT) } else { FINAL_FLUSH_TIMEOUT };
+        join_all(shards.iter().map(|shard| final_flush(shard, has_journals, flush_timeout))).await;
 
         self.stop.cancel();
         let _ = self.driver.await;

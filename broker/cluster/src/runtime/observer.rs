@@ -46,8 +46,8 @@ impl ClusterObserver {
         let status = self.handle.status();
         let status = status.borrow();
 
-        let shards = self.store.shards();
-        let shards = shards.iter().map(|shard| ObservedShard {
+        let own_shards = self.store.shards();
+        let shards = own_shards.iter().map(|shard| ObservedShard {
             shard: shard.number(),
             epoch: i64::from(shard.epoch()),
             lease_ms: self.handle.lease_ms(shard.number()),
@@ -68,12 +68,13 @@ impl ClusterObserver {
             shards: shards.collect(),
             damage,
             restore_points: self.restore_points.observe(),
-            differing_settings: differences.into_iter().map(|row| row.setting).collect(),
+            differing_settings: differences.into_iter().map(|difference| difference.setting).collect(),
             held_features,
             moves: self.balancing.observe(status.controller_epoch.is_some()),
         }
     }
 
+    /// The memory and the space in the bucket that the records of this broker's shards use.
     pub fn records(&self) -> ObservedRecords {
         let ShardEnvironment { stats, memory, .. } = &self.environment;
         let usages: Vec<_> = self.store.shards().iter().map(|shard| shard.data_object_usage()).collect();
@@ -105,12 +106,12 @@ impl ClusterObserver {
         Some(format!("the catalog's shard is damaged: {}", catalog_damage.detail))
     }
 
-    /// Whether the wall clock agrees with the cluster's time. Otherwise this broker has no shards.
+    /// Whether the wall clock agrees with the cluster's time. A broker whose clock disagrees gets no shards.
     pub fn trusts_clock(&self) -> bool {
         self.handle.status().borrow().clock_trusted
     }
 
-    /// Why this broker has no contact with a controller that is alive.
+    /// Returns the reason if the controller is alive and this broker has no contact with it.
     pub fn isolation(&self) -> Option<Arc<str>> {
         self.handle.status().borrow().isolation.clone()
     }
@@ -125,7 +126,7 @@ impl ClusterObserver {
         self.watermarks.get(partition)
     }
 
-    /// Updates what [`Self::readable`] returns.
+    /// Asks the other brokers for the offsets that [`Self::readable`] returns.
     pub async fn refresh_readable(&self, services: &Services) {
         self.watermarks.refresh(services, &self.mesh).await;
     }

@@ -81,9 +81,10 @@ impl PeerBrokers for PeerClient {
     }
 }
 
-/// Answers the requests that other brokers relay to this one. That takes Kafka's handlers, which are a layer above.
+/// Answers the requests that other brokers relay to this one. It is a trait, because the handlers of Kafka's requests
+/// are in a crate that this one does not depend on.
 pub trait RelayHandler: Send + Sync {
-    /// Returns the body of the response, or the reason that the other broker gets instead.
+    /// Returns the body of the response, or the reason for refusing the request.
     fn answer(&self, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 
@@ -168,7 +169,8 @@ impl PeerRequestHandler for BrokerRequestHandler {
     }
 
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {
-        Some(self.services.cluster.logs.get(partition).ok()?.bounds().readable())
+        let log = self.services.cluster.logs.get(partition).ok()?;
+        Some(log.bounds().readable())
     }
 
     fn journal_keeper(&self) -> Arc<JournalKeeper> {

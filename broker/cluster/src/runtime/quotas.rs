@@ -1,4 +1,4 @@
-//! Quotas apply to the whole cluster: each broker reports its usage to the controller, which assigns it a part of
+//! Quotas apply to the whole cluster: each broker reports its usage to the controller, which assigns it a *share* of
 //! each quota.
 
 use std::sync::Arc;
@@ -28,32 +28,34 @@ pub(super) struct SharedQuotas {
 impl SharedQuotas {
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         while stop.run_until_cancelled(sleep_about(REPORT_INTERVAL)).await.is_some() {
-            let brokers = self.handle.view().brokers.len();
-            self.quotas.set_broker_count(u32::try_from(brokers).unwrap_or(u32::MAX));
+            let broker_count = self.handle.view().brokers.len();
+            self.quotas.set_broker_count(u32::try_from(broker_count).unwrap_or(u32::MAX));
             let usages = self.quotas.take_usages();
-            if brokers > 1 && !usages.is_empty() {
+            if broker_count > 1 && !usages.is_empty() {
                 stop.run_until_cancelled(self.report(usages)).await;
             }
         }
     }
 
-    /// Reports the usage to the controller. Without a response, the broker keeps its last parts, and later uses equal parts.
+    /// Reports the usage to the controller, and applies the shares in its response. Without a response, the broker keeps
+    /// its last shares for a while, and then falls back to equal shares.
     async fn report(&self, usages: Vec<QuotaUsage>) {
-        let controller = other_controller(&self.handle.status().borrow());
-        let parts = match controller {
+        let controller_address = other_controller(&self.handle.status().borrow());
+        let shares = match controller_address {
+            // This broker is the controller itself, or knows of none.
             None => self.deal(self.incarnation, &usages),
             Some(address) => match self.mesh.share_quotas(&address, self.incarnation, &usages).await {
-                Ok(parts) => parts,
+                Ok(shares) => shares,
                 Err(error) => {
                     tracing::debug!(%error, "quota shares not received from the controller");
                     return;
                 }
             },
         };
-        self.quotas.apply_shares(&parts);
+        self.quotas.apply_shares(&shares);
     }
 
-    /// As the controller, returns the part of each quota that `broker` may use. On other brokers the list is empty.
+    /// As the controller, returns the share of each quota that `broker` may use. On other brokers the list is empty.
     pub(super) fn deal(&self, broker: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
         match self.handle.status().borrow().controller_epoch {
             Some(_) => self.divider.divide(broker.0, usages, self.clock.now_ms()),

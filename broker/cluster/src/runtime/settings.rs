@@ -30,8 +30,10 @@ use crate::runtime::driver::DriverHandle;
 
 /// Interval at which arrivals and departures of brokers are noticed. Changes of the catalog are noticed at once.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// A registered broker that has not reported within this time is taken for one of release 0.3.0, which never does.
+/// A registered broker that has not reported within this time is assumed to run release 0.3.0, which never reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The value of `retention_ms` and `retention_bytes` that keeps records forever.
+const UNLIMITED: i64 = -1;
 
 /// The different sections `[topic_defaults]` of all brokers; `None` until this broker knows them.
 pub(super) type FileDefaults = Option<BTreeSet<DefaultsSection>>;
@@ -40,10 +42,13 @@ pub(super) struct SettingsExchange {
     pub(super) handle: DriverHandle,
     pub(super) catalog: Arc<Catalog>,
     pub(super) address: Address,
+    /// This broker's report.
     pub(super) report: SettingsReport,
+    /// This broker's file defaults.
     pub(super) own_defaults: DefaultsSection,
     /// The time for which the report of an absent broker still counts.
     pub(super) max_absence: Duration,
+    /// Passes the file defaults of all brokers to the tasks that serve shards.
     pub(super) file_defaults: watch::Sender<FileDefaults>,
 }
 
@@ -59,30 +64,32 @@ impl SettingsExchange {
             let image = self.catalog.image();
             let view = self.handle.status().borrow().view.clone();
             let settings = &image.broker_settings;
-            // In a new cluster, nothing is reported until the controller has written the catalog's first records. The data
-            // shards are the last of these.
-            if image.data_shards > 0 && is_registered(&view, self.report.incarnation) {
+            // In a new cluster, nothing is reported until the controller has written the catalog's first records. The
+            // number of data shards is written last.
+            let is_catalog_initialized = image.data_shards > 0;
+            if is_catalog_initialized && is_registered(&view, self.report.incarnation) {
                 defaults_log.observe(&image, &self.own_defaults);
 
                 // The whole report is compared, because a controller of an earlier release may have dropped a field.
-                if settings.report_of(&self.address, self.report.incarnation) != Some(&self.report) {
-                    let own_report = Some(&self.report);
-                    self.store(|_| vec![CatalogRecord::settings_of(&self.address, own_report)]).await;
-                } else {
+                let stored_report = settings.report_of(&self.address, self.report.incarnation);
+                if stored_report == Some(&self.report) {
                     let time_since_own_report = own_report_seen_at.get_or_insert_with(Instant::now).elapsed();
                     self.publish_defaults(settings, &view, time_since_own_report);
                     self.remove_absent(settings, &view, &mut absent_since).await;
+                } else {
+                    self.store(|_| vec![CatalogRecord::settings_of(&self.address, Some(&self.report))]).await;
                 }
             }
 
+            // Wait for a change of the catalog or for the next check, without keeping the old image in memory.
             drop(image);
             let next_check = sleep_about(CHECK_INTERVAL).deadline();
             _ = timeout_at(next_check, versions.changed()).await;
         }
     }
 
-    /// Passes the topic defaults of all brokers on to the shards. The first time, it waits until all brokers have reported, or
-    /// for [`REPORT_TIMEOUT`] after this broker's own report.
+    /// Passes the file defaults of all brokers on to the shards. Nothing is passed on until all brokers have reported,
+    /// or [`REPORT_TIMEOUT`] has passed since this broker's own report. After that, every change is.
     fn publish_defaults(&self, settings: &BrokerSettings, view: &View, time_since_own_report: Duration) {
         let all_have_reported =
             view.brokers.values().all(|broker| settings.report_of(&broker.address, broker.incarnation.0).is_some());
@@ -115,28 +122,36 @@ impl SettingsExchange {
             absent_since.insert(report.incarnation, since.unwrap_or_else(Instant::now));
         }
 
-        let has_expired = |since: &Instant| since.elapsed() >= self.max_absence;
-        if !absent_since.values().any(has_expired) {
-            return;
+        if absent_since.values().any(|since| self.is_absent_too_long(*since)) {
+            self.store(|image| self.removals_of_expired_reports(image, absent_since)).await;
         }
-
-        let no_report = None;
-        self.store(|image| {
-            image
-                .broker_settings
-                .reports
-                .iter()
-                .filter(|(_, report)| absent_since.get(&report.incarnation).is_some_and(has_expired))
-                .map(|(address, _)| CatalogRecord::settings_of(address, no_report))
-                .collect()
-        })
-        .await;
     }
 
-    /// Writes the records that `reports` returns to the catalog, and updates the [`remembered`] defaults in the same change.
-    async fn store(&self, reports: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync) {
+    fn is_absent_too_long(&self, absent_since: Instant) -> bool {
+        absent_since.elapsed() >= self.max_absence
+    }
+
+    /// Returns the records that remove the reports of the brokers that have been absent for too long.
+    fn removals_of_expired_reports(
+        &self,
+        image: &CatalogImage,
+        absent_since: &HashMap<Uuid, Instant>,
+    ) -> Vec<CatalogRecord> {
+        let mut removals = Vec::new();
+        for (address, report) in &image.broker_settings.reports {
+            if let Some(since) = absent_since.get(&report.incarnation)
+                && self.is_absent_too_long(*since)
+            {
+                removals.push(CatalogRecord::settings_of(address, /* report */ None));
+            }
+        }
+        removals
+    }
+
+    /// Writes the records from `build_records` to the catalog, and updates the [`remembered`] defaults in the same change.
+    async fn store(&self, build_records: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync) {
         let change = self.catalog.change(|image| {
-            let records = with_remembered_defaults(image, reports(image));
+            let records = with_remembered_defaults(image, build_records(image));
             Ok::<_, Infallible>((records, ()))
         });
         if let Err(error) = change.await {
@@ -161,10 +176,12 @@ pub(super) fn settings_report(config: &Config, incarnation: Uuid) -> SettingsRep
 
 /// Adds the records of the remembered defaults to a change of reports.
 fn with_remembered_defaults(image: &CatalogImage, reports: Vec<CatalogRecord>) -> Vec<CatalogRecord> {
-    // Defaults are remembered before the change too: a replaced report may be from release 0.4.0, which did not do that.
+    // First the defaults of the current reports are remembered. A report that is about to be replaced may be from
+    // release 0.4.0, which did not remember defaults.
     let mut records = remembered::records(image, &image.broker_settings.topic_defaults());
     records.extend(reports);
 
+    // Then the remembered defaults are updated for the reports as they are after the change.
     let mut updated_image = image.clone();
     for record in &records {
         updated_image.apply(record);
@@ -173,6 +190,7 @@ fn with_remembered_defaults(image: &CatalogImage, reports: Vec<CatalogRecord>) -
     records
 }
 
+/// The settings whose values differ between brokers.
 pub(super) fn differences(image: &CatalogImage, view: &View) -> Vec<SettingValue> {
     image.broker_settings.differences(|incarnation| is_registered(view, incarnation))
 }
@@ -180,11 +198,12 @@ pub(super) fn differences(image: &CatalogImage, view: &View) -> Vec<SettingValue
 /// The log settings of a topic, changed so that they keep all records that any broker would keep.
 pub(super) fn agreed_log_config(topic: &Topic, own_defaults: &TopicDefaults, all_defaults: &FileDefaults) -> LogConfig {
     let mut config = topic.log_config(own_defaults);
+    // While the defaults of the other brokers are unknown, any record may be one that they would keep.
     let Some(sections) = all_defaults else { return keep_everything(config) };
 
-    let is_internal = false;
     for file in sections {
-        let other = topic_config::log_config(&topic.configs, &TopicDefaults { file, ..*own_defaults }, is_internal);
+        let other_defaults = TopicDefaults { file, ..*own_defaults };
+        let other = topic_config::log_config(&topic.configs, &other_defaults, /* is_internal */ false);
         if other.cleanup != config.cleanup {
             return keep_everything(config);
         }
@@ -198,13 +217,13 @@ pub(super) fn agreed_log_config(topic: &Topic, own_defaults: &TopicDefaults, all
 
 /// Returns the longer of two retentions. A negative one is unlimited.
 fn longer(one: i64, other: i64) -> i64 {
-    if one < 0 || other < 0 { -1 } else { one.max(other) }
+    if one < 0 || other < 0 { UNLIMITED } else { one.max(other) }
 }
 
-/// Turns retention and compaction off. The cleanup policy stays, because it also decides on DeleteRecords and on
-/// records without keys.
+/// Turns retention and compaction off. The cleanup policy stays, because it also decides whether the topic accepts
+/// DeleteRecords and records without keys.
 fn keep_everything(config: LogConfig) -> LogConfig {
-    LogConfig { retention_ms: -1, retention_bytes: -1, min_compaction_lag_ms: i64::MAX, ..config }
+    LogConfig { retention_ms: UNLIMITED, retention_bytes: UNLIMITED, min_compaction_lag_ms: i64::MAX, ..config }
 }
 
 #[cfg(test)]

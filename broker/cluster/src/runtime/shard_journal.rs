@@ -10,6 +10,8 @@
 //!
 //! A write that is too large for the journal is *skipped*, and only the bucket can acknowledge it. The writes after it are
 //! *deferred* until it is durable. A member that is too slow, or whose stream ends, has *failed*, and a new row replaces it.
+//!
+//! Each message of a stream is a *part*: it has any number of writes, and the sequence number of the last durable write.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -39,11 +41,12 @@ const MEMBER_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A message to a member gets no more writes once it has this size (bytes).
 const PART_BYTES: usize = 512 << 10;
 
-/// What the journals of all shards of this broker need.
+/// The parts of the broker that the journals of all its shards share.
 #[derive(Clone)]
 pub(super) struct JournalSettings {
     pub(super) handle: DriverHandle,
     pub(super) mesh: Arc<PeerMesh>,
+    /// The incarnation of this broker.
     pub(super) own: Incarnation,
 }
 
@@ -63,6 +66,7 @@ pub(super) struct OwnedJournal {
 }
 
 struct JournalState {
+    /// The state machine that chooses the members, and knows which writes are durable and which are acknowledged.
     owner: JournalOwner,
     /// The members of a row that the shard was asked to write, and has not written yet.
     proposed: Option<Vec<JournalMember>>,
@@ -76,12 +80,17 @@ struct JournalState {
     deferred: Vec<(Sequence, Bytes)>,
     /// The write whose wait is being timed. It is `None` while no write waits for the members.
     unacknowledged: Option<WaitingWrite>,
-    /// Members that have failed a short time ago, with the time of the failure. They are not named again yet.
-    backing_off: Vec<(Incarnation, Instant)>,
+    /// Members that have failed within the last [`MEMBER_RETRY_DELAY`]. They are not named again yet.
+    backing_off: Vec<RecentFailure>,
     /// The shard has a partition that the journal acknowledges.
     is_needed: bool,
     /// The shard is being handed over or has ended, so only the bucket acknowledges.
     closed: bool,
+}
+
+struct RecentFailure {
+    member: Incarnation,
+    failed_at: Instant,
 }
 
 /// A write that is not acknowledged yet. Its age shows whether the members are late.
@@ -101,12 +110,20 @@ impl WaitingWrite {
 struct Follower {
     member: Incarnation,
     address: Address,
-    /// The write with the row that named the member. The member gets all later writes.
+    /// The sequence number of the row that named the member. The member gets all later writes.
     joined: Sequence,
     /// A member that is tried again may refuse at once, so it counts as a copy only after its first answer.
     has_answered: bool,
     /// The queue of the task that streams to the member. Dropping it ends the stream.
     parts: mpsc::UnboundedSender<JournalPart>,
+}
+
+impl Follower {
+    /// Whether this is `member` as named by the row `joined`. A member that has failed can be named again by a later
+    /// row, so the incarnation alone does not identify a follower.
+    fn is(&self, member: Incarnation, joined: Sequence) -> bool {
+        self.member == member && self.joined == joined
+    }
 }
 
 /// A member that gets no more writes. Its stream stays open, because a stopping broker waits to hear that the writes which
@@ -140,7 +157,7 @@ impl OwnedJournal {
         }
     }
 
-    /// Names other members whenever the cluster changes or one fails, until `stop`.
+    /// Updates the list of members whenever the cluster changes or a member fails, until `stop`.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut status = self.settings.handle.status();
         loop {
@@ -167,26 +184,30 @@ impl OwnedJournal {
     /// Has the shard write a row that names other members, if the view calls for them and no such row is under way.
     fn propose_members(&self, view: &View) {
         let mut state = self.state.lock();
-        state.backing_off.retain(|(_, since)| since.elapsed() < MEMBER_RETRY_DELAY);
-        let backing_off = state.backing_off.iter().map(|(member, _)| *member);
-        let excluded: Vec<_> = std::iter::once(self.settings.own).chain(backing_off).collect();
+        state.backing_off.retain(|failure| failure.failed_at.elapsed() < MEMBER_RETRY_DELAY);
+        let failed_members = state.backing_off.iter().map(|failure| failure.member);
+        let excluded_brokers: Vec<_> = std::iter::once(self.settings.own).chain(failed_members).collect();
 
         // An empty view has no candidates, so a journal that is not needed loses its members.
         let candidates = if state.is_needed { view } else { &View::default() };
-        let Some(members) = state.owner.next_members(candidates, self.number, &excluded) else { return };
+        let Some(members) = state.owner.next_members(candidates, self.number, &excluded_brokers) else {
+            // The members stay as they are.
+            return;
+        };
         if state.closed || state.proposed.is_some() {
             return;
         }
         let Some(shard) = self.shard.upgrade() else { return };
 
         let row = JournalRow { epoch: self.epoch, members: members.clone() };
-        let row = if members.is_empty() { None } else { Some(Bytes::from(row.encode())) };
+        // A journal without members has no row.
+        let encoded_row = if members.is_empty() { None } else { Some(Bytes::from(row.encode())) };
         state.proposed = Some(members);
         // This fails only if the shard has failed, which then needs no members.
-        let _ = shard.name_journal_members(row);
+        let _ = shard.name_journal_members(encoded_row);
     }
 
-    /// Requests flushes while the members do not acknowledge. Ends when one has failed.
+    /// Requests flushes while the members are late with their answers. Returns when it has marked a member as failed.
     async fn watch_members(&self) {
         loop {
             if self.state.lock().unacknowledged.is_none() {
@@ -194,7 +215,10 @@ impl OwnedJournal {
             }
             sleep_about(TICK).await;
 
-            let Some(WaitingWrite { sequence, since }) = self.state.lock().unacknowledged else { continue };
+            let Some(WaitingWrite { sequence, since }) = self.state.lock().unacknowledged else {
+                // All writes were acknowledged during the tick.
+                continue;
+            };
             if since.elapsed() >= MEMBER_ACK_WAIT
                 && let Some(shard) = self.shard.upgrade()
             {
@@ -263,7 +287,7 @@ impl OwnedJournal {
             Some((part, queue))
         });
         let journal = self.clone();
-        let on_held = move |held| journal.held(membership.member, joined, held);
+        let on_held = move |last_held| journal.held(membership.member, joined, last_held);
         let reason = self.settings.mesh.keep_writes(&member, membership, parts, on_held).await;
 
         // The stream has ended. That is a failure only if the member was still meant to get writes.
@@ -282,7 +306,7 @@ impl OwnedJournal {
             let mut state = self.state.lock();
             state.owner.held(member, joined, last_held);
             for follower in &mut state.followers {
-                if follower.member == member && follower.joined == joined {
+                if follower.is(member, joined) {
                     follower.has_answered = true;
                 }
             }
@@ -292,7 +316,8 @@ impl OwnedJournal {
         self.acknowledge(last_acknowledged);
     }
 
-    /// Acknowledges the writes up to `sequence`, but only under a lease: after a pause, the members' answers may be old.
+    /// Acknowledges the writes up to `sequence`, but only while this broker has the shard's lease. If the process was
+    /// paused, the members' answers may date from before another broker took the shard over.
     fn acknowledge(&self, sequence: Sequence) {
         if let Some(shard) = self.shard.upgrade()
             && self.settings.handle.may_read(self.number)
@@ -305,15 +330,19 @@ impl OwnedJournal {
 /// Waits for a queued part, and merges further queued ones into it, up to [`PART_BYTES`]. Returns `None` at the queue's end.
 async fn next_part(parts: &mut mpsc::UnboundedReceiver<JournalPart>) -> Option<JournalPart> {
     let mut part = parts.recv().await?;
-    let mut bytes: usize = part.writes.iter().map(|(_, write)| write.len()).sum();
-    while bytes < PART_BYTES
+    let mut size = size_of_writes(&part);
+    while size < PART_BYTES
         && let Ok(next) = parts.try_recv()
     {
         part.durable = next.durable;
-        bytes += next.writes.iter().map(|(_, write)| write.len()).sum::<usize>();
+        size += size_of_writes(&next);
         part.writes.extend(next.writes);
     }
     Some(part)
+}
+
+fn size_of_writes(part: &JournalPart) -> usize {
+    part.writes.iter().map(|(_, write)| write.len()).sum()
 }
 
 impl JournalState {
@@ -337,7 +366,7 @@ impl JournalState {
     fn send_or_defer(&mut self, sequence: Sequence, content: Option<Bytes>) {
         match content {
             Some(write) if self.is_deferring() => self.deferred.push((sequence, write)),
-            Some(write) => self.send(&[(sequence, write)]),
+            Some(write) => self.send_part(&[(sequence, write)]),
             None => {
                 self.skipped = sequence;
                 // Sending resumes when this write is durable. By then the deferred writes before it are durable too.
@@ -348,11 +377,14 @@ impl JournalState {
 
     /// Tells the followers which writes are durable now, and sends the deferred writes if they need wait no longer.
     fn send_after_flush(&mut self) {
-        let resumed_writes = if self.is_deferring() { Vec::new() } else { std::mem::take(&mut self.deferred) };
-        if !resumed_writes.is_empty() {
-            // The members' time to answer begins now.
-            self.unacknowledged = Some(WaitingWrite::starting_now(self.last));
+        if self.is_deferring() || self.deferred.is_empty() {
+            self.send_durable_sequence();
+            return;
         }
+
+        let resumed_writes = std::mem::take(&mut self.deferred);
+        // The members' time to answer begins now.
+        self.unacknowledged = Some(WaitingWrite::starting_now(self.last));
         self.send(&resumed_writes);
     }
 
@@ -361,14 +393,10 @@ impl JournalState {
         self.send_part(&[]);
     }
 
-    /// Queues each write as a part of its own, because together they may exceed the limit of a message. Without writes, the
-    /// members only learn what the bucket has.
+    /// Queues each write as a part of its own, because together they may exceed the size limit of a message.
     fn send(&self, writes: &[(Sequence, Bytes)]) {
-        if writes.is_empty() {
-            self.send_durable_sequence();
-        }
-        for write in writes.chunks(1) {
-            self.send_part(write);
+        for write in writes {
+            self.send_part(std::slice::from_ref(write));
         }
     }
 
@@ -383,9 +411,9 @@ impl JournalState {
     /// Ends the streams of the members that the durable row no longer names. They are told that all writes are durable, so
     /// that they forget them: no new owner will ask these members.
     fn dismiss_replaced(&mut self) {
-        let replaced =
+        let replaced_followers =
             self.followers.extract_if(.., |follower| !self.owner.is_follower(follower.member, follower.joined));
-        for follower in replaced {
+        for follower in replaced_followers {
             let _ = follower.parts.send(JournalPart { durable: self.last, writes: Vec::new() });
         }
     }
@@ -414,14 +442,14 @@ impl JournalState {
     }
 
     fn is_following(&self, member: Incarnation, joined: Sequence) -> bool {
-        self.followers.iter().any(|follower| follower.member == member && follower.joined == joined)
+        self.followers.iter().any(|follower| follower.is(member, joined))
     }
 
+    /// Marks a follower as failed: it gets no more writes, and is not named again for some time.
     fn fail(&mut self, member: Incarnation, joined: Sequence) {
         self.owner.failed(member, joined);
-        self.backing_off.push((member, Instant::now()));
-        let failed = self.followers.extract_if(.., |follower| follower.member == member && follower.joined == joined);
-        for follower in failed {
+        self.backing_off.push(RecentFailure { member, failed_at: Instant::now() });
+        for follower in self.followers.extract_if(.., |follower| follower.is(member, joined)) {
             self.failed.push(FailedFollower { last: self.last, parts: follower.parts });
         }
     }
@@ -441,6 +469,7 @@ impl ShardJournal for OwnedJournal {
         !state.closed && !state.followers.is_empty()
     }
 
+    /// Takes the shard's newest write. `write` is `None` if it has to be skipped, and `names_members` is true for a row.
     fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -466,6 +495,7 @@ impl ShardJournal for OwnedJournal {
         }
     }
 
+    /// Takes note that the bucket has all writes up to `sequence`.
     fn durable(&self, sequence: u64) {
         let last_acknowledged = {
             let mut guard = self.state.lock();
@@ -474,6 +504,7 @@ impl ShardJournal for OwnedJournal {
                 return;
             }
 
+            // `may_change` is false while a row waits for its flush.
             let had_unflushed_row = !state.owner.may_change();
             state.owner.durable(sequence);
             state.dismiss_failed();
@@ -497,6 +528,7 @@ impl ShardJournal for OwnedJournal {
         self.acknowledge(last_acknowledged);
     }
 
+    /// Whether the members can be expected to acknowledge a new write, without a flush.
     fn acknowledges(&self) -> bool {
         let state = self.state.lock();
         state.owner.acknowledges() && !state.is_deferring() && !state.are_members_late()
@@ -508,6 +540,7 @@ impl ShardJournal for OwnedJournal {
             return 0;
         }
 
+        // A follower counts only when its row is durable, because the next owner would not find it before.
         let durable = state.owner.durable_sequence();
         let members = state.followers.iter().filter(|follower| follower.has_answered && follower.joined <= durable);
         // The owner has a copy too.

@@ -50,9 +50,9 @@ impl ShardManager {
             self.handle_notice(notice, &mut tasks);
         }
 
-        for (_, ShardTask { stop, task, .. }) in tasks {
-            stop.cancel();
-            let _ = task.await;
+        for shard_task in tasks.into_values() {
+            shard_task.stop.cancel();
+            let _ = shard_task.task.await;
         }
     }
 
@@ -78,7 +78,7 @@ impl ShardManager {
             }
             DriverNotice::StatusChanged => self.apply_status(),
             DriverNotice::CatalogReplicated { version } => {
-                self.replicated.send_modify(|replicated| *replicated = version.max(*replicated));
+                self.replicated.send_modify(|newest_version| *newest_version = version.max(*newest_version));
             }
             DriverNotice::Refused { reason, lasting } => {
                 tracing::warn!(reason = &*reason, "broker registration refused");
@@ -133,7 +133,8 @@ async fn serve_shard(
             _ => server.run(shard.clone(), stop).await,
         }
     };
-    // The search for missing objects never returns, so it runs for as long as the shard is served.
+    // `search_regularly` looks for objects of the shard that are missing in the bucket. It never returns, so it runs
+    // for as long as the shard is served.
     tokio::select! {
         () = serving.instrument(Shard::span(shard.number())) => {}
         () = shard.search_regularly() => {}

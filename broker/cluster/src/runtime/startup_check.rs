@@ -26,7 +26,7 @@ const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// balancer. A new controller waits 6 s for the owners of shards, and opening shards takes several seconds.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
-/// What has to be available before the start is complete.
+/// Checks that this broker is registered, all shards are served, and the broker's addresses are published.
 #[derive(Clone)]
 pub struct StartupCheck {
     pub handle: DriverHandle,
@@ -40,14 +40,14 @@ pub struct StartupCheck {
 }
 
 impl StartupCheck {
-    /// Waits until all checks pass, and meanwhile calls `report` with what is still missing. No check depends on the readiness
-    /// of other brokers, because brokers that start together would then wait for each other.
+    /// Waits until all checks pass, and meanwhile calls `report` with the reason for the wait. No check depends on the
+    /// readiness of other brokers, because brokers that start together would then wait for each other.
     pub async fn wait_until_complete(self, report: impl Fn(String)) {
         let mut timeout_start = Instant::now();
         while let Some(missing) = self.missing().await {
             if let Some(reason) = self.awaited_running_member().await {
-                // The timeout starts again. After a change of the controller, the wait is invisible until the next attempt to
-                // open the shard, and the broker must not report ready in that gap.
+                // The timeout starts again, because a new controller learns of the awaited member only at the next
+                // attempt to open the shard. An expired timeout would let the broker report ready in that gap.
                 timeout_start = Instant::now();
                 report(reason);
                 tokio::time::sleep(MEMBER_CHECK_INTERVAL).await;
@@ -67,15 +67,20 @@ impl StartupCheck {
     /// journal member.
     fn timeout(&self) -> Duration {
         let has_journals = self.handle.view().is_active(Feature::Journal);
-        if has_journals { TIMEOUT + Duration::from_millis(OPENING_REQUESTS * self.handle.bucket_ms()) } else { TIMEOUT }
+        if !has_journals {
+            return TIMEOUT;
+        }
+
+        // Opening a shard takes `OPENING_REQUESTS` times as long as one request to the bucket.
+        let opening_time = Duration::from_millis(OPENING_REQUESTS * self.handle.bucket_ms());
+        TIMEOUT + opening_time
     }
 
     /// Returns a message if a shard waits, or may wait, for a running journal member. The broker must not report ready then:
     /// a rollout would go on to restart that member, and lose the records that only the member has.
     async fn awaited_running_member(&self) -> Option<String> {
-        // Without a new report on a member, the controller only lists the members that shards wait for.
-        let new_report = None;
-        let mut members = match self.admin.journal_reader.waits.ask(new_report).await {
+        // Without a report, the controller only lists the members that shards wait for.
+        let mut members = match self.admin.journal_reader.waits.ask(/* report */ None).await {
             Ok(members) => members,
             Err(error) => return Some(format!("the controller does not answer: {error}")),
         };
@@ -85,8 +90,7 @@ impl StartupCheck {
         }
 
         // Shards that are offline because of damage are skipped: their members are not asked any more, so the state is stale.
-        let saves_memory = false;
-        let damage = self.admin.damage.ask_all(saves_memory).await;
+        let damage = self.admin.damage.ask_all(/* saves_memory */ false).await;
         let report = members.iter().map(|awaited| &awaited.report).find(|report| !is_offline(&damage, report.shard))?;
         let way_out = JournalMemberStatus::WAY_OUT;
         Some(format!("shard {} waits for the journal member {}. {way_out}", report.shard, report.member.address))

@@ -45,8 +45,7 @@ fn partitions_by_leader(services: &Services) -> HashMap<Address, Vec<PartitionId
         }
 
         let shard = image.topic(&offset.topic).and_then(|topic| topic.shard(offset.partition));
-        let local_epoch = None;
-        if let Some(leader) = membership.leader_of(shard, local_epoch)
+        if let Some(leader) = membership.leader_of(shard, /* local_epoch */ None)
             && leader.id != membership.id()
             && let Some(address) = membership.address(leader.id)
         {
@@ -60,8 +59,8 @@ async fn query_leaders(services: &Services, mesh: &PeerMesh) -> HashMap<Partitio
     let mut watermarks = HashMap::new();
     for (address, mut partitions) in partitions_by_leader(services) {
         partitions.sort_unstable();
-        for partitions in partitions.chunks(PEER_WATERMARKS) {
-            match mesh.high_watermarks(&address, partitions.to_vec()).await {
+        for chunk in partitions.chunks(PEER_WATERMARKS) {
+            match mesh.high_watermarks(&address, chunk.to_vec()).await {
                 Ok(offsets) => watermarks.extend(offsets),
                 Err(error) => {
                     tracing::debug!(%error, "high watermarks not received: the lag of some groups is unknown")

@@ -3,8 +3,10 @@
 //! Slow operations run in tasks, and report their results to the state machine as events. A *proof* is a request to the
 //! bucket which shows that no other broker had opened the shard when the request began.
 //!
-//! Leases count from the start of a proof, so the state machine keeps requesting new ones. One task for each shard runs
-//! them in a row, through SlateDB. While one of these is slow, further proofs *overlap* it, which list the bucket instead.
+//! Leases count from the start of a proof, so the state machine keeps requesting new proofs. There are two kinds:
+//!
+//! - [`run_proofs`] is the usual one. This task, of which a shard has at most one, asks SlateDB for one proof at a time.
+//! - [`prove_by_listing`] lists the bucket instead. It *overlaps* (runs beside) a proof of the first kind that is slow.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,8 +23,8 @@ use super::DriverInput;
 use super::clocks::MachineClocks;
 use super::handle::DriverHandle;
 
-/// Limit for flushing memory before a move; the next owner replays the rest. Well below the failover time, after which
-/// the controller stops waiting.
+/// Time limit for flushing a shard's memory before a handover. The next owner replays the writes that were not flushed.
+/// The limit is well below the failover time, after which the controller stops waiting for the handover.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before each proof. The state machine confirms the opening of a shard only with a proof from a later millisecond.
 const PROOF_DELAY: Duration = Duration::from_millis(2);
@@ -45,9 +47,9 @@ pub(super) struct OpenShards {
 
 struct OpenShard {
     shard: Arc<Shard>,
-    /// Whether the state machine was told of pending writes.
+    /// Whether the last [`Event::WritesPending`] said that the shard has unflushed writes.
     has_pending_writes: bool,
-    /// The journal's copies that the state machine was last told of.
+    /// The number of copies in the last [`Event::JournalCopies`].
     journal_copies: u32,
     /// The number of requests for a proof that [`run_proofs`] has yet to answer. The request that raises it from 0
     /// starts that task.
@@ -72,12 +74,12 @@ impl OpenShards {
     /// Reads a shard's writer epoch from the bucket. The event has 0 for a shard that was never opened, and `None`
     /// after a failure.
     pub(super) fn read_epoch(&self, shard: ShardId, request: u64) {
-        let offline = self.environment.offline.clone();
+        let offline_shards = self.environment.offline.clone();
         let bucket = self.bucket.clone();
         let handle = self.handle.clone();
         tokio::spawn(async move {
-            let reading = offline.attempt(shard, stored_epoch(&bucket, shard));
-            let epoch = match timeout(handle.bucket_timeout(), reading).await {
+            let epoch_request = offline_shards.attempt(shard, stored_epoch(&bucket, shard));
+            let epoch = match timeout(handle.bucket_timeout(), epoch_request).await {
                 Ok(Ok(epoch)) => Some(epoch.unwrap_or(0)),
                 // `attempt` has logged the damage.
                 Ok(Err(StoreError::Corrupt(_))) => None,
@@ -85,7 +87,7 @@ impl OpenShards {
                     tracing::warn!(shard, %error, "shard epoch not read");
                     None
                 }
-                Err(_) => {
+                Err(_elapsed) => {
                     tracing::warn!(shard, "shard epoch not read: the bucket did not answer in time");
                     None
                 }
@@ -102,31 +104,11 @@ impl OpenShards {
         if shard == CATALOG_SHARD {
             // Changes of the catalog are rare, and run one at a time. A long flush interval would save no requests, and would
             // slow down a series of changes, such as a `terraform apply`.
-            let interval = &mut environment.settings.flush_interval;
-            *interval = BucketSettings::default().flush_interval.min(*interval);
+            let default_interval = BucketSettings::default().flush_interval;
+            environment.settings.flush_interval = environment.settings.flush_interval.min(default_interval);
         }
 
-        let handle = self.handle.clone();
-        tokio::spawn(async move {
-            let offline = environment.offline.clone();
-            match offline.attempt(shard, Shard::open(&bucket, shard, Some(expected_epoch), environment)).await {
-                Ok(database) => {
-                    debug_assert!(database.epoch() as Epoch > expected_epoch, "opening a shard raises its epoch");
-                    // The preload uses the time in which the shard waits for the leases of its previous owner to expire.
-                    tokio::spawn(database.preload_state());
-                    handle.send(DriverInput::ShardOpened(database));
-                }
-                Err(error) => {
-                    match error {
-                        StoreError::NotOwner(_) => tracing::info!(shard, %error, "shard opened by another broker"),
-                        // `attempt` has logged the damage.
-                        StoreError::Corrupt(_) => {}
-                        _ => tracing::warn!(shard, %error, "shard not opened"),
-                    }
-                    handle.send_event(Event::ShardOpenFailed { shard });
-                }
-            }
-        });
+        tokio::spawn(open_and_report(bucket, shard, expected_epoch, environment, self.handle.clone()));
     }
 
     /// Registers an opened shard, starts a task that reports its failure, and returns the event for the state machine.
@@ -176,13 +158,15 @@ impl OpenShards {
         // `run_proofs` is busy, and answers this request with its next proof. If the current proof is slow, a listing of the
         // bucket runs beside it as a second proof.
         let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
-        if now.monotonic.since(entry.proof_began) >= interval_ms && !self.lacks_cpu {
+        let is_proof_slow = now.monotonic.since(entry.proof_began) >= interval_ms;
+        if is_proof_slow && !self.lacks_cpu {
             entry.proof_began = now.monotonic;
             tokio::spawn(prove_by_listing(entry.shard.clone(), epoch, now, self.bucket.clone(), self.handle.clone()));
         }
     }
 
-    /// Prepares the handover of a shard: flushes its memory, refuses new writes, and waits until the others are durable.
+    /// Prepares the handover of a shard: flushes its memory, refuses new writes, and waits until the accepted writes
+    /// are durable.
     pub(super) fn stop_writes(&self, shard: ShardId, epoch: Epoch) {
         let Some(database) = self.get(shard, epoch) else { return };
         let handle = self.handle.clone();
@@ -223,10 +207,11 @@ impl OpenShards {
     pub(super) fn pending_writes(&mut self, now: MonotonicTime) -> Vec<Event> {
         let mut events = Vec::new();
         for ((shard, epoch), entry) in &mut self.open {
-            // When the last write has become durable, one more event without an age says so.
             let age = entry.shard.undurable_age();
-            if age.is_some() || entry.has_pending_writes {
-                entry.has_pending_writes = age.is_some();
+            let had_pending_writes = entry.has_pending_writes;
+            entry.has_pending_writes = age.is_some();
+            // When the last write has become durable, one more event says so, in which `since` is `None`.
+            if entry.has_pending_writes || had_pending_writes {
                 let since = age.map(|age| now.before(age.as_millis() as u64));
                 events.push(Event::WritesPending { shard: *shard, epoch: *epoch, since });
             }
@@ -241,6 +226,34 @@ impl OpenShards {
     }
 }
 
+/// Opens a shard's database, and tells the driver the result.
+async fn open_and_report(
+    bucket: Bucket,
+    shard: ShardId,
+    expected_epoch: Epoch,
+    environment: ShardEnvironment,
+    handle: DriverHandle,
+) {
+    let offline_shards = environment.offline.clone();
+    match offline_shards.attempt(shard, Shard::open(&bucket, shard, Some(expected_epoch), environment)).await {
+        Ok(database) => {
+            debug_assert!(database.epoch() as Epoch > expected_epoch, "opening a shard raises its epoch");
+            // The preload uses the time in which the shard waits for the leases of its previous owner to expire.
+            tokio::spawn(database.preload_state());
+            handle.send(DriverInput::ShardOpened(database));
+        }
+        Err(error) => {
+            match error {
+                StoreError::NotOwner(_) => tracing::info!(shard, %error, "shard opened by another broker"),
+                // `attempt` has logged the damage.
+                StoreError::Corrupt(_) => {}
+                _ => tracing::warn!(shard, %error, "shard not opened"),
+            }
+            handle.send_event(Event::ShardOpenFailed { shard });
+        }
+    }
+}
+
 /// Runs one proof after the other, until no further one is requested.
 async fn run_proofs(
     database: Arc<Shard>,
@@ -251,6 +264,7 @@ async fn run_proofs(
 ) {
     let shard = database.number();
     loop {
+        // The proof of this round answers all requests that have arrived so far.
         let covered_requests = requested_proofs.load(Ordering::Acquire);
         tokio::time::sleep(PROOF_DELAY).await;
 
@@ -261,18 +275,20 @@ async fn run_proofs(
                 handle.send_event(Event::ShardFailed { shard, epoch });
                 return;
             }
-            // The lease from the controller or the next proof may still allow the broker to continue.
+            // This is no failure of the shard: the controller's lease or the next proof may still keep it in service.
             Err(error) => tracing::debug!(shard, %error, "shard ownership not proven"),
         }
 
         // Requests that arrived during this proof need one that begins after them.
-        let all_requests = requested_proofs.fetch_sub(covered_requests, Ordering::AcqRel);
-        if all_requests == covered_requests {
+        let count_before_subtraction = requested_proofs.fetch_sub(covered_requests, Ordering::AcqRel);
+        let has_new_requests = count_before_subtraction != covered_requests;
+        if !has_new_requests {
             return;
         }
     }
 }
 
+/// Runs one overlapping proof, and reports it if it succeeds.
 async fn prove_by_listing(
     database: Arc<Shard>,
     epoch: Epoch,

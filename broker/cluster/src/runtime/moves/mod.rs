@@ -35,7 +35,8 @@ pub(super) use self::owners::{OwnerSteps, ShardOwners};
 use crate::limits;
 use crate::rpc::{MoveBatch, MoveStep, StepResults};
 
-/// First and longest pause before a failed move is tried again. The partition may be sealed, and producers wait.
+/// The first and the longest pause before a failed move is tried again (ms). They are short, because the partition
+/// may be sealed already, in which case its producers are waiting.
 type Backoff = lockgate_common::Backoff<50, 500>;
 /// A failover is over within this time. A move that fails for longer gets a warning, which is repeated at this interval.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -43,12 +44,12 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// A partition and the number of its move.
 type MoveId = (PartitionId, u32);
 
-/// Has the owners of shards do the steps of moves.
+/// Sends a step of a batch to the owner of the shard that has to do it.
 pub(super) trait MoveSteps: Send + Sync + 'static {
     fn run(&self, step: MoveStep, batch: MoveBatch) -> BoxFuture<'_, anyhow::Result<StepResults>>;
 }
 
-/// Finishes the moves that the catalog has.
+/// Carries out the moves that the catalog lists as running.
 pub(super) struct Mover {
     pub(super) catalog: Arc<Catalog>,
     pub(super) membership: Arc<Membership>,
@@ -57,17 +58,32 @@ pub(super) struct Mover {
     pub(super) audit: Arc<AuditLog>,
 }
 
-/// What the batches of one controller share.
+/// The state that all batches of one controller share.
 struct Shared {
     /// Limits the number of batches that seal and import at the same time.
     turns: Semaphore,
-    /// Imported partitions whose placement is not stored yet. One catalog change takes those of all batches.
-    imported: Mutex<Vec<(MoveId, MoveOutcome)>>,
+    /// The moves whose placement is not stored yet, from all batches. The next change of the catalog stores them all.
+    imported: Mutex<Vec<ImportedMove>>,
     /// Moves whose placement is being stored. [`Mover::run`] logs them as soon as the catalog shows the placement, whereas
     /// the change itself returns only when the other brokers have it too.
     finishing: Mutex<BTreeMap<MoveId, FinishedMove>>,
 }
 
+/// A move whose partition the target shard has imported.
+struct ImportedMove {
+    id: MoveId,
+    outcome: MoveOutcome,
+}
+
+/// The progress of one attempt to finish a batch.
+struct Attempt {
+    /// The moves for which every step so far has succeeded.
+    batch: MoveBatch,
+    /// The reason why the first of the other moves has failed.
+    first_failure: Option<String>,
+}
+
+/// Whether the catalog has this very move in progress, and not a later move of the same partition.
 fn is_running(image: &CatalogImage, (id, number): &MoveId) -> bool {
     image.moves.running.get(id).is_some_and(|running| running.number == *number)
 }
@@ -98,12 +114,13 @@ impl Mover {
                         batches.push(self.finish_batch(batch, &shared));
                     }
                 }
+                // This arm drives the batches. A finished batch needs no further action.
                 Some(()) = batches.next() => {}
             }
         }
     }
 
-    /// Returns when none of the moves is in progress: they have finished, or their topics were deleted.
+    /// Repeats attempts until none of the batch's moves is in progress: they have finished, or their topics were deleted.
     async fn finish_batch(&self, mut batch: MoveBatch, shared: &Shared) {
         let mut backoff = Backoff::default();
         let mut warn_at = Instant::now() + WARNING_INTERVAL;
@@ -136,42 +153,40 @@ impl Mover {
         // An empty import tests whether the target is ready. If it is not, nothing is sealed, and the source keeps serving.
         self.steps.run(MoveStep::Import, MoveBatch { moves: Vec::new(), ..*batch }).await?;
 
-        let mut batch = batch.clone();
-        let mut failure = None;
-        let source_epoch = self.step(MoveStep::Seal, &mut batch, &mut failure).await?;
-        let target_epoch = self.step(MoveStep::Import, &mut batch, &mut failure).await?;
+        let mut attempt = Attempt { batch: batch.clone(), first_failure: None };
+        let source_epoch = self.step(MoveStep::Seal, &mut attempt).await?;
+        let target_epoch = self.step(MoveStep::Import, &mut attempt).await?;
         drop(permit);
 
-        let source = self.membership.leader(batch.source);
-        let target = self.membership.leader(batch.target);
+        let source_leader = self.membership.leader(batch.source);
+        let target_leader = self.membership.leader(batch.target);
         let outcome = MoveOutcome {
             // The higher epoch counts: the source may have been opened again since the seal, and the partition's next leader
             // epoch has to exceed all that clients have seen.
-            source_epoch: source.map_or(source_epoch, |leader| leader.epoch.max(source_epoch)),
+            source_epoch: source_leader.map_or(source_epoch, |leader| leader.epoch.max(source_epoch)),
             target_epoch,
-            from_broker: source.map(|leader| leader.id),
-            to_broker: target.map(|leader| leader.id),
+            from_broker: source_leader.map(|leader| leader.id),
+            to_broker: target_leader.map(|leader| leader.id),
         };
 
-        shared.imported.lock().extend(batch.moves.iter().map(|move_id| (*move_id, outcome)));
+        shared.imported.lock().extend(attempt.batch.moves.iter().map(|&id| ImportedMove { id, outcome }));
         self.store_placements(shared).await?;
-        match failure {
+        match attempt.first_failure {
             Some(reason) => Err(anyhow::anyhow!(reason)),
             None => Ok(()),
         }
     }
 
-    /// Runs a step, and returns the epoch of the shard that did it. Moves for which the step fails are removed from `batch`,
-    /// and the first reason is stored in `failure`.
-    async fn step(&self, step: MoveStep, batch: &mut MoveBatch, failure: &mut Option<String>) -> anyhow::Result<i32> {
-        let StepResults { epoch, results } = self.steps.run(step, batch.clone()).await?;
+    /// Runs a step, and returns the epoch of the shard that did it. Moves for which the step fails leave the attempt.
+    async fn step(&self, step: MoveStep, attempt: &mut Attempt) -> anyhow::Result<i32> {
+        let StepResults { epoch, results } = self.steps.run(step, attempt.batch.clone()).await?;
 
-        let attempted_moves = std::mem::take(&mut batch.moves);
+        let attempted_moves = std::mem::take(&mut attempt.batch.moves);
         for (move_id, result) in attempted_moves.into_iter().zip(results) {
             match result {
-                Ok(()) => batch.moves.push(move_id),
+                Ok(()) => attempt.batch.moves.push(move_id),
                 Err(reason) => {
-                    failure.get_or_insert(reason);
+                    attempt.first_failure.get_or_insert(reason);
                 }
             }
         }
@@ -185,9 +200,10 @@ impl Mover {
             let imported_moves = std::mem::take(&mut *shared.imported.lock());
 
             let mut finishing_moves = shared.finishing.lock();
-            for ((id, number), outcome) in imported_moves {
-                if let Some(finished_move) = plan.finish(id, number, outcome) {
-                    finishing_moves.insert((id, number), finished_move);
+            for ImportedMove { id, outcome } in imported_moves {
+                let (partition, move_number) = id;
+                if let Some(finished_move) = plan.finish(partition, move_number, outcome) {
+                    finishing_moves.insert(id, finished_move);
                 }
             }
             drop(finishing_moves);
@@ -219,7 +235,8 @@ impl Mover {
             to_broker,
             cause = moved.cause.as_str(),
             reason = moved.reason.as_str(),
-            // The start is from the clock of the broker that took the request, which may be ahead.
+            // `started_ms` is from the clock of the broker that took the request. If that clock is ahead, the
+            // difference can be negative.
             ms = finished_ms.saturating_sub(moved.started_ms).max(0),
             "partition moved"
         );
@@ -227,7 +244,9 @@ impl Mover {
     }
 }
 
-/// Groups the running moves that have no batch yet into new batches. `batched_moves` has those that do, and is updated.
+/// Groups the running moves that have no batch yet into new batches.
+///
+/// `batched_moves` is the set of moves that have a batch. The new moves are added to it, and ended ones are removed.
 fn new_batches(image: &CatalogImage, batched_moves: &mut HashSet<MoveId>) -> Vec<MoveBatch> {
     batched_moves.retain(|move_id| is_running(image, move_id));
 

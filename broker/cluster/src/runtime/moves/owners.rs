@@ -30,8 +30,8 @@ impl ShardOwners {
 impl RemoteShards for ShardOwners {
     fn call(&self, shard: u32, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         async move {
-            let answered = self.mesh.call_shard(&self.address(shard)?, shard, request).await;
-            answered.map_err(|error| StoreError::Rejected(error.to_string().into()))
+            let response = self.mesh.call_shard(&self.address(shard)?, shard, request).await;
+            response.map_err(|error| StoreError::Rejected(error.to_string().into()))
         }
         .boxed()
     }
@@ -44,6 +44,7 @@ impl RemoteShards for ShardOwners {
 /// Sends the steps of moves to other brokers, and does those of this broker's shards without a connection.
 pub(in crate::runtime) struct OwnerSteps {
     pub(in crate::runtime) owners: ShardOwners,
+    /// Does the steps for the shards that this broker owns.
     pub(in crate::runtime) own: Arc<dyn MoveHandler>,
 }
 
@@ -54,7 +55,8 @@ impl MoveSteps for OwnerSteps {
             if self.owners.has_lease(shard) {
                 return Ok(self.own.clone().step(step, batch).await?);
             }
-            Ok(self.owners.mesh.move_step(&self.owners.address(shard)?, step, &batch).await?)
+            let owner_address = self.owners.address(shard)?;
+            Ok(self.owners.mesh.move_step(&owner_address, step, &batch).await?)
         }
         .boxed()
     }

@@ -38,7 +38,7 @@ use crate::damage::reason;
 use crate::limits::{RESTORE_POINT_RETRY_TIME, RESTORE_POINT_TIMEOUT, RESTORE_POINTS};
 use crate::rpc::PeerMesh;
 
-/// Pause after a void attempt (ms). Random, because two brokers that try at once void each other.
+/// Pause after a void attempt (ms). It is random, because simultaneous attempts of two brokers make each other fail.
 const RETRY_PAUSE_MS: std::ops::Range<u64> = 500..1_500;
 /// How long a listing searches for damage, which is well within a client's timeout.
 const VERIFY_TIME: Duration = Duration::from_secs(10);
@@ -51,7 +51,8 @@ const NO_MANIFEST: u64 = 0;
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum PeerRequest {
-    /// Switches the shards' format, which waits for the bucket, and reveals dead brokers before any writer is held.
+    /// Switches the shards to the format with restore points. It is a step of its own, so that no writer is held while
+    /// the switch waits for the bucket, or while a dead broker fails to answer.
     Prepare,
     /// Holds the writers of the broker's shards for the point with this id.
     Hold(String),
@@ -82,6 +83,14 @@ enum Owner {
     Peer(Address),
 }
 
+/// How long a new point is kept.
+enum PointRetention {
+    /// The longest retention in the settings of any broker.
+    FromSettings,
+    /// The time that an operator has asked for.
+    Requested { ms: u64 },
+}
+
 pub(super) struct RestorePoints {
     pub(super) bucket: Bucket,
     pub(super) cluster: ClusterServices,
@@ -107,6 +116,7 @@ pub(super) struct State {
 
 /// The shards of this broker while their writers are held for a point. Dropping it lets them continue.
 struct HeldShards {
+    /// The id of the point.
     point: String,
     holds: Vec<ShardHold>,
 }
@@ -124,10 +134,15 @@ impl RestorePoints {
     pub(super) async fn respond(&self, request: BackupRequest) -> Result<Vec<RestorePointStatus>, ControlError> {
         match request {
             BackupRequest::Create { retention_ms } => {
+                let retention = match retention_ms {
+                    Some(ms) => PointRetention::Requested { ms },
+                    None => PointRetention::FromSettings,
+                };
                 let _creation_guard = self.state.creating.lock().await;
-                Ok(vec![self.create("manual", retention_ms).await?])
+                Ok(vec![self.create("manual", retention).await?])
             }
             BackupRequest::List => {
+                // If another listing is searching for damage, this one gets no time for the search.
                 let verify_guard = self.state.verifying.try_lock();
                 let verify_time = if verify_guard.is_ok() { VERIFY_TIME } else { Duration::ZERO };
                 self.points().list(verify_time).await.map_err(failed)
@@ -141,22 +156,21 @@ impl RestorePoints {
 
     /// Creates a point, and repeats void attempts for a limited time. The caller holds the lock `creating`.
     ///
-    /// `why` is stored as the point's reason. Without `retention_ms`, the longest retention of any broker's settings applies.
-    async fn create(&self, why: &str, retention_ms: Option<u64>) -> Result<RestorePointStatus, ControlError> {
-        if self.points().ids().await.map_err(failed)?.len() >= RESTORE_POINTS {
+    /// `why` is stored as the point's reason.
+    async fn create(&self, why: &str, retention: PointRetention) -> Result<RestorePointStatus, ControlError> {
+        let point_count = self.points().ids().await.map_err(failed)?.len();
+        if point_count >= RESTORE_POINTS {
             let reason = format!("restore point limit reached: the limit is {RESTORE_POINTS}; delete some first");
             return Err(ControlError { code: ResponseError::PolicyViolation, reason });
         }
-        if !self.points().trust_files().await.map_err(failed)?.contains_key(CA_KEY) {
+        let has_ca_key = self.points().trust_files().await.map_err(failed)?.contains_key(CA_KEY);
+        if !has_ca_key {
             let reason = format!("{CA_KEY} is missing in the bucket, and no broker can start without it; restore it");
             return Err(ControlError { code: ResponseError::UnknownServerError, reason });
         }
         self.cluster.require_feature(Feature::Backups).await?;
 
-        let settings = self.cluster.catalog.image().broker_settings.clone();
-        let default_ms = settings.longest(Retention::RestorePoints, self.settings.backup_retention_ms);
-        let retention_ms = i64::try_from(retention_ms.unwrap_or(default_ms)).unwrap_or(i64::MAX);
-
+        let retention_ms = self.retention_ms(retention);
         let began = Instant::now();
         loop {
             let error = match timeout(RESTORE_POINT_TIMEOUT, self.attempt(why, retention_ms)).await {
@@ -177,6 +191,18 @@ impl RestorePoints {
         }
     }
 
+    fn retention_ms(&self, retention: PointRetention) -> i64 {
+        let ms = match retention {
+            PointRetention::Requested { ms } => ms,
+            PointRetention::FromSettings => {
+                let image = self.cluster.catalog.image();
+                image.broker_settings.longest(Retention::RestorePoints, self.settings.backup_retention_ms)
+            }
+        };
+        i64::try_from(ms).unwrap_or(i64::MAX)
+    }
+
+    /// Makes one attempt to create a point: takes all owners through the three steps, and writes the point's record.
     async fn attempt(&self, why: &str, retention_ms: i64) -> Result<RestorePoint, StoreError> {
         let owners = self.owners()?;
         let points = self.points();
@@ -191,7 +217,8 @@ impl RestorePoints {
         hold_result?;
         let OwnedShards { shards: manifests, catalog_id, .. } = release_result?;
 
-        // The trust files have the first users' passwords, which have to match the catalog in the checkpoint.
+        // The trust files hold the passwords of the cluster's first users. If the files have changed since they were
+        // read above, they may not match the catalog in the checkpoint.
         if points.trust_files().await? != trust_files {
             return Err(void("a secret is being rotated"));
         }
@@ -242,21 +269,22 @@ impl RestorePoints {
             requests.push(self.ask(owner, &request));
         }
 
-        let mut all = OwnedShards::default();
+        let mut combined = OwnedShards::default();
         for answer in join_all(requests).await {
             let OwnedShards { shards, data_shards, catalog_id } = answer?;
-            all.catalog_id = all.catalog_id.or(catalog_id);
-            all.shards.extend(shards);
-            all.data_shards = all.data_shards.max(data_shards);
+            combined.catalog_id = combined.catalog_id.or(catalog_id);
+            combined.shards.extend(shards);
+            combined.data_shards = combined.data_shards.max(data_shards);
         }
 
-        // A cluster has shard 0 and at least one data shard.
-        for shard in 0..=all.data_shards.max(1) {
-            if !all.shards.contains_key(&shard) {
+        // Data shards are numbered from 1, and a cluster has at least one.
+        let last_shard = combined.data_shards.max(1);
+        for shard in CATALOG_SHARD..=last_shard {
+            if !combined.shards.contains_key(&shard) {
                 return Err(void(format_args!("shard {shard} has no owner")));
             }
         }
-        Ok(all)
+        Ok(combined)
     }
 
     async fn ask(&self, owner: &Owner, request: &PeerRequest) -> Result<OwnedShards, StoreError> {
@@ -279,17 +307,21 @@ impl RestorePoints {
     fn step(&self, request: PeerRequest) -> BoxFuture<'_, Result<OwnedShards, StoreError>> {
         Box::pin(async move {
             let own_shards = self.store.shards();
-            let mut manifests = BTreeMap::from_iter(own_shards.iter().map(|shard| (shard.number(), NO_MANIFEST)));
-            match request {
+            let manifests = match request {
                 PeerRequest::Prepare => {
                     try_join_all(own_shards.iter().map(|shard| shard.enable_format(Feature::Backups))).await?;
+                    without_manifests(&own_shards)
                 }
-                PeerRequest::Hold(point) => self.hold_writers(&own_shards, point).await?,
-                PeerRequest::Release(point) => manifests = self.release_writers(&point).await?,
+                PeerRequest::Hold(point) => {
+                    self.hold_writers(&own_shards, point).await?;
+                    without_manifests(&own_shards)
+                }
+                PeerRequest::Release(point) => self.release_writers(&point).await?,
                 PeerRequest::BeforeJoin(version) => {
-                    self.before_join(version).await.map_err(|error| void(error.reason))?
+                    self.before_join(version).await.map_err(|error| void(error.reason))?;
+                    without_manifests(&own_shards)
                 }
-            }
+            };
             self.step_answer(manifests)
         })
     }
@@ -326,7 +358,7 @@ impl RestorePoints {
         Ok(OwnedShards { shards, data_shards: catalog.image().data_shards, catalog_id })
     }
 
-    /// Creates a point if no broker has this version yet: a rollout begins.
+    /// Creates a point if the joining broker is the first one with its version, which means that a rollout begins.
     async fn before_join(&self, version: Version) -> Result<(), ControlError> {
         let mut last_rollout = self.state.creating.lock().await;
         let Some(cluster) = self.handle.describe(Arc::default()).await else { return Ok(()) };
@@ -340,11 +372,15 @@ impl RestorePoints {
             return Ok(());
         }
 
-        let retention_override_ms = None;
-        self.create("rollout", retention_override_ms).await?;
+        self.create("rollout", PointRetention::FromSettings).await?;
         *last_rollout = Some(version);
         Ok(())
     }
+}
+
+/// Lists the shards for the answer to a step that takes no checkpoint.
+fn without_manifests(shards: &[Arc<Shard>]) -> BTreeMap<u32, u64> {
+    shards.iter().map(|shard| (shard.number(), NO_MANIFEST)).collect()
 }
 
 /// Gives a new, empty catalog a random id, which becomes part of the origin of its restore points.
@@ -354,7 +390,8 @@ impl RestorePoints {
 pub(super) async fn identify_new_catalog(catalog: &Catalog) -> Result<(), CatalogError> {
     let change = catalog.change(|image| {
         let mut records = Vec::new();
-        if image.data_shards == 0 {
+        let is_new_catalog = image.data_shards == 0;
+        if is_new_catalog {
             let value = Some(Uuid::new_v4().to_string());
             records.push(CatalogRecord::BrokerConfig { name: CATALOG_ID.to_owned(), value });
         }
@@ -380,6 +417,7 @@ fn void(reason: impl std::fmt::Display) -> StoreError {
     StoreError::Rejected(reason.to_string().into())
 }
 
+/// Converts an error of the store into the error that the operator gets.
 fn failed(error: StoreError) -> ControlError {
     let is_refused = matches!(error, StoreError::Rejected(_));
     let code = if is_refused { ResponseError::InvalidRequest } else { ResponseError::UnknownServerError };

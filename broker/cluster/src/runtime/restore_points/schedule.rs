@@ -12,11 +12,11 @@ use lockgate_monitoring::metrics::ObservedRestorePoints;
 use lockgate_services::control::ControlError;
 use tokio::time::sleep;
 
-use super::{RETRY_PAUSE_MS, RestorePoints, failed};
+use super::{PointRetention, RETRY_PAUSE_MS, RestorePoints, failed};
 
 /// Pause of the schedule after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
-/// Pause in which a new controller can open the catalog, before the schedule looks again whether it has.
+/// The time that a new controller gets to open the catalog, before the schedule checks again whether it is open.
 const CATALOG_OPEN_PAUSE: Duration = Duration::from_millis(RETRY_PAUSE_MS.start);
 
 /// The metrics of the *usable* points: those that are kept and not damaged.
@@ -33,15 +33,14 @@ impl RestorePoints {
     /// While this broker is the controller, it creates the points that are due and deletes the expired ones.
     pub(in crate::runtime) async fn run(self: Arc<Self>) {
         let catalog = &self.cluster.catalog;
-        // Without a schedule, there is nothing to do until somebody creates a point, which switches the catalog's format.
+        // Without a schedule, there is nothing to do until the first point is created. The catalog shows that moment,
+        // because the creation switches its format.
         let is_scheduled = self.settings.backup_interval_ms > 0 || self.settings.backup_copy_max_age_ms > 0;
         _ = catalog.watch().wait_for(|_| is_scheduled || catalog.image().has_format(Feature::Backups)).await;
 
         loop {
             if !catalog.leads() {
-                *self.state.counted.lock() = None;
-                _ = self.handle.status().wait_for(|status| status.controller_epoch.is_some()).await;
-                sleep(CATALOG_OPEN_PAUSE).await;
+                self.wait_to_become_controller().await;
                 continue;
             }
 
@@ -56,6 +55,19 @@ impl RestorePoints {
             // The pause is limited, because points also expire while no new one is due.
             sleep(pause.min(Duration::from_millis(self.settings.garbage_age_ms))).await;
         }
+    }
+
+    /// Clears the metrics, which only the controller has, and waits until this broker is the controller.
+    async fn wait_to_become_controller(&self) {
+        *self.state.counted.lock() = None;
+        _ = self.handle.status().wait_for(|status| status.controller_epoch.is_some()).await;
+        sleep(CATALOG_OPEN_PAUSE).await;
+    }
+
+    /// The time since `time_ms`, or 0 if that is in the future.
+    fn age_seconds(&self, time_ms: i64) -> u64 {
+        let age_ms = self.clock.now_ms().saturating_sub(time_ms).max(0);
+        age_ms.unsigned_abs() / 1_000
     }
 
     /// Initializes the metrics in the first round of a new controller.
@@ -103,8 +115,7 @@ impl RestorePoints {
             return Ok(Duration::from_millis(interval_ms - age_ms));
         }
 
-        let retention_override_ms = None;
-        self.create("schedule", retention_override_ms).await?;
+        self.create("schedule", PointRetention::FromSettings).await?;
         Ok(Duration::ZERO)
     }
 
@@ -132,18 +143,18 @@ impl RestorePoints {
         Ok(creation_times_ms)
     }
 
+    /// Returns the values for the metrics. They are all 0 unless this broker is the controller.
     pub(in crate::runtime) fn observe(&self) -> ObservedRestorePoints {
         let UsablePoints { count, since_ms, copied_ms } = match *self.state.counted.lock() {
             Some(metrics) if self.cluster.catalog.leads() => metrics,
             _ => return ObservedRestorePoints::default(),
         };
 
-        let age_seconds = |time_ms: i64| self.clock.now_ms().saturating_sub(time_ms).max(0).unsigned_abs() / 1_000;
         let copy_max_age_seconds = self.settings.backup_copy_max_age_ms.div_ceil(1_000);
         ObservedRestorePoints {
             count,
-            age_seconds: age_seconds(since_ms),
-            copy_age_seconds: if copy_max_age_seconds > 0 { age_seconds(copied_ms) } else { 0 },
+            age_seconds: self.age_seconds(since_ms),
+            copy_age_seconds: if copy_max_age_seconds > 0 { self.age_seconds(copied_ms) } else { 0 },
             copy_max_age_seconds,
             interval_seconds: self.settings.backup_interval_ms / 1_000,
         }

@@ -3,8 +3,9 @@
 //! A *claim* says which shard of this broker has such a partition, and which move has put it there. The moves of a partition
 //! are numbered from 1, and 0 stands for its first place. So the claim with the higher *move number* is the newer one.
 //!
-//! Invariant: a coordinator's state is from one opening of its partition. When a partition moves between two shards of this
-//! broker, the target unloads the source's state before it opens the partition, and the source cannot unload the target's.
+//! Invariant: a coordinator never keeps state from an earlier opening of its partition. When a partition moves between
+//! two shards of this broker, the target shard's claim unloads the old state before the partition is opened again. From
+//! then on, late calls for the source shard no longer match the claim, and so cannot unload the new state.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -59,6 +60,11 @@ impl CoordinatorClaims {
         {
             claim.coordinator.unload_partition(id.index);
         }
+    }
+
+    /// Unloads the partition and ends the claim, if this shard has the claim, from whichever move.
+    pub(super) fn release_any(&self, id: PartitionId, shard: ShardId) {
+        self.release(id, shard, u32::MAX);
     }
 
     /// Unloads the partition and ends the claim, if this shard has the claim with a move number below `before_move`.

@@ -3,9 +3,12 @@
 //! After each change of the catalog, [`ShardServer::sync`] opens or reconfigures the assigned partitions, *releases* (closes
 //! without deleting) those that have moved, and deletes those of deleted topics. It is repeated until all of that succeeds.
 //!
-//! Invariants: only the deletion of its topic, after any grace period, deletes a partition. One that the catalog has in
-//! another shard is released, and its batches stay as a *loan*, which the new shard reads from here. A partition that has
-//! moved is never created.
+//! Invariants:
+//!
+//! - A partition is deleted only when its topic has been deleted, and any grace period is over.
+//! - A partition that the catalog assigns to another shard is only released. Its batches stay here as a *loan*, which
+//!   the new shard reads.
+//! - A partition that has ever moved is never created empty: it has to come from an import.
 
 mod coordinators;
 mod move_steps;
@@ -67,6 +70,7 @@ type Defaults = Arc<BTreeMap<String, String>>;
 /// pointers is enough.
 struct CatalogParts {
     topics: Arc<BTreeMap<TopicName, Arc<Topic>>>,
+    /// Deleted topics whose grace period is not over yet.
     retained: Arc<BTreeMap<Uuid, RetainedTopic>>,
     defaults: Defaults,
     moves: Arc<BTreeMap<PartitionId, PartitionMove>>,
@@ -89,12 +93,25 @@ struct ConfigSources {
     defaults: Defaults,
 }
 
+/// The outcome of opening one partition.
+struct OpeningOutcome {
+    id: PartitionId,
+    topic: Arc<Topic>,
+    result: Result<(), LogError>,
+}
+
+struct FailedOpening {
+    topic: Arc<Topic>,
+    partition: i32,
+    error: LogError,
+}
+
 /// The partitions that a shard's task has opened.
 #[derive(Default)]
 struct OpenPartitions {
     partitions: HashMap<PartitionId, ConfigSources>,
-    /// All partitions whose opening has started. A cancelled opening may have succeeded, so these are released as
-    /// well.
+    /// All partitions whose opening has started. A cancelled opening may have succeeded unnoticed, so this set, and
+    /// not `partitions`, says which partitions have to be released.
     started: HashSet<PartitionId>,
     /// The catalog's state for which all partitions are up to date.
     up_to_date_with: Option<CatalogParts>,
@@ -109,6 +126,7 @@ impl OpenPartitions {
         Arc::ptr_eq(&sources.topic, topic) && Arc::ptr_eq(&sources.defaults, &image.broker_configs)
     }
 
+    /// Whether nothing that partitions depend on has changed since the last complete sync.
     fn is_up_to_date(&self, image: &CatalogImage) -> bool {
         self.up_to_date_with.as_ref().is_some_and(|CatalogParts { topics, retained, defaults, moves }| {
             Arc::ptr_eq(topics, &image.topics)
@@ -132,7 +150,7 @@ impl ShardServer {
         let mut file_defaults = self.file_defaults.clone();
         file_defaults.mark_unchanged();
         let mut shard_failure = shard.failed();
-        let mut current_catalog = pin!(self.handle.wait_for_current_catalog());
+        let mut catalog_caught_up = pin!(self.handle.wait_for_current_catalog());
 
         loop {
             changes.mark_unchanged();
@@ -149,12 +167,12 @@ impl ShardServer {
             tokio::select! {
                 () = stop.cancelled() => break,
                 _ = shard_failure.wait_for(Option::is_some) => break,
-                () = &mut current_catalog, if !open_partitions.has_current_catalog => {
+                () = &mut catalog_caught_up, if !open_partitions.has_current_catalog => {
                     open_partitions.has_current_catalog = true;
                     self.warn_of_unknown_partitions(&shard);
                 }
                 Ok(()) = file_defaults.changed() => {
-                    // All partitions are configured again.
+                    // Forgetting how the partitions were configured makes the next sync configure all of them again.
                     open_partitions.partitions.clear();
                     open_partitions.up_to_date_with = None;
                 }
@@ -192,9 +210,8 @@ impl ShardServer {
 
     /// Releases partitions of a shard. It leaves alone those that another shard of this broker has opened since.
     fn release(&self, shard: &Shard, ids: &[PartitionId]) {
-        let any_move_number = u32::MAX;
         for id in ids {
-            self.coordinators.release(*id, shard.number(), any_move_number);
+            self.coordinators.release_any(*id, shard.number());
         }
         self.logs.release_from(shard, ids);
     }
@@ -220,11 +237,7 @@ impl ShardServer {
 
         let assigned_partitions = image.partitions_of_shard(shard.number());
         if let Some(journal) = journal {
-            // Partitions that are moving here count too, so that the journal is ready when they arrive.
-            let incoming_moves = image.moves.running.values().filter(|running_move| running_move.to == shard.number());
-            let incoming_topics = incoming_moves.filter_map(|running_move| image.stored_topic(running_move.topic));
-            let mut topics = assigned_partitions.iter().map(|(_, topic)| *topic).chain(incoming_topics);
-            journal.set_needed(topics.any(|topic| is_journaled(&self.config, topic)));
+            journal.set_needed(self.needs_journal(shard, &image, &assigned_partitions));
         }
 
         let assigned_ids: HashSet<_> = assigned_partitions.iter().map(|(id, _)| *id).collect();
@@ -237,6 +250,20 @@ impl ShardServer {
         is_complete
     }
 
+    /// Whether any partition of the shard is acknowledged by the journal.
+    fn needs_journal(
+        &self,
+        shard: &Shard,
+        image: &CatalogImage,
+        assigned_partitions: &[(PartitionId, &Arc<Topic>)],
+    ) -> bool {
+        // Partitions that are moving here count too, so that the journal is ready when they arrive.
+        let incoming_moves = image.moves.running.values().filter(|running_move| running_move.to == shard.number());
+        let incoming_topics = incoming_moves.filter_map(|running_move| image.stored_topic(running_move.topic));
+        let mut topics = assigned_partitions.iter().map(|(_, topic)| *topic).chain(incoming_topics);
+        topics.any(|topic| is_journaled(&self.config, topic))
+    }
+
     /// Creates, opens and reconfigures partitions. Returns false if something has to be repeated.
     async fn open(
         &self,
@@ -245,6 +272,7 @@ impl ShardServer {
         mut partitions: Vec<(PartitionId, &Arc<Topic>)>,
         open_partitions: &mut OpenPartitions,
     ) -> bool {
+        // There is nothing to do for partitions that are up to date, or that have left the shard.
         partitions
             .retain(|(id, topic)| !open_partitions.is_configured(*id, topic, image) && !shard.has_moved_away(*id));
 
@@ -282,7 +310,7 @@ impl ShardServer {
             let Some(placement) = image.placement(id) else { continue };
             openings.push(async move {
                 let result = self.open_one(shard, id, &topic, config, placement).await;
-                (id, topic, result)
+                OpeningOutcome { id, topic, result }
             });
         }
         let mut outcomes = stream::iter(openings).buffer_unordered(PARTITIONS_SHARING_A_FLUSH);
@@ -290,7 +318,7 @@ impl ShardServer {
         let mut is_complete = true;
         let mut first_failure = None;
         let mut failure_count = 0;
-        while let Some((id, topic, result)) = outcomes.next().await {
+        while let Some(OpeningOutcome { id, topic, result }) = outcomes.next().await {
             match result {
                 Ok(()) => {
                     let sources = ConfigSources { topic, defaults: image.broker_configs.clone() };
@@ -299,15 +327,17 @@ impl ShardServer {
                 // The partition is moving to another shard, so this failure is expected and is not logged.
                 Err(LogError::NotLeader) if self.has_left(id, image) => is_complete = false,
                 Err(error) => {
-                    first_failure.get_or_insert((topic, id.index, error));
+                    is_complete = false;
+                    first_failure.get_or_insert(FailedOpening { topic, partition: id.index, error });
                     failure_count += 1;
                 }
             }
         }
 
         // Only the first failure is logged, because the others usually have the same cause.
-        let Some((topic, partition, error)) = first_failure else { return is_complete };
-        if !shard.is_ending() {
+        if let Some(FailedOpening { topic, partition, error }) = first_failure
+            && !shard.is_ending()
+        {
             tracing::warn!(
                 topic = %topic.name.as_str(),
                 partition,
@@ -316,9 +346,10 @@ impl ShardServer {
                 "partition not opened, retrying"
             );
         }
-        false
+        is_complete
     }
 
+    /// Opens or reconfigures one partition, and loads its coordinator if it has one.
     async fn open_one(
         &self,
         shard: &Arc<Shard>,
@@ -340,8 +371,8 @@ impl ShardServer {
 
     /// Whether a partition is leaving the place that it has in `image`, or has left it.
     fn has_left(&self, id: PartitionId, image: &CatalogImage) -> bool {
-        let newest = self.catalog.image();
-        newest.moves.running.contains_key(&id) || newest.placement(id) != image.placement(id)
+        let newest_image = self.catalog.image();
+        newest_image.moves.running.contains_key(&id) || newest_image.placement(id) != image.placement(id)
     }
 
     /// Releases the partitions that have moved, and deletes those of deleted topics. Returns false if something has to be
@@ -354,6 +385,7 @@ impl ShardServer {
         open_partitions: &mut OpenPartitions,
     ) -> bool {
         let unassigned_ids = open_partitions.started.difference(assigned_ids).copied();
+        // If the topic of an unassigned partition still exists, the partition is in another shard.
         let (moved_ids, deleted_ids): (Vec<_>, Vec<_>) =
             unassigned_ids.partition(|id| image.stored_topic(id.topic).is_some());
         self.release(shard, &moved_ids);
@@ -371,8 +403,10 @@ impl ShardServer {
         has_deleted_all
     }
 
-    /// Deletes what the shard has of these partitions if their topics are known to be deleted: loans, imports, and partitions
-    /// whose topic was deleted while the shard had no owner. Returns false if that has to be repeated.
+    /// Deletes those of `ids` whose topics the catalog lists as deleted. Returns false if that has to be repeated.
+    ///
+    /// This covers data that is stored but not open: loans, imports, and partitions whose topic was deleted while the
+    /// shard had no owner.
     async fn delete_leftovers(&self, shard: &Shard, image: &CatalogImage, mut ids: Vec<PartitionId>) -> bool {
         ids.retain(|id| image.stored_topic(id.topic).is_none() && image.deleted_topics.contains(&id.topic));
         let has_deleted_all = self.delete(shard, &ids).await;
@@ -424,8 +458,8 @@ impl ShardServer {
     }
 
     fn log_config(&self, topic: &Topic) -> Arc<LogConfig> {
-        // A default that is removed from the config files is remembered in the catalog. The image is read after the files'
-        // defaults, so that one of the two has it.
+        // When a default is removed from the config files, the catalog remembers it. If the image were read first, a
+        // default that is removed between these two reads would be missing in both.
         let file_defaults = self.file_defaults.borrow();
         let image = self.catalog.image();
         let defaults = image.config_defaults(&self.config.topic_defaults);

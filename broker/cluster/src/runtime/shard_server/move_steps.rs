@@ -69,30 +69,38 @@ impl ShardServer {
         if confirmed_shards.is_empty() { Err(not_served(number)) } else { Ok(shard) }
     }
 
-    /// Seals or imports a batch. The results are about the bucket, so they stay true if the lease ends meanwhile.
-    async fn run_step(&self, step: MoveStep, batch: MoveBatch) -> Result<StepResults, StoreError> {
+    /// Waits a limited time until this broker's catalog has reached `version`.
+    async fn wait_for_catalog(&self, version: u64) -> Result<(), StoreError> {
         let mut versions = self.catalog.watch();
-        let catching_up = async { versions.wait_for(|version| *version >= batch.catalog_version).await.is_ok() };
-        let has_caught_up = timeout(limits::MOVE_STEP_TIMEOUT, catching_up).await.unwrap_or(false);
-        if !has_caught_up {
-            return Err(StoreError::Rejected("this broker's catalog does not have the move yet".into()));
+        let version_reached = versions.wait_for(|own_version| *own_version >= version);
+        match timeout(limits::MOVE_STEP_TIMEOUT, version_reached).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(StoreError::Rejected("this broker's catalog does not have the move yet".into())),
         }
+    }
 
+    /// Seals or imports a batch. The lease is not checked again afterwards: the results describe data in the bucket,
+    /// so they stay true if the lease ends meanwhile.
+    async fn run_step(&self, step: MoveStep, batch: MoveBatch) -> Result<StepResults, StoreError> {
+        self.wait_for_catalog(batch.catalog_version).await?;
         let shard = self.leased_shard(step.shard(&batch)).await?;
         let image = self.catalog.image();
-        let lookups: Vec<_> = batch.moves.iter().map(|move_id| in_progress(&image, &batch, *move_id)).collect();
-        let moves: Vec<_> = lookups.iter().flatten().copied().collect();
+
+        // This list has an entry for each move of the batch, which is `None` if the move is not in progress.
+        let requested_moves: Vec<_> = batch.moves.iter().map(|move_id| in_progress(&image, &batch, *move_id)).collect();
+        let running_moves: Vec<_> = requested_moves.iter().flatten().copied().collect();
         let step_results = match step {
-            _ if moves.is_empty() => Vec::new(),
-            MoveStep::Seal => self.seal(&shard, &moves).await,
-            MoveStep::Import => self.import(&shard, &moves).await,
+            _ if running_moves.is_empty() => Vec::new(),
+            MoveStep::Seal => self.seal(&shard, &running_moves).await,
+            MoveStep::Import => self.import(&shard, &running_moves).await,
         };
 
         // The answer needs a result for each move of the batch, but `step_results` covers only those in progress.
         let mut step_results = step_results.into_iter();
-        let mut results = Vec::with_capacity(lookups.len());
-        for running_move in &lookups {
-            let outcome = if running_move.is_some() { step_results.next() } else { None };
+        let mut results = Vec::with_capacity(requested_moves.len());
+        for requested_move in &requested_moves {
+            let is_running = requested_move.is_some();
+            let outcome = if is_running { step_results.next() } else { None };
             results.push(match outcome {
                 Some(result) => result.map_err(|error| error.to_string()),
                 None => Err("the move is not in progress".to_owned()),
@@ -102,8 +110,8 @@ impl ShardServer {
     }
 
     async fn seal(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
-        // Coordinators are unloaded first. Otherwise they would take the appends that a sealed partition refuses for a
-        // failure, and would load it again.
+        // Coordinators are unloaded first. A sealed partition refuses appends, and a coordinator whose append fails
+        // would load the partition again.
         for &PartitionMove { id, number, .. } in moves {
             let previous_move = number - 1;
             self.coordinators.unload(id, previous_move);
@@ -124,7 +132,8 @@ impl ShardServer {
 
     async fn import(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
         let results = shard.import(moves).await;
-        // If a topic was deleted during the import, the shard's task may have missed the imported partitions.
+        // If a topic was deleted during the import, the shard's task may have missed the imported partitions, so they
+        // are deleted here.
         let imported_ids = moves.iter().map(|partition_move| partition_move.id).collect();
         self.delete_leftovers(shard, &self.catalog.image(), imported_ids).await;
         results
