@@ -32,15 +32,15 @@ impl CatalogImage {
             })
             .collect();
 
-        let mut chosen = Vec::new();
+        let mut chosen_shards = Vec::new();
         for _ in 0..count {
             let Some(mut best) = candidates.pop_first() else { break };
-            chosen.push(best.shard);
+            chosen_shards.push(best.shard);
             best.partitions_of_topic += 1;
             best.all_partitions += 1;
             candidates.insert(best);
         }
-        chosen
+        chosen_shards
     }
 }
 

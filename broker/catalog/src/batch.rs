@@ -1,4 +1,5 @@
-//! A batch of catalog records that apply together. The log and the feed have the same encoding.
+//! A batch of catalog records that apply together. Each record is encoded as JSON, both in the catalog's log and in
+//! the updates that other brokers get.
 
 use bytes::Bytes;
 use serde::Deserialize;

@@ -167,6 +167,7 @@ impl BrokerSettings {
 
     /// Whether any broker holds this feature back with `hold_features`. That has no effect on a feature that is active already.
     pub fn holds(&self, feature: Feature) -> bool {
+        // A report has the key only if the setting differs from its default, which is to hold nothing back.
         self.awaits_finalization(feature)
             && self.reports.values().any(|report| report.values.contains_key("hold_features"))
     }
@@ -179,8 +180,9 @@ impl BrokerSettings {
         for setting in settings {
             let mut brokers_by_value: BTreeMap<_, Vec<_>> = BTreeMap::new();
             for (address, report) in &self.reports {
-                let absence = if is_present(report.incarnation) { "" } else { " (absent)" };
-                brokers_by_value.entry(report.values.get(setting)).or_default().push(format!("{address}{absence}"));
+                let suffix = if is_present(report.incarnation) { "" } else { " (absent)" };
+                let value = report.values.get(setting);
+                brokers_by_value.entry(value).or_default().push(format!("{address}{suffix}"));
             }
             let all_brokers_agree = brokers_by_value.len() == 1;
             if all_brokers_agree {

@@ -19,9 +19,9 @@ use super::leader::{CatalogLeader, CommitError};
 use super::replication::{CatalogProposal, ControllerClient, ProposeError};
 use super::{Catalog, CatalogError, CatalogImage, CatalogRecord, ChangeError};
 
-/// Maximum duration of a change in a cluster. Clients wait for 30 s, some of them less.
+/// Maximum duration of a change in a cluster. It has to be below the timeout of clients, which is 30 s or less.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a change waits for a controller. Most failovers take less; 15 s is the maximum.
+/// How long a change waits for a controller. Most failovers are over by then, although one can take up to 15 s.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(12);
 /// Interval between attempts while there is no controller.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,8 +29,37 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// interrupted.
 const NEWER_IMAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Decides on a change. It returns the records to write, or `Err(())` for a refusal, whose reason [`Catalog::change`] keeps.
-type Decide<'a> = &'a mut (dyn FnMut(&CatalogImage) -> Result<Vec<CatalogRecord>, ()> + Send);
+/// A decision has refused the change. The reason stays in the [`Decider`], because its type is the caller's.
+struct Refusal;
+
+/// Decides on a change: returns the records to write, or refuses the change.
+type Decide<'a> = &'a mut (dyn FnMut(&CatalogImage) -> Result<Vec<CatalogRecord>, Refusal> + Send);
+
+/// Wraps the caller's function, and keeps the parts of its result that have the caller's types. So the code that
+/// stores a change need not be generic.
+struct Decider<F, T, E> {
+    decide: F,
+    /// The caller's answer, or its reason for a refusal. It is `None` before the first decision.
+    last_decision: Option<Result<T, E>>,
+}
+
+impl<F, T, E> Decider<F, T, E>
+where
+    F: FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E>,
+{
+    fn decide_and_remember(&mut self, image: &CatalogImage) -> Result<Vec<CatalogRecord>, Refusal> {
+        match (self.decide)(image) {
+            Ok((records, answer)) => {
+                self.last_decision = Some(Ok(answer));
+                Ok(records)
+            }
+            Err(reason) => {
+                self.last_decision = Some(Err(reason));
+                Err(Refusal)
+            }
+        }
+    }
+}
 
 impl Catalog {
     /// Decides on a change by the newest image, and stores it. `decide` returns the records to write and the result of
@@ -39,29 +68,22 @@ impl Catalog {
     /// When this returns, the change is durable, in this broker's image, and applied by all brokers with a valid lease.
     pub async fn change<T: Send, E: Send>(
         &self,
-        mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,
+        decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,
     ) -> Result<T, ChangeError<E>> {
-        // `store_change` is not generic, so the result or the refusal of the last decision is kept here.
-        let mut last_decision = None;
-        let mut decide_records = |image: &CatalogImage| match decide(image) {
-            Ok((records, answer)) => {
-                last_decision = Some(Ok(answer));
-                Ok(records)
-            }
-            Err(refusal) => {
-                last_decision = Some(Err(refusal));
-                Err(())
-            }
-        };
+        let mut decider = Decider { decide, last_decision: None };
+        let outcome = self.store_change(&mut |image: &CatalogImage| decider.decide_and_remember(image)).await;
 
-        if let Err(ChangeError::Catalog(error)) = self.store_change(&mut decide_records).await {
-            return Err(ChangeError::Catalog(error));
+        match outcome {
+            Err(ChangeError::Catalog(error)) => Err(ChangeError::Catalog(error)),
+            Ok(()) | Err(ChangeError::Refused(Refusal)) => {
+                let decision = decider.last_decision.expect("a change is decided before it is stored or refused");
+                decision.map_err(ChangeError::Refused)
+            }
         }
-        last_decision.expect("a change is decided before it is stored or refused").map_err(ChangeError::Refused)
     }
 
     /// Runs the attempts of a change. It is boxed and not generic, so that it is compiled once for all changes.
-    fn store_change<'a>(&'a self, decide: Decide<'a>) -> BoxFuture<'a, Result<(), ChangeError<()>>> {
+    fn store_change<'a>(&'a self, decide: Decide<'a>) -> BoxFuture<'a, Result<(), ChangeError<Refusal>>> {
         Box::pin(async move {
             let Some(controller) = &self.controller else {
                 return self.change_as_single_broker(decide).await;
@@ -75,11 +97,11 @@ impl Catalog {
     }
 
     /// Makes the change on a single broker, which leads its own catalog until the catalog is closed.
-    async fn change_as_single_broker(&self, decide: Decide<'_>) -> Result<(), ChangeError<()>> {
+    async fn change_as_single_broker(&self, decide: Decide<'_>) -> Result<(), ChangeError<Refusal>> {
         let closed_error = || ChangeError::Catalog(CatalogError::NoController("the catalog is closed".to_owned()));
         let leader = self.leader().ok_or_else(closed_error)?;
         self.change_as_leader(&leader, decide).await.map_err(|error| match error {
-            CommitError::Refused(reason) => ChangeError::Refused(reason),
+            CommitError::Refused(Refusal) => ChangeError::Refused(Refusal),
             CommitError::NotLeader => closed_error(),
             CommitError::Catalog(error) => ChangeError::Catalog(error),
         })
@@ -90,7 +112,7 @@ impl Catalog {
         &self,
         controller: &dyn ControllerClient,
         decide: Decide<'_>,
-    ) -> Result<(), ChangeError<()>> {
+    ) -> Result<(), ChangeError<Refusal>> {
         let deadline = Instant::now() + CONTROLLER_TIMEOUT;
         loop {
             let attempt = match self.leader() {
@@ -111,7 +133,7 @@ impl Catalog {
     }
 
     /// Makes the change as the catalog's leader.
-    async fn change_as_leader(&self, leader: &CatalogLeader, decide: Decide<'_>) -> Result<(), CommitError<()>> {
+    async fn change_as_leader(&self, leader: &CatalogLeader, decide: Decide<'_>) -> Result<(), CommitError<Refusal>> {
         let decide_batch = |image: &CatalogImage| {
             let records = decide(image).map_err(CommitError::Refused)?;
             CatalogBatch::encode(records).map_err(CommitError::Catalog)
@@ -136,7 +158,7 @@ impl Catalog {
             }
 
             let image = self.image();
-            let records = decide(&image).map_err(|reason| AttemptError::Final(ChangeError::Refused(reason)))?;
+            let records = decide(&image).map_err(|refusal| AttemptError::Final(ChangeError::Refused(refusal)))?;
             let batch = CatalogBatch::encode(records).map_err(AttemptError::catalog)?;
             if batch.is_empty() {
                 return Ok(());
@@ -186,7 +208,7 @@ impl Catalog {
 /// Why an attempt to make a change failed.
 enum AttemptError {
     /// The change fails with this error, and is not retried.
-    Final(ChangeError<()>),
+    Final(ChangeError<Refusal>),
     /// Nothing was changed. The change is retried.
     NoController(String),
 }
@@ -197,10 +219,10 @@ impl AttemptError {
     }
 }
 
-impl From<CommitError<()>> for AttemptError {
-    fn from(error: CommitError<()>) -> Self {
+impl From<CommitError<Refusal>> for AttemptError {
+    fn from(error: CommitError<Refusal>) -> Self {
         match error {
-            CommitError::Refused(reason) => Self::Final(ChangeError::Refused(reason)),
+            CommitError::Refused(Refusal) => Self::Final(ChangeError::Refused(Refusal)),
             CommitError::NotLeader => Self::NoController("this broker has just stopped leading the catalog".to_owned()),
             CommitError::Catalog(error) => Self::catalog(error),
         }

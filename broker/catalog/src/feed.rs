@@ -20,30 +20,42 @@ use super::leader::CatalogLeader;
 use super::replication::CatalogUpdate;
 use super::{Catalog, CatalogError, CatalogImage};
 
-/// Maximum number of changes that are kept for followers, and of their bytes.
+/// The maximum number of changes in the history.
 const KEPT_UPDATES: usize = 1_000;
+/// The maximum size of the records in the history.
 const KEPT_BYTES: usize = 4 << 20;
 
 /// The newest changes, oldest first and without gaps.
 #[derive(Default)]
 pub(super) struct UpdateHistory {
-    /// Each change with its base: the version of the image that it applies to.
-    updates: VecDeque<(u64, CatalogUpdate)>,
+    updates: VecDeque<HistoryEntry>,
     /// The size of the records of all `updates`.
     bytes: usize,
 }
 
+struct HistoryEntry {
+    /// The version of the image that the update applies to.
+    base: u64,
+    update: CatalogUpdate,
+}
+
 impl UpdateHistory {
+    /// Adds the change from `base` to `version`, and drops the oldest changes if the history gets too large.
     pub(super) fn push(&mut self, base: u64, version: u64, records: Vec<Bytes>) {
         self.bytes += size(&records);
-        self.updates.push_back((base, CatalogUpdate { base: Some(base), version, records }));
+        let update = CatalogUpdate { base: Some(base), version, records };
+        self.updates.push_back(HistoryEntry { base, update });
 
         // The newest change is always kept, even if it is larger than the limit.
-        while self.updates.len() > 1 && (self.updates.len() > KEPT_UPDATES || self.bytes > KEPT_BYTES) {
-            if let Some((_, oldest)) = self.updates.pop_front() {
-                self.bytes -= size(&oldest.records);
+        while self.updates.len() > 1 && self.exceeds_limits() {
+            if let Some(oldest) = self.updates.pop_front() {
+                self.bytes -= size(&oldest.update.records);
             }
         }
+    }
+
+    fn exceeds_limits(&self) -> bool {
+        self.updates.len() > KEPT_UPDATES || self.bytes > KEPT_BYTES
     }
 
     /// Removes all changes. The leader does so after it has reread its log, because the history may then have a gap.
@@ -53,8 +65,8 @@ impl UpdateHistory {
 
     /// The change that begins at this version.
     fn update_after(&self, version: u64) -> Option<&CatalogUpdate> {
-        let index = self.updates.binary_search_by_key(&version, |(base, _)| *base).ok()?;
-        self.updates.get(index).map(|(_, update)| update)
+        let index = self.updates.binary_search_by_key(&version, |entry| entry.base).ok()?;
+        self.updates.get(index).map(|entry| &entry.update)
     }
 }
 
@@ -62,7 +74,7 @@ fn size(records: &[Bytes]) -> usize {
     records.iter().map(Bytes::len).sum()
 }
 
-/// What a follower gets next.
+/// The next update for a follower.
 enum NextUpdate {
     Change(CatalogUpdate),
     Snapshot(Arc<CatalogImage>),
@@ -89,7 +101,7 @@ impl FeedFollower {
             }
 
             // Mark the current version as seen before reading the image, so that the wait below misses no later version.
-            self.versions.borrow_and_update();
+            self.versions.mark_unchanged();
             let update = match self.next_update() {
                 NextUpdate::Change(update) => update,
                 NextUpdate::Snapshot(image) => snapshot_update(&image)?,
@@ -134,6 +146,15 @@ fn snapshot_update(image: &CatalogImage) -> Option<CatalogUpdate> {
     }
 }
 
+/// The error for an update from `base` to `version` that does not continue at this broker's version.
+fn out_of_order_error(base: Option<u64>, version: u64, local_version: u64) -> CatalogError {
+    let start = match base {
+        Some(base) => format!("version {base}"),
+        None => "nothing".to_owned(),
+    };
+    CatalogError::Feed(format!("it leads from {start} to {version}, but the local version is {local_version}"))
+}
+
 impl Catalog {
     /// Streams the changes after `follower_version`. If that version is 0 or older than the history, the stream begins with a
     /// snapshot. It ends when this broker stops leading.
@@ -175,12 +196,7 @@ impl Catalog {
             // An update without a base is a snapshot, which replaces the image.
             None if version >= current.version => CatalogImage::default(),
             Some(base) if base == current.version => CatalogImage::clone(&current),
-            _ => {
-                let base = base.map_or_else(|| "nothing".to_owned(), |base| format!("version {base}"));
-                let message =
-                    format!("it leads from {base} to {version}, but the local version is {}", current.version);
-                return Err(CatalogError::Feed(message));
-            }
+            _ => return Err(out_of_order_error(base, version, current.version)),
         };
 
         batch.apply(&mut image);

@@ -51,11 +51,10 @@ impl CatalogImage {
 
     /// The records that rebuild the format and the requests.
     pub(crate) fn format_snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
-        let is_requested = true;
         let requests = self
             .requested_features
             .iter()
-            .filter_map(move |feature| CatalogRecord::request_for(*feature, is_requested));
+            .filter_map(|feature| CatalogRecord::request_for(*feature, /* is_requested */ true));
         self.stored_features().filter_map(CatalogRecord::format_of).chain(requests)
     }
 }

@@ -369,9 +369,8 @@ pub fn validate_streams_defaults(
     image: &CatalogImage,
     session_timeouts: RangeInclusive<u64>,
 ) -> Result<(), String> {
-    let no_group_configs = None;
-    let new_defaults = StreamsConfig::new(no_group_configs, new_broker_configs).times;
-    let old_defaults = StreamsConfig::new(no_group_configs, &image.broker_configs).times;
+    let new_defaults = StreamsConfig::defaults(new_broker_configs).times;
+    let old_defaults = StreamsConfig::defaults(&image.broker_configs).times;
     if new_defaults == old_defaults {
         return Ok(());
     }

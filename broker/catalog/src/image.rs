@@ -29,7 +29,7 @@ use super::schema_ids::{self, SchemaIds};
 use super::topic_config::TopicDefaults;
 use crate::limits;
 
-/// A topic as it was created and changed.
+/// A topic with its current partitions and configs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
     pub id: Uuid,
@@ -80,7 +80,7 @@ impl std::fmt::Debug for ScramCredential {
 /// A user's credentials by mechanism.
 pub type UserCredentials = BTreeMap<ScramMechanism, ScramCredential>;
 
-/// All ACLs. A change copies the set but not the ACLs.
+/// All ACLs. Each is in an `Arc`, so that a change of the set copies only pointers.
 pub type Acls = BTreeSet<Arc<AclBinding>>;
 
 /// The state of the catalog at one version. Versions share their maps; a change copies only the maps that it modifies.
@@ -201,6 +201,7 @@ impl CatalogImage {
         }
     }
 
+    /// Adds a new topic, replaces a changed one, or restores a retained one.
     fn insert_topic(&mut self, topic: &Topic) {
         Arc::make_mut(&mut self.topic_names).insert(topic.id, topic.name.clone());
         let topic = Arc::new(self.moves.with_current_shards(topic));
@@ -231,7 +232,7 @@ impl CatalogImage {
         self.forget_former_names(id);
 
         let shards_may_have_records = match deleted_topic {
-            // A topic without shards is that of a single broker, which deletes the records together with the topic.
+            // Only a single broker has topics without shards, and it deletes the records together with the topic.
             Some(topic) => !topic.shards.is_empty(),
             // A snapshot stores each entry of `deleted_topics` as the deletion of an unknown topic, so list the id again.
             None => true,
@@ -299,10 +300,10 @@ impl CatalogImage {
     }
 
     fn remember_deleted(&mut self, id: Uuid) {
-        let deleted = Arc::make_mut(&mut self.deleted_topics);
-        deleted.push_back(id);
-        if deleted.len() > limits::DELETED_TOPICS {
-            deleted.pop_front();
+        let deleted_ids = Arc::make_mut(&mut self.deleted_topics);
+        deleted_ids.push_back(id);
+        if deleted_ids.len() > limits::DELETED_TOPICS {
+            deleted_ids.pop_front();
         }
     }
 

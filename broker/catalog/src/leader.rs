@@ -29,7 +29,8 @@ pub(super) struct CatalogLeader {
     writer: tokio::sync::Mutex<CatalogLogWriter>,
     /// Waits until the other brokers have applied a version.
     barrier: Arc<dyn VersionBarrier>,
-    /// The newest changes, for followers. The lock is held while an image is published, so that both always match.
+    /// The newest changes, for followers. The lock is held while an image is published, so that the history always
+    /// ends at the version of the image.
     pub(super) history: Mutex<UpdateHistory>,
     /// This token is cancelled when the broker stops leading.
     pub(super) stop: CancellationToken,
@@ -37,7 +38,7 @@ pub(super) struct CatalogLeader {
 
 /// Why the leader did not commit a change.
 pub(super) enum CommitError<E> {
-    /// The change's own check refused it.
+    /// The function that decides on the change has refused it.
     Refused(E),
     /// This broker does not lead any more. Nothing was written.
     NotLeader,
@@ -116,8 +117,10 @@ impl Catalog {
         self.role.lock().leader.clone()
     }
 
-    /// Commits a change that another broker decided on, and returns its version. It runs in its own task: if the caller
-    /// stopped waiting after the write, the records would be in the log but in no image.
+    /// Commits a change that another broker decided on, and returns its version.
+    ///
+    /// The commit runs in its own task, so that the caller cannot cancel it. A cancellation after the append would leave
+    /// the records in the log, but in no image.
     ///
     /// # Errors
     ///
@@ -165,15 +168,27 @@ impl Catalog {
             return Ok(current_image.version);
         }
 
-        let mut next_image = CatalogImage::clone(&current_image);
-        batch.apply(&mut next_image);
-        let append = writer.append(batch.encoded().to_vec());
-        let version = leader.while_leading(append).await.flatten().map_err(CommitError::Catalog)?;
-        next_image.version = version;
-        self.publish_as_leader(leader, current_image.version, next_image, batch.into_encoded())
-            .map_err(CommitError::Catalog)?;
+        self.store_batch(leader, writer, &current_image, batch).await.map_err(CommitError::Catalog)
+    }
 
-        leader.while_leading(self.finish_commit(leader, writer, version)).await.map_err(CommitError::Catalog)?;
+    /// Does the steps 3 to 5 of a commit, and returns the new version.
+    async fn store_batch(
+        &self,
+        leader: &CatalogLeader,
+        mut writer: MutexGuard<'_, CatalogLogWriter>,
+        current_image: &CatalogImage,
+        batch: CatalogBatch,
+    ) -> Result<u64, CatalogError> {
+        let mut next_image = CatalogImage::clone(current_image);
+        batch.apply(&mut next_image);
+
+        let append_result = leader.while_leading(writer.append(batch.encoded().to_vec())).await?;
+        let version = append_result?;
+
+        next_image.version = version;
+        self.publish_as_leader(leader, current_image.version, next_image, batch.into_encoded())?;
+
+        leader.while_leading(self.finish_commit(leader, writer, version)).await?;
         Ok(version)
     }
 

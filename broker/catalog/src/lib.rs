@@ -166,8 +166,7 @@ impl Catalog {
     /// The catalog of a single broker: reads the whole log and leads.
     pub async fn load(log: Box<dyn CatalogLog>) -> Result<Arc<Self>, CatalogError> {
         let (writer, image) = CatalogLogWriter::open(log).await?;
-        let no_controller = None;
-        let catalog = Self::new(no_controller);
+        let catalog = Self::new(/* controller */ None);
         catalog.role.lock().begin(CatalogLeader::new(writer, Arc::new(NoFollowers)));
         catalog.publish(image);
         Ok(Arc::new(catalog))
@@ -194,7 +193,8 @@ impl Catalog {
         self.image.load_full()
     }
 
-    /// The version, which changes with every published change, and once when the catalog becomes usable.
+    /// Subscribes to the image's version. The receiver is notified of every published change, and also when the catalog
+    /// becomes usable.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.version.subscribe()
     }

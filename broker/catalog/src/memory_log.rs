@@ -7,15 +7,16 @@ use parking_lot::Mutex;
 
 use super::{CatalogError, CatalogLog};
 
+/// The records of the log, each with its offset.
 #[derive(Default)]
 pub struct MemoryCatalogLog(Mutex<Vec<(i64, Bytes)>>);
 
 impl CatalogLog for MemoryCatalogLog {
     fn append(&self, records: Vec<Bytes>) -> BoxFuture<'_, Result<i64, CatalogError>> {
         let mut log = self.0.lock();
-        let first = log.last().map_or(0, |(offset, _)| offset + 1);
-        log.extend((first..).zip(records));
-        ready(Ok(first)).boxed()
+        let first_offset = log.last().map_or(0, |(last_offset, _)| last_offset + 1);
+        log.extend((first_offset..).zip(records));
+        ready(Ok(first_offset)).boxed()
     }
 
     fn read(&self) -> BoxFuture<'_, Result<Vec<(i64, Bytes)>, CatalogError>> {
@@ -23,7 +24,7 @@ impl CatalogLog for MemoryCatalogLog {
     }
 
     fn forget_before(&self, offset: i64) -> BoxFuture<'_, Result<(), CatalogError>> {
-        self.0.lock().retain(|(found, _)| *found >= offset);
+        self.0.lock().retain(|(record_offset, _)| *record_offset >= offset);
         ready(Ok(())).boxed()
     }
 }

@@ -1,4 +1,4 @@
-//! Mirrors, and what a topic remembers of the mirror that has filled it.
+//! Mirrors and the state of their topics, as the catalog stores them.
 //!
 //! A *mirror* copies topics from another cluster, its *source*. The copies refuse producers until a *promotion*, which first waits
 //! for all records of the source, or a *failover*, which does not. A *sealed* topic gets no records at all.
@@ -27,7 +27,7 @@ pub struct Mirror {
     pub spec: MirrorSpec,
     /// The secrets for the source. They are empty once the mirror is in a final state.
     pub secrets: MirrorSecrets,
-    /// The cluster that answered when the mirror was created. No other one is ever read.
+    /// The id of the cluster that answered when the mirror was created. The mirror never reads from another cluster.
     pub source_cluster_id: String,
     pub state: MirrorState,
     /// Topics that were promoted or failed over, by their names at the source. They are not mirrored again if their copy is deleted.
@@ -120,13 +120,13 @@ pub struct TopicMirror {
     pub history: CopyHistory,
 }
 
-/// What has happened to a mirrored topic. If the copy misses something, that is stored here before mirroring continues.
+/// The events that affect how complete a mirrored topic is. A gap in the copy is stored here before mirroring continues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CopyHistory {
     /// When the mirror created the topic; 0 if the topic was adopted, or an earlier release has created it.
     pub began_ms: i64,
-    /// Offsets that the source deleted before they were copied, and when that was last noticed.
+    /// The offsets that the source deleted before they were copied, and the time at which that was last noticed (ms).
     pub lost: Option<(OffsetRange, i64)>,
     pub may_miss_tombstones: bool,
     /// A transaction was left out because it commits after the mirror's stop.
@@ -194,8 +194,7 @@ impl Topic {
             }
             None => WriteMode::Writable,
         };
-        let internal = false;
-        LogConfig { mode, ..log_config(&self.configs, defaults, internal) }
+        LogConfig { mode, ..log_config(&self.configs, defaults, /* internal */ false) }
     }
 
     /// Returns a copy of the topic with another mirror state. A topic without a mirror stays as it is.

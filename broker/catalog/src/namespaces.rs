@@ -24,8 +24,8 @@ pub struct StoredNamespace {
     /// The prefix of the namespace's dead letter topics. It is fixed when the namespace is created, so that a later change of
     /// the brokers' dead letter prefix does not give the owners other topics.
     pub dead_letter_prefix: Option<String>,
-    /// Whether owners may purge deleted topics. The field is outside of `spec`, where release 0.3.0 ignores it. If that release
-    /// rewrites the record, the field is reset to false.
+    /// Whether owners may purge deleted topics. The field is not part of `spec`, so that release 0.3.0 ignores it. If that
+    /// release rewrites the record, the field is reset to false.
     #[serde(default)]
     pub owners_may_purge: bool,
 }
@@ -54,6 +54,7 @@ fn find<'a>(map: &'a BTreeMap<String, Arc<StoredNamespace>>, name: &str) -> Opti
 /// Whether a prefix of subjects also matches a subject of a topic whose name is shorter than the namespace's prefix.
 /// For example, `orders-` matches `orders-value`, which belongs to the topic `orders`.
 fn matches_shorter_topic(subject_prefix: &str, namespace_prefix: &str) -> bool {
+    // Try each beginning of the namespace's prefix as a topic name: `o`, `or`, `ord` and so on.
     for (length, _) in namespace_prefix.char_indices() {
         let shorter_topic = &namespace_prefix[..length];
         for suffix in SUBJECT_SUFFIXES {
@@ -146,10 +147,10 @@ impl StoredNamespace {
         })
     }
 
-    /// Its deleted topics that are not purged yet.
+    /// The namespace's deleted topics that are not purged yet.
     pub fn deleted_topics<'a>(&self, image: &'a CatalogImage) -> impl Iterator<Item = &'a Arc<Topic>> {
-        let deleted = image.retained.values().map(|retained| &retained.topic);
-        deleted.filter(|topic| self.topic_prefixes().any(|prefix| topic.name.as_str().starts_with(prefix)))
+        let retained_topics = image.retained.values().map(|retained| &retained.topic);
+        retained_topics.filter(|topic| self.topic_prefixes().any(|prefix| topic.name.as_str().starts_with(prefix)))
     }
 
     /// The number of partitions in the namespace. Deleted topics count until they are purged, as they do for the cluster.

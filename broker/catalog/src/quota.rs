@@ -38,22 +38,27 @@ pub struct QuotaEntity(pub BTreeMap<EntityType, Option<String>>);
 
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (entity, name)) in self.0.iter().enumerate() {
-            let comma = if at == 0 { "" } else { "," };
-            write!(f, "{comma}{}={}", entity.name(), name.as_deref().unwrap_or("<default>"))?;
+        for (index, (entity_type, name)) in self.0.iter().enumerate() {
+            let comma = if index == 0 { "" } else { "," };
+            write!(f, "{comma}{}={}", entity_type.name(), name.as_deref().unwrap_or("<default>"))?;
         }
         Ok(())
     }
 }
 
-/// The limited rate. Units: bytes per second, percent of one processor, partitions per second, connections per second.
+/// The rate that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaKey {
+    /// Bytes per second.
     ProducerByteRate,
+    /// Bytes per second.
     ConsumerByteRate,
+    /// Percent of one processor.
     RequestPercentage,
+    /// Partitions per second.
     ControllerMutationRate,
+    /// Connections per second.
     ConnectionCreationRate,
 }
 

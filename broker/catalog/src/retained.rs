@@ -82,7 +82,8 @@ impl CatalogImage {
 
     /// Removes and returns a retained topic. The caller has to update the partition counts.
     pub(crate) fn take_retained(&mut self, id: Uuid) -> Option<Arc<Topic>> {
-        // Look first, because `make_mut` clones a shared map, and readers take a new address of the map for a change.
+        // Check first, because `make_mut` clones a shared map. Readers detect changes by comparing the maps' pointers,
+        // so a needless clone would look like a change to them.
         if !self.retained.contains_key(&id) {
             return None;
         }

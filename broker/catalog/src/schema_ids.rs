@@ -1,4 +1,5 @@
-//! What the catalog keeps of the schema registry, because it has to outlive the registry's topic.
+//! The schema registry's highest schema id, and the id of its topic. They are stored in the catalog, because they have
+//! to outlive that topic.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -25,8 +26,9 @@ impl SchemaIds {
     /// Applies a value of the config. A removal is ignored: release 0.1.0 writes one when AlterConfigs replaces all
     /// broker configs.
     pub(crate) fn apply(&mut self, value: Option<&str>) {
-        if let Some(stored) = value.and_then(|value| serde_json::from_str::<Self>(value).ok()) {
-            *self = Self { max_id: self.max_id.max(stored.max_id), ..stored };
+        if let Some(new_ids) = value.and_then(|value| serde_json::from_str::<Self>(value).ok()) {
+            self.max_id = self.max_id.max(new_ids.max_id);
+            self.topic = new_ids.topic;
         }
     }
 }

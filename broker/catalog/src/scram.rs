@@ -27,7 +27,7 @@ impl ScramMechanism {
         digest::digest(algorithm, message).as_ref().to_vec()
     }
 
-    /// Octets of the hash.
+    /// The length of the hash in bytes.
     pub fn octets(self) -> usize {
         match self {
             Self::Sha256 => 32,

@@ -36,9 +36,36 @@ pub struct StreamsConfig<'a> {
     pub rack_tags: &'a str,
 }
 
+/// The configs in which the values for a streams group are looked up.
+struct ConfigSources<'a> {
+    group_configs: Option<&'a BTreeMap<String, String>>,
+    broker_configs: &'a BTreeMap<String, String>,
+}
+
+impl<'a> ConfigSources<'a> {
+    /// The value of a config as text. It is empty for a name that is not in [`GROUP_CONFIGS`].
+    fn text(&self, name: &str) -> &'a str {
+        let Some(config) = group_config::find(name) else { return "" };
+        let group_value = self.group_configs.and_then(|configs| configs.get(name));
+        match group_value.or_else(|| self.broker_configs.get(config.broker_name)) {
+            Some(value) => value.trim(),
+            None => config.default,
+        }
+    }
+
+    fn duration(&self, name: &str) -> Duration {
+        Duration::from_millis(self.text(name).parse().unwrap_or_default())
+    }
+}
+
 impl<'a> StreamsConfig<'a> {
     pub fn of(group: &str, image: &'a CatalogImage) -> Self {
         Self::new(image.group_configs.get(group), &image.broker_configs)
+    }
+
+    /// The values for a group that has no configs of its own.
+    pub(crate) fn defaults(broker_configs: &'a BTreeMap<String, String>) -> Self {
+        Self::new(None, broker_configs)
     }
 
     /// Takes each value from the group's configs, or else from the broker configs, or else from the built-in default.
@@ -46,23 +73,17 @@ impl<'a> StreamsConfig<'a> {
         group_configs: Option<&'a BTreeMap<String, String>>,
         broker_configs: &'a BTreeMap<String, String>,
     ) -> Self {
-        let text = |name: &str| {
-            let Some(config) = group_config::find(name) else { return "" };
-            let group_value = group_configs.and_then(|configs| configs.get(name));
-            match group_value.or_else(|| broker_configs.get(config.broker_name)) {
-                Some(value) => value.trim(),
-                None => config.default,
-            }
-        };
-        let time = |name| Duration::from_millis(text(name).parse().unwrap_or_default());
-
+        let sources = ConfigSources { group_configs, broker_configs };
         Self {
-            times: GroupTimes { session_timeout: time(SESSION_TIMEOUT), heartbeat_interval: time(HEARTBEAT_INTERVAL) },
-            initial_rebalance_delay: time(INITIAL_REBALANCE_DELAY),
-            task_offset_interval: time(TASK_OFFSET_INTERVAL),
-            standby_replicas: text(STANDBY_REPLICAS).parse().unwrap_or_default(),
-            acceptable_recovery_lag: text(RECOVERY_LAG).parse().unwrap_or_default(),
-            rack_tags: text(RACK_TAGS),
+            times: GroupTimes {
+                session_timeout: sources.duration(SESSION_TIMEOUT),
+                heartbeat_interval: sources.duration(HEARTBEAT_INTERVAL),
+            },
+            initial_rebalance_delay: sources.duration(INITIAL_REBALANCE_DELAY),
+            task_offset_interval: sources.duration(TASK_OFFSET_INTERVAL),
+            standby_replicas: sources.text(STANDBY_REPLICAS).parse().unwrap_or_default(),
+            acceptable_recovery_lag: sources.text(RECOVERY_LAG).parse().unwrap_or_default(),
+            rack_tags: sources.text(RACK_TAGS),
         }
     }
 

@@ -21,7 +21,13 @@ pub(super) struct WrittenSnapshot {
     pub(super) version: u64,
 }
 
-/// The log, and what its writer knows of it.
+/// The result of reading the whole log.
+struct ReplayedLog {
+    image: CatalogImage,
+    records_in_log: usize,
+}
+
+/// Appends to the log, and keeps track of its length.
 pub(super) struct CatalogLogWriter {
     log: Box<dyn CatalogLog>,
     records_in_log: usize,
@@ -32,13 +38,13 @@ pub(super) struct CatalogLogWriter {
 impl CatalogLogWriter {
     /// Reads the whole log.
     pub(super) async fn open(log: Box<dyn CatalogLog>) -> Result<(Self, CatalogImage), CatalogError> {
-        let (image, records_in_log) = replay(log.as_ref()).await?;
+        let ReplayedLog { image, records_in_log } = replay(log.as_ref()).await?;
         Ok((Self { log, records_in_log, stale: false }, image))
     }
 
     /// Reads the whole log again.
     pub(super) async fn reread(&mut self) -> Result<CatalogImage, CatalogError> {
-        let (image, records_in_log) = replay(self.log.as_ref()).await?;
+        let ReplayedLog { image, records_in_log } = replay(self.log.as_ref()).await?;
         self.records_in_log = records_in_log;
         self.stale = false;
         Ok(image)
@@ -79,6 +85,7 @@ impl CatalogLogWriter {
             let encoded_records = CatalogBatch::encode(batch.to_vec())?.into_encoded();
             version = self.append(encoded_records).await?;
             if index == 0 {
+                // `version` is one past the batch's last record, so this is the offset of its first record.
                 start_offset = version - batch.len() as u64;
             }
         }
@@ -88,19 +95,20 @@ impl CatalogLogWriter {
     /// Deletes the records before the [`WrittenSnapshot`] with this start offset and version.
     pub(super) async fn forget_before(&mut self, start_offset: i64, version: u64) -> Result<(), CatalogError> {
         self.log.forget_before(start_offset).await?;
+        // Only the snapshot's records are left.
         self.records_in_log = version.saturating_sub(start_offset as u64) as usize;
         Ok(())
     }
 }
 
-/// Rebuilds the image from the log, and returns it with the number of records in the log.
+/// Rebuilds the image from the log.
 ///
-/// The start of a snapshot normally resets the image. If the snapshot was interrupted, its start is skipped: the records before
-/// it still exist, and its own records only repeat them.
-async fn replay(log: &dyn CatalogLog) -> Result<(CatalogImage, usize), CatalogError> {
+/// A `SnapshotStart` record normally resets the image. It is skipped if its snapshot was interrupted, because the image
+/// would then be incomplete. The records before that snapshot still exist, and its own records only repeat them.
+async fn replay(log: &dyn CatalogLog) -> Result<ReplayedLog, CatalogError> {
     let encoded_records = log.read().await?;
-    let count = encoded_records.len();
-    let mut records = Vec::with_capacity(count);
+    let records_in_log = encoded_records.len();
+    let mut records = Vec::with_capacity(records_in_log);
     for (offset, bytes) in encoded_records {
         let record: CatalogRecord = serde_json::from_slice(&bytes)
             .map_err(|error| CatalogError::Damaged { offset, reason: error.to_string() })?;
@@ -120,5 +128,5 @@ async fn replay(log: &dyn CatalogLog) -> Result<(CatalogImage, usize), CatalogEr
     }
 
     image.version = version;
-    Ok((image, count))
+    Ok(ReplayedLog { image, records_in_log })
 }

@@ -39,7 +39,7 @@ pub enum MoveRefusal {
     Damaged(String),
 }
 
-/// What the controller knows when the target has stored a partition.
+/// The epochs and the owners of both shards, at the time when the target has imported a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MoveOutcome {
     /// The highest known writer epoch of the source. It is at least the epoch in which the source sealed the partition.
@@ -95,6 +95,7 @@ impl MovePlan {
         let requested_move = NextMove { to, cause, reason: request.reason.clone() };
         match running_move {
             Some(running_move) => self.queue_behind(running_move, requested_move),
+            // The partition is in the target already.
             None if to == placement.shard => {}
             None => self.begin(id, placement, requested_move),
         }
@@ -143,10 +144,12 @@ impl MovePlan {
         // epoch in the target is above all that clients may have seen from the source.
         let last_leader_epoch = outcome.source_epoch.saturating_add(old_placement.epoch_offset);
         let min_leader_epoch = last_leader_epoch.saturating_add(limits::EPOCH_MARGIN);
+        let epoch_offset = (min_leader_epoch - outcome.target_epoch).max(0);
+
         let new_placement = Placement {
             shard: this_move.to,
             move_number: number,
-            epoch_offset: (min_leader_epoch - outcome.target_epoch).max(0),
+            epoch_offset,
             moved_ms: self.now_ms,
             pinned_until_ms: if this_move.cause.pins() { self.pin_end_ms() } else { old_placement.pinned_until_ms },
         };

@@ -24,13 +24,13 @@ use uuid::Uuid;
 pub use self::decide::{MoveOutcome, MovePlan, MoveRefusal, MoveRequest};
 use crate::{CatalogImage, CatalogRecord, Topic, TopicName, limits};
 
-/// Who asked for a move.
+/// The reason for a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MoveCause {
     /// A client has sent AlterPartitionReassignments.
     Reassignment,
-    /// The way back after a client has cancelled a move.
+    /// A client has cancelled a move, so the partition returns to its previous shard.
     Cancellation,
     /// An operator has run `lockgate cluster rebalance`.
     Rebalance,
@@ -112,11 +112,11 @@ pub struct FinishedMove {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     pub shard: u32,
-    /// The move that brought it there; 0 if it was created there.
+    /// The number of the move that brought the partition to this shard; 0 if it was created there.
     pub move_number: u32,
     /// The partition's leader epoch is the shard's writer epoch plus this offset.
     pub epoch_offset: i32,
-    /// End of the last move; 0 without one.
+    /// The time at which the last move finished; 0 if the partition has never moved.
     pub moved_ms: i64,
     /// Until this time, only a person moves the partition.
     pub pinned_until_ms: i64,
@@ -203,9 +203,10 @@ impl Moves {
 
     /// The records that rebuild this part of the image. They have to be applied after the records of the topics.
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
-        let placed = self.placed.iter().map(|(id, placement)| placed_record(*id, *placement));
-        let running = self.running.values().cloned().map(CatalogRecord::MoveStarted);
-        placed.chain(running).chain(self.history.iter().cloned().map(CatalogRecord::MoveFinished))
+        let placements = self.placed.iter().map(|(id, placement)| placed_record(*id, *placement));
+        let running_moves = self.running.values().cloned().map(CatalogRecord::MoveStarted);
+        let finished_moves = self.history.iter().cloned().map(CatalogRecord::MoveFinished);
+        placements.chain(running_moves).chain(finished_moves)
     }
 }
 

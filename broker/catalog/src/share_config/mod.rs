@@ -1,4 +1,4 @@
-//! Configs of share groups: the broker's defaults and bounds, and what applies to one group.
+//! Configs of share groups: the broker's defaults and bounds, and the effective values for one group.
 //!
 //! [`ShareGroupSettings`] comes from the broker's config file. A group can override its defaults with group configs, which the
 //! catalog stores as text. [`ShareGroupSettings::of`] combines both into a [`ShareGroupConfig`].
@@ -157,6 +157,10 @@ impl BoundedConfig {
         number(configs, self.name)
     }
 
+    fn is_changed(self, old: &Configs, new: &Configs) -> bool {
+        self.own(old) != self.own(new)
+    }
+
     /// The group's value, or else the default. It is limited to the bounds, which may have changed since it was set.
     fn value(self, configs: &Configs) -> u32 {
         match self.own(configs) {
@@ -166,7 +170,7 @@ impl BoundedConfig {
     }
 }
 
-/// What applies to one share group.
+/// The effective configs of one share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareGroupConfig {
     pub session_timeout: Duration,
@@ -181,7 +185,7 @@ pub struct ShareGroupConfig {
     pub dead_letters: Option<DeadLetterConfig>,
 }
 
-/// How long a record waits after a failed delivery. The default is not at all.
+/// How long a record waits after a failed delivery. By default, it does not wait.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RedeliveryBackoff {
     /// The delay after the first delivery.
@@ -323,18 +327,17 @@ impl ShareGroupSettings {
 
     /// Checks a change of a group's configs. An unchanged value may be out of bounds, because [`Self::of`] clamps it anyway.
     pub fn validate_change(&self, old: &Configs, new: &Configs) -> Result<(), String> {
-        let is_changed = |config: BoundedConfig| config.own(old) != config.own(new);
         for config in self.bounded() {
             let BoundedConfig { name, min, max, .. } = config;
             let Some(new_value) = config.own(new) else { continue };
-            if is_changed(config) && !(min..=max).contains(&new_value) {
+            if config.is_changed(old, new) && !(min..=max).contains(&new_value) {
                 return Err(format!("{name} must be in the range {min} to {max} inclusive."));
             }
         }
 
         let session_timeout = self.session_timeout_config();
         let heartbeat_interval = self.heartbeat_interval_config();
-        let is_either_changed = is_changed(session_timeout) || is_changed(heartbeat_interval);
+        let is_either_changed = session_timeout.is_changed(old, new) || heartbeat_interval.is_changed(old, new);
         if is_either_changed && session_timeout.value(new) <= heartbeat_interval.value(new) {
             return Err(format!("{SESSION_TIMEOUT} must be greater than {HEARTBEAT_INTERVAL}"));
         }

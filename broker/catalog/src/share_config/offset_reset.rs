@@ -18,12 +18,16 @@ impl OffsetReset {
         match text {
             "earliest" => Some(Self::Earliest),
             "latest" => Some(Self::Latest),
-            _ => parse_duration(&text.strip_prefix("by_duration:")?.to_ascii_uppercase()).map(Self::ByDuration),
+            _ => {
+                let duration_text = text.strip_prefix("by_duration:")?.to_ascii_uppercase();
+                parse_duration(&duration_text).map(Self::ByDuration)
+            }
         }
     }
 }
 
-/// Parses `PnDTnHnMn.nS` as Java does: every part may be missing or have a sign. The sum must not be negative.
+/// Parses an ISO 8601 duration of the form `PnDTnHnMn.nS`, such as `P1DT12H`. As in Java, every part may be missing or
+/// have a sign. The sum must not be negative.
 fn parse_duration(text: &str) -> Option<Duration> {
     let sign = if text.starts_with('-') { -1 } else { 1 };
     let parts = text.strip_prefix(['-', '+']).unwrap_or(text).strip_prefix('P')?;
@@ -36,6 +40,7 @@ fn parse_duration(text: &str) -> Option<Duration> {
     let hours = take_part(&mut time, 'H')?;
     let minutes = take_part(&mut time, 'M')?;
     let seconds_in_nanos = if time.is_empty() { 0 } else { parse_seconds(time.strip_suffix('S')?)? };
+    // Days are the only unit that may come before the `T`.
     if !date.is_empty() {
         return None;
     }
@@ -66,5 +71,6 @@ fn parse_seconds(text: &str) -> Option<i128> {
     // Padded with zeros to nine digits, the fraction is a number of nanoseconds.
     let nanos: i128 = format!("{fraction:0<9}").parse().ok()?;
     let whole_nanos = i128::from(whole.parse::<i64>().ok()?) * NANOS_PER_SECOND;
+    // The sign of the whole seconds applies to the fraction too.
     Some(if whole.starts_with('-') { whole_nanos - nanos } else { whole_nanos + nanos })
 }

@@ -1,4 +1,4 @@
-//! The config with which a topic chooses what acknowledges its records.
+//! The config with which a topic chooses whether the bucket or the journal acknowledges its records.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ pub const AUTO: &str = "auto";
 pub const BUCKET: &str = "bucket";
 pub const JOURNAL: &str = "journal";
 
-/// Whether a topic with these configs asks for the journal, as `auto` does; `None` if it follows the cluster's default.
+/// Whether a topic with these configs asks for the journal, with the value `journal` or `auto`. Returns `None` if the
+/// topic does not set the config, and so follows the cluster's default.
 pub fn wants_journal(configs: &BTreeMap<String, String>) -> Option<bool> {
     configs.get(NAME).map(|value| value == JOURNAL || value == AUTO)
 }

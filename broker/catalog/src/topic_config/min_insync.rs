@@ -1,5 +1,6 @@
-//! Describes `min.insync.replicas` as 1. Metadata shows one replica, so with any other value tools take every partition
-//! for under-replicated. The configured value stays stored.
+//! *Masks* `min.insync.replicas`: clients are told that it is 1, while the configured value stays stored.
+//!
+//! Metadata responses show one replica, so with a higher value, tools would report every partition as under-replicated.
 
 use std::convert::Infallible;
 
@@ -17,19 +18,25 @@ const MARKER: &str = "lockgate.mask.min.insync.replicas";
 
 /// Makes masking the default of a catalog that has never been changed. Other catalogs keep their default.
 pub async fn mask_in_new_catalog(catalog: &Catalog) -> Result<(), CatalogError> {
-    let marked = catalog.change(|image| {
+    let change = catalog.change(|image| {
         let mut records = Vec::new();
         if image.version == 0 {
             records.push(CatalogRecord::BrokerConfig { name: MARKER.to_owned(), value: Some("true".to_owned()) });
         }
         Ok::<_, Infallible>((records, ()))
     });
-    marked.await.map_err(|ChangeError::Catalog(error)| error)
+    change.await.map_err(|ChangeError::Catalog(error)| error)
 }
 
-/// Whether clients get [`MASKED_VALUE`] for a config with this value. `setting` overrides the cluster's default.
+/// Whether clients get [`MASKED_VALUE`] for a config with this value.
+///
+/// `setting` is `mask_min_insync_replicas` from the config file. If it is not set, only a cluster that was created with
+/// masking masks the value.
 pub fn is_masked(name: &str, value: &str, setting: Option<bool>, image: &CatalogImage) -> bool {
-    name == NAME && value != MASKED_VALUE && setting.unwrap_or_else(|| image.broker_configs.contains_key(MARKER))
+    if name != NAME || value == MASKED_VALUE {
+        return false;
+    }
+    setting.unwrap_or_else(|| image.broker_configs.contains_key(MARKER))
 }
 
 #[cfg(test)]

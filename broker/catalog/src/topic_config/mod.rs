@@ -62,7 +62,8 @@ pub enum ValidValues {
     ThrottledReplicas,
     /// See [`OffsetReset`](crate::share_config::OffsetReset).
     OffsetReset,
-    /// The only valid value, and the name of the unsupported feature. With this value, Kafka does not use the feature either.
+    /// A config of a feature that Lockgate lacks. The first text is the only valid value, which turns the feature off.
+    /// The second one names the feature in the error message.
     Unsupported(&'static str, &'static str),
     Any,
 }
@@ -194,26 +195,33 @@ pub enum SubjectNameStrategy {
     RecordName,
 }
 
-/// Returns the subject name strategies of keys and of values; `None` where schema ids are not validated.
+/// Returns the subject name strategies as `[for keys, for values]`. An entry is `None` if the topic does not validate
+/// the schema ids in that part of its records.
 pub fn schema_validation(
     configs: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
 ) -> [Option<SubjectNameStrategy>; 2] {
-    // This runs for each produce request, so it avoids `text_value`, which searches the table of all configs.
-    let value = |name: &str| configs.get(name).or_else(|| defaults.file.get(name)).map(|value| value.trim());
     let key_strategy =
-        validated_strategy(value, "confluent.key.schema.validation", "confluent.key.subject.name.strategy");
-    let value_strategy =
-        validated_strategy(value, "confluent.value.schema.validation", "confluent.value.subject.name.strategy");
+        validated_strategy(configs, defaults, "confluent.key.schema.validation", "confluent.key.subject.name.strategy");
+    let value_strategy = validated_strategy(
+        configs,
+        defaults,
+        "confluent.value.schema.validation",
+        "confluent.value.subject.name.strategy",
+    );
     [key_strategy, value_strategy]
 }
 
 /// The strategy that the config `strategy_name` selects; `None` unless the config `switch_name` turns validation on.
-fn validated_strategy<'a>(
-    config_value: impl Fn(&str) -> Option<&'a str>,
+fn validated_strategy(
+    configs: &BTreeMap<String, String>,
+    defaults: &TopicDefaults,
     switch_name: &str,
     strategy_name: &str,
 ) -> Option<SubjectNameStrategy> {
+    // This runs for each produce request, so it avoids `text_value`, which searches the table of all configs.
+    let config_value = |name: &str| configs.get(name).or_else(|| defaults.file.get(name)).map(|value| value.trim());
+
     let is_enabled = config_value(switch_name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     if !is_enabled {
         return None;
@@ -232,7 +240,8 @@ fn text_value<'a>(configs: &'a BTreeMap<String, String>, defaults: &TopicDefault
     EffectiveConfig::of(config, configs, defaults).value.trim()
 }
 
-/// The value of a numeric config. If the stored one was valid only in an earlier release, the table's default applies.
+/// The value of a numeric config. If the stored value does not parse, because only an earlier release accepted it, the
+/// built-in default applies.
 fn number<T: std::str::FromStr>(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, name: &str) -> T {
     if let Ok(value) = text_value(configs, defaults, name).parse() {
         return value;

@@ -56,7 +56,7 @@ impl LifetimeConfig {
         format!("lockgate.remembered.{}", self.name())
     }
 
-    /// The value that the brokers' files gave last. `None` before the first start of a release that remembers it.
+    /// The value that was last taken from the brokers' files. It is `None` if the catalog has not remembered one yet.
     pub fn remembered(self, broker_configs: &BTreeMap<String, String>) -> Option<&str> {
         broker_configs.get(&self.hidden_name()).map(String::as_str)
     }
@@ -72,8 +72,7 @@ impl LifetimeConfig {
     /// counts as shorter than the other.
     pub fn is_shorter(self, value: &str, other: &str) -> bool {
         if self == Self::CleanupPolicy {
-            let other_has_policy = |policy| list_items(other).any(|other_policy| other_policy == policy);
-            return !list_items(value).all(other_has_policy);
+            return list_items(value).any(|policy| !has_policy(other, policy));
         }
         limit(value) < limit(other)
     }
@@ -94,6 +93,11 @@ impl LifetimeConfig {
             values.all(|policy| !self.is_shorter(policy, first_policy) && !self.is_shorter(first_policy, policy));
         all_agree.then_some(first_policy)
     }
+}
+
+/// Whether a value of `cleanup.policy`, which is a list, includes this policy.
+fn has_policy(policies: &str, policy: &str) -> bool {
+    list_items(policies).any(|item| item == policy)
 }
 
 /// Parses a time or size for comparison. A negative value means "no limit": it does not parse, and so becomes `u64::MAX`.

@@ -65,6 +65,7 @@ fn is_replica(item: &str) -> bool {
         .is_some_and(|(partition, broker)| partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok())
 }
 
+/// Whether the number is within the range of the type.
 fn type_holds(kind: ConfigType, number: i64) -> bool {
     match kind {
         ConfigType::Int => i32::try_from(number).is_ok(),

@@ -1,5 +1,5 @@
 //! Topic configs of Amazon MSK, Confluent, Aiven and Redpanda. They are stored, so that topic definitions from there work,
-//! and have no effect. A value is refused only if applications would miss what it promises.
+//! and have no effect. A value is refused only if it turns on a missing feature that applications would rely on.
 
 use super::{ConfigDefinition, ConfigType, ValidValues};
 
@@ -20,7 +20,7 @@ const fn text(name: &'static str) -> ConfigDefinition {
     ignored(name, ConfigType::String, "", ValidValues::Any)
 }
 
-/// A config whose other values ask for a missing feature.
+/// A config that accepts only `value`, because any other value would turn on `feature`, which Lockgate lacks.
 const fn only(name: &'static str, value: &'static str, feature: &'static str) -> ConfigDefinition {
     ignored(name, ConfigType::String, value, ValidValues::Unsupported(value, feature))
 }
