@@ -393,8 +393,12 @@ impl JournalState {
         self.send_part(&[]);
     }
 
-    /// Queues each write as a part of its own, because together they may exceed the size limit of a message.
+    /// Queues each write as a part of its own, because together they may exceed the size limit of a message. Without
+    /// writes, the followers are only told which writes are durable.
     fn send(&self, writes: &[(Sequence, Bytes)]) {
+        if writes.is_empty() {
+            self.send_durable_sequence();
+        }
         for write in writes {
             self.send_part(std::slice::from_ref(write));
         }
