@@ -16,7 +16,7 @@
 //! | class (1) time span (4) `FFFFFFFF` epoch (4) counter (4) | data object: [`super::objects::layout::ObjectRow`] |
 //!
 //! The number identifies a partition in its shard and is never reused, so that leftover data of a deleted partition cannot
-//! appear in a new one. Opening a shard reads the first three kinds of keys in one scan.
+//! appear in a new one. The keys of the shard, its partitions and their segments are its *headers*, which an opening reads in one scan.
 
 use std::ops::Range;
 
@@ -32,7 +32,9 @@ pub(super) type PartitionNumber = u32;
 
 /// Bytes of a [`SegmentPrefix`].
 pub(super) const PREFIX_LEN: usize = 5;
-const BATCH_KEY_LEN: usize = PREFIX_LEN + 12;
+const NUMBER_LEN: usize = size_of::<PartitionNumber>();
+const OFFSET_LEN: usize = size_of::<Offset>();
+const BATCH_KEY_LEN: usize = PREFIX_LEN + NUMBER_LEN + OFFSET_LEN;
 
 const KIND_SHARD: u8 = 0;
 /// This byte follows [`KIND_SHARD`] in the key of the journal members.
@@ -71,22 +73,28 @@ const DAY: i64 = 24 * HOUR;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct RetentionClass(u8);
 
+/// The definition of a [`RetentionClass`] that has time spans.
+struct TimedClass {
+    max_retention_ms: i64,
+    span_ms: i64,
+}
+
 impl RetentionClass {
     pub(super) const META: Self = Self(0);
     pub(super) const COMPACTED: Self = Self(1);
-    /// Longest retention and length of a time span (ms) of the classes from [`Self::FIRST_TIMED`] on.
-    const TIMED: [(i64, i64); 7] = [
-        (HOUR, 10 * MINUTE),
-        (6 * HOUR, HOUR),
-        (DAY, 4 * HOUR),
-        (7 * DAY, DAY),
-        (30 * DAY, 5 * DAY),
-        (365 * DAY, 30 * DAY),
-        (i64::MAX, 180 * DAY),
+    /// The classes 2 to 8 of the table above.
+    const TIMED: [TimedClass; 7] = [
+        TimedClass { max_retention_ms: HOUR, span_ms: 10 * MINUTE },
+        TimedClass { max_retention_ms: 6 * HOUR, span_ms: HOUR },
+        TimedClass { max_retention_ms: DAY, span_ms: 4 * HOUR },
+        TimedClass { max_retention_ms: 7 * DAY, span_ms: DAY },
+        TimedClass { max_retention_ms: 30 * DAY, span_ms: 5 * DAY },
+        TimedClass { max_retention_ms: 365 * DAY, span_ms: 30 * DAY },
+        TimedClass { max_retention_ms: i64::MAX, span_ms: 180 * DAY },
     ];
     const FIRST_TIMED: u8 = 2;
-    /// Length of a time span (ms) of the classes that follow, which replace the last of [`Self::TIMED`] in format 5. A shorter span
-    /// has fewer sorted runs, so they need fewer merges.
+    /// The lengths of the time spans (ms) of the classes 9 to 13, which replace the classes 4 to 8 in format 5. A shorter span
+    /// collects fewer files, and so needs fewer merges.
     const SHORT_SPANS: [i64; 5] = [HOUR, HOUR, 6 * HOUR, 2 * DAY, 14 * DAY];
     const FIRST_SHORT: u8 = Self::FIRST_TIMED + Self::TIMED.len() as u8;
 
@@ -95,8 +103,10 @@ impl RetentionClass {
             return Self::COMPACTED;
         }
         let retention_ms = if options.retention_ms < 0 { i64::MAX } else { options.retention_ms };
-        let tier =
-            Self::TIMED.iter().position(|(longest, _)| retention_ms <= *longest).unwrap_or(Self::TIMED.len() - 1);
+        let tier = Self::TIMED
+            .iter()
+            .position(|class| retention_ms <= class.max_retention_ms)
+            .unwrap_or(Self::TIMED.len() - 1);
         Self(Self::FIRST_TIMED + tier as u8)
     }
 
@@ -121,9 +131,9 @@ impl RetentionClass {
         let span_ms = if let Some(tier) = self.0.checked_sub(Self::FIRST_SHORT) {
             Self::SHORT_SPANS[usize::from(tier)]
         } else if let Some(tier) = self.0.checked_sub(Self::FIRST_TIMED) {
-            let (_longest_retention_ms, span_ms) = Self::TIMED[usize::from(tier)];
-            span_ms
+            Self::TIMED[usize::from(tier)].span_ms
         } else {
+            // The classes 0 and 1 have a single, unlimited time span.
             return 0;
         };
         u32::try_from(now_ms.max(0) / span_ms).unwrap_or(u32::MAX)
@@ -194,20 +204,20 @@ pub(super) fn format(feature: Feature) -> Bytes {
 }
 
 pub(super) fn partition(number: PartitionNumber) -> Bytes {
-    let mut key = meta_key(KIND_PARTITION, 4);
+    let mut key = meta_key(KIND_PARTITION, NUMBER_LEN);
     key.put_u32(number);
     key.freeze()
 }
 
 pub(super) fn segment(number: PartitionNumber, start: Offset) -> Bytes {
-    let mut key = meta_key(KIND_SEGMENT, 12);
+    let mut key = meta_key(KIND_SEGMENT, NUMBER_LEN + OFFSET_LEN);
     key.put_u32(number);
     key.put_u64(start as u64);
     key.freeze()
 }
 
 pub(super) fn state(number: PartitionNumber, entry: &[u8]) -> Bytes {
-    let mut key = meta_key(KIND_STATE, 4 + entry.len());
+    let mut key = meta_key(KIND_STATE, NUMBER_LEN + entry.len());
     key.put_u32(number);
     key.put_slice(entry);
     key.freeze()
@@ -222,7 +232,8 @@ pub(super) fn state_range(number: PartitionNumber) -> Range<Bytes> {
     state(number, &[])..end
 }
 
-pub(super) const STATE_PREFIX_LEN: usize = PREFIX_LEN + 1 + 4;
+/// Bytes of a state's key before the caller's key: the prefix, the kind and the partition number.
+pub(super) const STATE_PREFIX_LEN: usize = PREFIX_LEN + 1 + NUMBER_LEN;
 
 /// All keys that opening a shard reads.
 pub(super) fn header_range() -> Range<Bytes> {
@@ -282,14 +293,14 @@ impl ShardKey {
             }
             KIND_PARTITION => Some(Self::Partition(u32::from_be_bytes(rest.try_into().ok()?))),
             KIND_SEGMENT => parse_number_and_offset(rest).map(|(number, start)| Self::Segment(number, start)),
-            KIND_STATE => Some(Self::State(u32::from_be_bytes(rest.get(..4)?.try_into().ok()?))),
+            KIND_STATE => Some(Self::State(u32::from_be_bytes(*rest.first_chunk()?))),
             _ => None,
         }
     }
 }
 
 fn parse_number_and_offset(bytes: &[u8]) -> Option<(PartitionNumber, Offset)> {
-    let (number, offset) = bytes.split_at_checked(4)?;
+    let (number, offset) = bytes.split_at_checked(NUMBER_LEN)?;
     let offset = i64::try_from(u64::from_be_bytes(offset.try_into().ok()?)).ok()?;
     Some((u32::from_be_bytes(number.try_into().ok()?), offset))
 }

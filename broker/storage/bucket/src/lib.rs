@@ -3,7 +3,7 @@
 //! ```text
 //! <url>/shards/<n>/         shard n; `keys` describes its content
 //! <url>/shards/<n>/records/ its data objects, see `objects`
-//! <url>/floors/<n>          how far it has got at least, see `floor`
+//! <url>/floors/<n>          the epoch and write-ahead log object that it has reached, see `floor`
 //! <url>/private/points/<id> a restore point, see `backup`
 //! <url>/probe/<id>          short-lived test objects of `probe`
 //! ```
@@ -121,6 +121,7 @@ pub struct BucketStore {
     shards: RwLock<BTreeMap<u32, Arc<Shard>>>,
     remote: OnceLock<Arc<dyn RemoteShards>>,
     flush_observer: OnceLock<memory::FlushObserver>,
+    /// A reference to this store. Each shard gets it, in order to reach the other shards.
     this: Weak<Self>,
 }
 
@@ -200,8 +201,8 @@ impl Store for BucketStore {
     fn delete(&self, id: PartitionId) -> BoxFuture<'_, Result<(), StoreError>> {
         async move {
             // The placement may no longer know a partition whose topic was deleted, so the open shards are searched first.
-            let found = self.shards().into_iter().find(|shard| shard.has(id));
-            let shard = match found {
+            let shard_with_partition = self.shards().into_iter().find(|shard| shard.has(id));
+            let shard = match shard_with_partition {
                 Some(shard) => shard,
                 None => self.shard_of(id)?,
             };

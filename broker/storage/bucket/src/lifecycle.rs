@@ -168,6 +168,7 @@ impl Shard {
         Ok(())
     }
 
+    /// The shard's epoch plus the offset that the partition has got from its moves.
     fn partition_leader_epoch(&self, placement: &PartitionPlacement) -> Result<i32, StoreError> {
         match self.epoch().checked_add(placement.epoch_offset) {
             Some(epoch) if epoch >= 0 => Ok(epoch),
@@ -191,8 +192,7 @@ impl Shard {
     pub(super) async fn delete(&self, id: PartitionId) -> Result<(), StoreError> {
         let partition = self.partition(id)?;
         check_never_moved(partition.log.lock().moves)?;
-        let no_moves = RowMoves::default();
-        self.context.delete_row(&partition, no_moves).await
+        self.context.delete_row(&partition, RowMoves::default()).await
     }
 
     /// Deletes all rows of a partition whose topic was deleted. That also frees its loans: the batches of its sealed rows.
@@ -216,8 +216,7 @@ impl Shard {
             check_never_moved(log.moves)?;
             log.invalidate_handle("the partition was set aside");
 
-            let aside = true;
-            let ops = vec![partition.put_op(&log, aside)];
+            let ops = vec![partition.set_aside_op(&log)];
             let durable_write = self.context.write_durably(ops, log.next_route())?;
             registry.remove_id(id, partition.number);
             durable_write
@@ -228,6 +227,7 @@ impl Shard {
 }
 
 impl Opening {
+    /// Invalidates the partition's previous handle, and starts a new generation.
     fn start(partition: &BucketPartition, options: PartitionOptions) -> Result<Self, StoreError> {
         let mut log = partition.log.lock();
         let generation = log.start_opening(options)?;
@@ -272,6 +272,7 @@ fn creation_route(registry: &ShardPartitions) -> WriteRoute {
 
 fn check_never_moved(moves: RowMoves) -> Result<(), StoreError> {
     match moves.last() {
+        // Moves are numbered from 1 on.
         0 => Ok(()),
         number => Err(rejected(format_args!("the partition took part in move {number}, and is kept with its topic"))),
     }

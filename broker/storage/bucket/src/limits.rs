@@ -8,8 +8,8 @@ pub const FULL_GROUP_BYTES: usize = 8 << 20;
 /// Sorted runs of one time span of a shard above which even large ones are merged. A read may need a request for each.
 pub const MAX_RUNS: usize = 96;
 
-/// Large merges that a broker runs at once: one for each of these bytes of its memory for memtables, which is half of
-/// `cluster.buffer_bytes`. A merge needs about as much.
+/// A broker runs one large merge for every this many bytes of its memory for memtables, which is half of
+/// `cluster.buffer_bytes`. That is about the memory that one merge needs.
 pub const MEMTABLE_BYTES_PER_MERGE: usize = 64 << 20;
 
 /// Least number of large merges that a broker runs at once: one of sorted runs, and one of L0 files.

@@ -24,9 +24,10 @@ use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, Result};
 
-/// Numbers by which the first listing goes back, for the garbage that the last owner has left. With the default settings that
-/// is up to 9,000 objects of the write-ahead log, and 1,000 of the other folders.
+/// The first listing of the write-ahead log starts this many numbers before the fence, to find the previous owner's garbage.
+/// With the default settings, that garbage is up to 9,000 objects.
 const WAL_LOOK_BACK: u64 = 50_000;
+/// The first listing of another folder starts this many numbers before the boundary. Its garbage is up to 1,000 objects.
 const BOUNDARY_LOOK_BACK: u64 = 5_000;
 /// The whole folder is first listed after this many listings: an hour, with the default interval of the garbage collector.
 const FIRST_WHOLE_LISTING: u64 = 12;
@@ -60,29 +61,19 @@ impl NumberedFolder {
         Arc::new(Self { store, path, boundary, start: AtomicU64::new(UNKNOWN), listings: AtomicU64::new(0) })
     }
 
-    /// Notes that this owner has written an object of the write-ahead log. Its first one is its fence.
+    /// Notes that this owner has written an object of the write-ahead log. Only the first call has an effect: that object is the
+    /// fence, which decides where the first listing starts.
     pub(super) fn wal_written(&self, location: &Path) {
         if let Some(number) = number(location) {
             self.move_start(UNKNOWN, number.saturating_sub(WAL_LOOK_BACK));
         }
     }
 
+    /// Lists the folder from the current start, and moves the start to the oldest deletable object that was found.
     pub(super) async fn list(self: Arc<Self>) -> Result<Vec<ObjectMeta>> {
         let start = self.start().await?;
-        let mut found: Vec<_> = match start {
-            // There is nothing to skip, so the whole folder is listed below.
-            0 | UNKNOWN => Vec::new(),
-            // Without its extension, this name sorts just before the object with that number.
-            start => {
-                let offset = self.path.clone().join(format!("{start:020}"));
-                self.store.list_with_offset(Some(&self.path), &offset).try_collect().await?
-            }
-        };
-        if found.is_empty() {
-            found = self.store.list(Some(&self.path)).try_collect().await?;
-        }
-
-        if let Some(oldest) = found.iter().filter_map(deletable_number).min() {
+        let objects = self.list_from(start).await?;
+        if let Some(oldest) = objects.iter().filter_map(deletable_number).min() {
             self.move_start(start, oldest);
         }
 
@@ -90,7 +81,21 @@ impl NumberedFolder {
         if earlier_listings % WHOLE_LISTING_INTERVAL == FIRST_WHOLE_LISTING {
             tokio::spawn(self.find_older_garbage());
         }
-        Ok(found)
+        Ok(objects)
+    }
+
+    /// Lists the objects from the number `start` on. If there are none, or the start is unknown, it lists the whole folder.
+    async fn list_from(&self, start: u64) -> Result<Vec<ObjectMeta>> {
+        let can_skip_objects = start != 0 && start != UNKNOWN;
+        if can_skip_objects {
+            // Without its extension, this name sorts just before the object with that number.
+            let offset = self.path.clone().join(format!("{start:020}"));
+            let objects: Vec<_> = self.store.list_with_offset(Some(&self.path), &offset).try_collect().await?;
+            if !objects.is_empty() {
+                return Ok(objects);
+            }
+        }
+        self.store.list(Some(&self.path)).try_collect().await
     }
 
     /// Moves the start of listings, unless another listing has moved it meanwhile, possibly back to older garbage.
@@ -127,6 +132,7 @@ impl NumberedFolder {
     }
 }
 
+/// The number in an object's name, which has the form `<number>.<extension>`.
 pub(super) fn number(location: &Path) -> Option<u64> {
     let (stem, _extension) = location.filename()?.split_once('.')?;
     stem.parse().ok()

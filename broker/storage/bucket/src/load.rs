@@ -25,7 +25,9 @@ use super::{corrupt, unknown};
 pub(super) struct ShardHeaders {
     /// The latest time at which a header was written (cluster clock, ms since 1970; `i64::MIN` in a new shard).
     pub(super) written_ms: i64,
+    /// The number that the next new partition gets.
     next_number: PartitionNumber,
+    /// The features whose storage format the shard uses.
     formats: HashSet<Feature>,
     partitions: BTreeMap<PartitionNumber, PartitionRow>,
     /// The segments of each partition, sorted by their starts.
@@ -93,8 +95,10 @@ impl ShardHeaders {
         Ok(())
     }
 
+    /// Inserts a segment in order, or replaces the one with the same start.
     fn add_segment(&mut self, number: PartitionNumber, segment: BucketSegment) {
         let segments = self.segments.entry(number).or_default();
+        // The scan returns segments in order, so most of them need no search.
         if segments.last().is_none_or(|last| last.start < segment.start) {
             segments.push(segment);
             return;
@@ -171,13 +175,13 @@ impl ShardHeaders {
     }
 }
 
-/// Why a partition has to stay offline. The other partitions of the shard are not affected.
+/// Returns why a partition has to stay offline, or `None` if its segments are intact. Other partitions are not affected.
 pub(super) fn find_damage(row: &PartitionRow, segments: &[BucketSegment]) -> Option<Arc<str>> {
-    let valid = segments.iter().all(|segment| segment.start <= segment.row.end);
-    let contiguous = segments.windows(2).all(|pair| pair[0].row.end == pair[1].start);
+    let are_ranges_valid = segments.iter().all(|segment| segment.start <= segment.row.end);
+    let are_contiguous = segments.windows(2).all(|pair| pair[0].row.end == pair[1].start);
     let end: Option<Offset> = segments.last().map(|segment| segment.row.end);
     match end {
-        Some(end) if valid && contiguous && row.log_start <= end => None,
+        Some(end) if are_ranges_valid && are_contiguous && row.log_start <= end => None,
         Some(_) => Some(Arc::from("the segments of the partition are not contiguous")),
         None => Some(Arc::from("the partition has no segments")),
     }

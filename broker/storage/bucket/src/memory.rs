@@ -2,7 +2,7 @@
 //!
 //! - *Undurable* batches are appended, but not yet stored in the bucket.
 //! - *Recent* batches are durable, and stay in memory for the consumers at the end of the log.
-//! - SlateDB's *memtables* have the rows that are not in its files yet.
+//! - SlateDB's *memtables* have the writes that are not in its files yet.
 //!
 //! The limits in [`BucketSettings`] apply to all shards of a broker together. Nothing here waits or refuses records:
 //! [`super::throttle`] slows producers before they append.
@@ -91,6 +91,7 @@ impl BrokerMemory {
         }
     }
 
+    /// The number of open shards, but at least 1, so that callers can divide by it.
     fn shards(&self) -> usize {
         self.shards.load(Ordering::Relaxed).max(1)
     }
@@ -126,7 +127,7 @@ pub(super) struct ShardMemory {
 #[derive(Default)]
 struct ShardUsage {
     undurable: usize,
-    /// The time since which the oldest of these bytes have been waiting.
+    /// The time since which the oldest undurable batch has been waiting.
     oldest_undurable: Option<Instant>,
     /// The part of `undurable` that belongs to internal topics.
     internal: usize,
@@ -134,7 +135,9 @@ struct ShardUsage {
     journaled: usize,
     /// The writes in the memtables, oldest first.
     memtable_writes: VecDeque<MemtableWrite>,
+    /// The total size of `memtable_writes`.
     memtable: usize,
+    /// Whether the shard's memtable is being flushed.
     is_flushing: bool,
     /// The shard has ended, and no longer counts for the broker.
     closed: bool,
@@ -187,33 +190,43 @@ impl ShardMemory {
         true
     }
 
-    /// Releases batches that have become durable; the newest stay in memory for consumers. `oldest` is the time since
-    /// which the next write has been waiting.
-    pub(super) fn release(&self, batches: Vec<AppendedBatch>, oldest: Option<Instant>, settings: &BucketSettings) {
-        let bytes: usize = batches.iter().map(|batch| batch.bytes).sum();
-        let internal: usize = batches.iter().filter(|batch| batch.is_internal).map(|batch| batch.bytes).sum();
-        {
-            let mut usage = self.usage.lock();
-            if bytes > 0
-                && let Some(since) = usage.oldest_undurable
-                && let Some(observer) = self.flush_observer.get()
-            {
-                observer(since.elapsed());
-            }
-            usage.undurable -= bytes;
-            usage.internal -= internal;
-            usage.oldest_undurable =
-                if usage.undurable == 0 { None } else { Some(oldest.unwrap_or_else(Instant::now)) };
-            if !usage.closed {
-                self.broker.undurable.fetch_sub(bytes, Ordering::AcqRel);
-            }
-        }
+    /// Stops counting `batches` as undurable, and keeps them as recent batches. `next_write_since` is the time since which the
+    /// oldest remaining write has been waiting, if the caller knows of one.
+    pub(super) fn release(
+        &self,
+        batches: Vec<AppendedBatch>,
+        next_write_since: Option<Instant>,
+        settings: &BucketSettings,
+    ) {
+        self.subtract_undurable(&batches, next_write_since);
 
         // Large memtables have most of the newest batches anyway. So half of their size is deducted from the budget for recent
         // batches, of which at least a quarter remains.
         let max_deduction = settings.recent_bytes / 4 * 3;
         let deduction = (self.broker.memtable_bytes() / 2).min(max_deduction);
         self.broker.keep_recent(batches, settings.recent_bytes - deduction);
+    }
+
+    /// Subtracts `batches` from the undurable bytes, and reports their waiting time to the flush observer.
+    fn subtract_undurable(&self, batches: &[AppendedBatch], next_write_since: Option<Instant>) {
+        let bytes: usize = batches.iter().map(|batch| batch.bytes).sum();
+        let internal_bytes: usize = batches.iter().filter(|batch| batch.is_internal).map(|batch| batch.bytes).sum();
+
+        let mut usage = self.usage.lock();
+        if bytes > 0
+            && let Some(since) = usage.oldest_undurable
+            && let Some(observer) = self.flush_observer.get()
+        {
+            observer(since.elapsed());
+        }
+
+        usage.undurable -= bytes;
+        usage.internal -= internal_bytes;
+        usage.oldest_undurable =
+            if usage.undurable == 0 { None } else { Some(next_write_since.unwrap_or_else(Instant::now)) };
+        if !usage.closed {
+            self.broker.undurable.fetch_sub(bytes, Ordering::AcqRel);
+        }
     }
 
     /// Whether the shard may take more records. `window` limits its own undurable bytes, and `broker_limit` those of all shards.

@@ -8,8 +8,9 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use lockgate_bucket::Bucket;
 use lockgate_log::store::StoreError;
+use object_store::path::Path;
 use slatedb::compactor::CompactorBuilder;
-use slatedb::{BlockCachePolicy, CacheTarget, CloseReason, Db, ErrorKind};
+use slatedb::{BlockCachePolicy, CacheTarget, CloseReason, Db, DbBuilder, ErrorKind};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -34,6 +35,7 @@ pub(super) struct OpenDatabase {
     pub(super) wal_ids: watch::Receiver<u64>,
 }
 
+/// Opens the database, which fences its earlier owners. With `expected_epoch`, it fails if the stored writer epoch differs.
 pub(super) async fn open_database(
     bucket: Bucket,
     number: u32,
@@ -41,20 +43,24 @@ pub(super) async fn open_database(
     environment: ShardEnvironment,
     progress: Progress,
 ) -> Result<OpenDatabase, StoreError> {
-    let ShardEnvironment { settings, clock, cold_reads, merges, .. } = environment;
+    let ShardEnvironment { settings, clock, cold_reads, merges: broker_merges, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
     let polls = MergePolls::new(clock.clone(), &settings);
     let store = DatabaseStore::new(&bucket, &path).with_progress(progress);
-    let store = Arc::new(store.with_merges(polls.clone(), merges.uploads.clone()));
+    let store = Arc::new(store.with_merges(polls.clone(), broker_merges.uploads.clone()));
 
     let retention = ShardRetention { registry: registry.clone(), clock };
-    let merges =
-        Arc::new(ShardMerges { retention, broker: merges, polls: polls.clone(), l0_bytes: settings.l0_bytes as u64 });
+    let shard_merges = Arc::new(ShardMerges {
+        retention,
+        broker: broker_merges,
+        polls: polls.clone(),
+        l0_bytes: settings.l0_bytes as u64,
+    });
     let compactor = CompactorBuilder::new(path.clone(), store.clone())
         .with_options(settings.compactor())
-        .with_scheduler_supplier(merges.clone())
-        .with_compaction_filter_supplier(merges);
+        .with_scheduler_supplier(shard_merges.clone())
+        .with_compaction_filter_supplier(shard_merges);
 
     let mut builder = Db::builder(path, cold_reads.queued_store(store.clone()))
         .with_sst_block_size(settings.block_size())
@@ -80,16 +86,7 @@ pub(super) async fn open_database(
         drop(write_guard);
         Ok::<_, StoreError>(())
     };
-    let building = async {
-        // SlateDB's decoders panic at some damage.
-        let error = match AssertUnwindSafe(builder.build()).catch_unwind().await {
-            Ok(Ok(db)) => return Ok(db),
-            Ok(Err(error)) if is_temporary(&error) => return Err(open_error(number, &error)),
-            Ok(Err(error)) => open_error(number, &error),
-            Err(_panic) => unknown(format_args!("opening shard {number} panicked")),
-        };
-        Err(name_damage(&bucket, number).await.unwrap_or(error))
-    };
+    let building = build_database(builder, &bucket, number);
 
     let db = match select(Box::pin(checking), Box::pin(building)).await {
         Either::Left((check_result, building)) => {
@@ -103,6 +100,18 @@ pub(super) async fn open_database(
         }
     };
     Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })
+}
+
+/// Lets SlateDB open the database. After a failure that is not temporary, it looks for a damaged object to name in the error.
+async fn build_database(builder: DbBuilder<Path>, bucket: &Bucket, number: u32) -> Result<Db, StoreError> {
+    // SlateDB's decoders panic at some damage.
+    let error = match AssertUnwindSafe(builder.build()).catch_unwind().await {
+        Ok(Ok(db)) => return Ok(db),
+        Ok(Err(error)) if is_temporary(&error) => return Err(open_error(number, &error)),
+        Ok(Err(error)) => open_error(number, &error),
+        Err(_panic) => unknown(format_args!("opening shard {number} panicked")),
+    };
+    Err(name_damage(bucket, number).await.unwrap_or(error))
 }
 
 fn open_error(number: u32, error: &slatedb::Error) -> StoreError {
@@ -131,7 +140,7 @@ fn is_lost_race(error: &slatedb::Error) -> bool {
     error.to_string().contains("version already exists")
 }
 
-/// Waits for an opening. After the timeout the opening continues in the background, and its database is closed at once.
+/// Waits for the task that opens a database. After a timeout the task continues, and the database is closed as soon as it is open.
 pub(super) async fn wait_for_opening(
     progress: &Progress,
     timeout: Duration,
@@ -141,13 +150,13 @@ pub(super) async fn wait_for_opening(
     match progress.watch(number, timeout, &mut opening).await {
         Ok(Ok(result)) => result,
         Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} failed: {error}"))),
-        Err(error) => {
+        Err(timeout_error) => {
             tokio::spawn(async move {
                 if let Ok(Ok(OpenDatabase { db, .. })) = opening.await {
                     close_database(db, timeout).await;
                 }
             });
-            Err(error)
+            Err(timeout_error)
         }
     }
 }

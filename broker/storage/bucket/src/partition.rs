@@ -4,6 +4,8 @@
 //! and each of its segments are stored as a *row*, an entry in SlateDB. This module only returns the writes for those rows; its
 //! callers send them. A partition that has moved to another shard is *sealed* here; one that has moved here was *imported*.
 //!
+//! A segment's *prefix* is the start of its batches' keys: a retention class and a time span, see [`SegmentPrefix`].
+//!
 //! Each opening starts a new *generation*, and returns a handle for it.
 //!
 //! Invariant: only the handle with the current generation works. The shard's single writer task keeps the order of the appends
@@ -28,6 +30,7 @@ use super::tail::LogTail;
 use super::writer::{WriteOp, WriteRoute};
 use super::{rejected, unknown};
 
+/// The failure of all handles while the shard is handed over. [`PartitionLog::check_usable`] recognizes it by this text.
 const BEING_RELEASED: &str = "the shard is being released";
 
 /// Segments are closed at this size, whatever `segment.bytes` says (bytes): compaction holds a replaced segment in memory and
@@ -72,7 +75,7 @@ impl BucketSegment {
 pub(super) struct PartitionLog {
     /// Generation of the current handle.
     generation: u64,
-    /// Why no handle works now.
+    /// Why the current handle cannot be used, or `None` while it can.
     failure: Option<Arc<str>>,
     options: PartitionOptions,
     pub(super) log_start: Offset,
@@ -83,8 +86,9 @@ pub(super) struct PartitionLog {
     pub(super) tail: LogTail,
     /// Publishes the durable end offset to the current handle's users.
     pub(super) durable: watch::Sender<DurableEnd>,
+    /// Tracks the stored entries of the partition's state, such as its producers' sequence numbers.
     pub(super) stored_state: StoredState,
-    /// The last write was not given to the journal.
+    /// Whether the partition's last write bypassed the journal.
     is_left_out: bool,
     /// Whether writes skip the journal for now, whatever the options say.
     pub(super) bypasses_journal: bool,
@@ -92,7 +96,8 @@ pub(super) struct PartitionLog {
     has_writes: bool,
     /// The partition was created by this owner and has never been opened, so it has no stored state.
     pub(super) is_new: bool,
-    /// The number of replacements of segments on loan from another shard that are not in SlateDB yet. Scans wait for them.
+    /// The number of queued writes with which log compaction brings batches from the partition's old shard into this one.
+    /// While there are any, scans wait for SlateDB, because they would miss those batches.
     pub(super) unwritten_replacements: usize,
     /// For each segment that [`super::gaps`] has checked, by start offset: whether it still has all its bytes.
     pub(super) counted_segments: HashMap<Offset, bool>,
@@ -125,7 +130,7 @@ impl BucketPartition {
                 compacted: false,
                 may_be_compacted: false,
                 internal: false,
-                // Until then, writes may use the journal: there is no earlier write that it could lack.
+                // Before the opening, writes may use the journal, because no earlier write has bypassed it.
                 journaled: true,
             },
             log_start: row.log_start,
@@ -147,10 +152,9 @@ impl BucketPartition {
         Self { number, id: row.id, log: Mutex::new(log), durable_log_start, durable_move, damage }
     }
 
-    /// A partition whose rows are on their way to the bucket.
+    /// A partition that has just been imported. Its move does not count as durable yet, because its rows are not in the bucket.
     pub(super) fn imported(number: PartitionNumber, row: PartitionRow, segments: Vec<BucketSegment>) -> Self {
-        let damage = None;
-        Self { durable_move: AtomicU32::new(0), ..Self::new(number, row, segments, damage) }
+        Self { durable_move: AtomicU32::new(0), ..Self::new(number, row, segments, None) }
     }
 
     /// An empty partition, and the writes that create it.
@@ -165,8 +169,7 @@ impl BucketPartition {
         let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
         let ops = [WriteOp::Put(keys::partition(number), row.encode()), segment.put_op(number, row.moves)];
 
-        let damage = None;
-        let mut partition = Self::new(number, row, vec![segment], damage);
+        let mut partition = Self::new(number, row, vec![segment], None);
         let log = partition.log.get_mut();
         log.has_writes = true;
         log.is_new = true;
@@ -185,6 +188,16 @@ impl BucketPartition {
     pub(super) fn put_op(&self, log: &PartitionLog, aside: bool) -> WriteOp {
         let row = PartitionRow { id: self.id, aside, log_start: log.log_start, moves: log.moves };
         WriteOp::Put(keys::partition(self.number), row.encode())
+    }
+
+    /// The write that updates the partition's row with the log start and the moves of `log`.
+    pub(super) fn update_op(&self, log: &PartitionLog) -> WriteOp {
+        self.put_op(log, /* aside */ false)
+    }
+
+    /// The write that marks the partition's row as set aside.
+    pub(super) fn set_aside_op(&self, log: &PartitionLog) -> WriteOp {
+        self.put_op(log, /* aside */ true)
     }
 
     pub(super) fn is_move_durable(&self, number: MoveNumber) -> bool {
@@ -268,6 +281,7 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Makes the current handle unusable, and wakes the tasks that wait for its durable end.
     pub(super) fn fail(&mut self, reason: &Arc<str>) {
         self.failure = Some(reason.clone());
         self.durable.send_if_modified(|durable| {
@@ -329,14 +343,14 @@ impl PartitionLog {
     /// Records that a write follows, and returns its route. The caller has to send that write before it releases the lock.
     pub(super) fn next_route(&mut self) -> WriteRoute {
         self.has_writes = true;
-        let is_journaled = self.options.journaled && !self.bypasses_journal;
-        let was_left_out = self.is_left_out;
-        self.is_left_out = !is_journaled;
+        let uses_journal = self.options.journaled && !self.bypasses_journal;
+        let journal_lacks_previous_write = self.is_left_out;
+        self.is_left_out = !uses_journal;
 
-        if !is_journaled {
+        if !uses_journal {
             WriteRoute::Bucket
-        } else if was_left_out {
-            // This write depends on the last one, which the journal's members lack.
+        } else if journal_lacks_previous_write {
+            // This write depends on the previous one, so a recovery from the journal must not repeat it alone.
             WriteRoute::Withheld
         } else {
             WriteRoute::Journal
@@ -386,6 +400,7 @@ impl PartitionLog {
         segment.row.end = batch.last_offset + 1;
         segment.row.bytes += bytes.len() as u64;
         segment.row.max_timestamp = segment.row.max_timestamp.max(batch.max_timestamp);
+        // The time is -1 until the first append.
         if segment.row.first_append_ms < 0 {
             segment.row.first_append_ms = now_ms;
         }
@@ -393,7 +408,9 @@ impl PartitionLog {
         let segment = *segment;
         let key = keys::batch(segment.row.prefix, number, batch.last_offset);
         let mut ops = vec![WriteOp::Put(key, bytes.clone()), segment.put_op(number, self.moves)];
-        self.stored_state.append(number, segment.row.end, (batch.delta)(), &mut ops);
+        let state_changes = (batch.delta)();
+        self.stored_state.append(number, segment.row.end, state_changes, &mut ops);
+
         let append = AppendOps { ops, end: segment.row.end, bytes: bytes.len() };
         self.tail.push(batch.last_offset, bytes);
         append
@@ -407,6 +424,7 @@ impl PartitionLog {
         self.segments.push(segment);
     }
 
+    /// The last segment, which takes the appends. If there is none, it is created with `prefix`.
     fn open_segment(&mut self, prefix: SegmentPrefix) -> &mut BucketSegment {
         if self.segments.is_empty() {
             self.segments.push(BucketSegment::empty(0, prefix));
@@ -419,9 +437,11 @@ impl PartitionLog {
     /// order of offsets is also the order of time spans.
     pub(super) fn prefix_at(&self, now_ms: i64, has_data_objects: bool, merges: &FailingMerges) -> SegmentPrefix {
         let class = RetentionClass::of(&self.options);
+        // Short time spans belong to the same shard format as data objects.
         let class = if has_data_objects { class.with_short_time_spans() } else { class };
-        let latest = self.segments.iter().rev().map(|segment| segment.row.prefix).find(|prefix| prefix.class == class);
-        let time_span = class.time_span(now_ms).max(latest.map_or(0, |prefix| prefix.time_span));
+        let latest_prefix =
+            self.segments.iter().rev().map(|segment| segment.row.prefix).find(|prefix| prefix.class == class);
+        let time_span = class.time_span(now_ms).max(latest_prefix.map_or(0, |prefix| prefix.time_span));
 
         let mut prefix = SegmentPrefix { class, time_span };
         // A prefix whose merge fails gets no new records: its L0 files would pile up and slow the producers.
@@ -431,6 +451,7 @@ impl PartitionLog {
         prefix
     }
 
+    /// Whether a batch of `size` bytes needs a new segment. An empty segment takes any batch.
     fn must_roll(&self, size: u64, last_offset: Offset, prefix: SegmentPrefix, now_ms: i64) -> bool {
         let Some(open) = self.segments.last().filter(|segment| segment.row.bytes > 0) else { return false };
         let max_bytes = self.options.segment_bytes.min(MAX_SEGMENT_BYTES);

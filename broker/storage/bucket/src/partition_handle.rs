@@ -1,4 +1,7 @@
 //! The handle of an open partition, which the log uses to append and read.
+//!
+//! Each opening of a partition starts a new *generation*, which invalidates the earlier handles. The *durable end* is the offset
+//! below which all records are durable.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -66,11 +69,11 @@ impl BucketPartitionHandle {
         let callback =
             WriteCallback::Appended(AppendedBatch { partition, end, bytes: size, is_internal, may_use_objects });
         // The writes are sent under the lock, so that the writer task receives the appends of a partition in order.
-        let sent = self.shard.send(ops, log.next_route(), callback);
-        if let Err(StoreError::Unknown(reason)) = &sent {
+        let send_result = self.shard.send(ops, log.next_route(), callback);
+        if let Err(StoreError::Unknown(reason)) = &send_result {
             log.fail(reason);
         }
-        sent
+        send_result
     }
 
     /// The first readable offset of the first segment that has a record at or after `timestamp`.
@@ -84,6 +87,7 @@ impl BucketPartitionHandle {
         Ok(segment.map(|segment| segment.start.max(log.log_start)))
     }
 
+    /// Refuses further appends, waits until the earlier ones are durable, and then ends the handle.
     async fn close_handle(&self) -> Result<(), StoreError> {
         let (mut durable, end) = {
             let mut log = self.partition.log.lock();
@@ -106,6 +110,7 @@ async fn wait_for_durable_end(durable: &mut watch::Receiver<DurableEnd>, end: Of
         Ok(durable) => {
             Err(StoreError::Unknown(durable.failed.clone().unwrap_or_else(|| Arc::from("the handle failed"))))
         }
+        // An opening replaces the channel, which drops its sender.
         Err(_) => Err(unknown("the partition was reopened")),
     }
 }
@@ -128,7 +133,7 @@ impl PartitionStore for BucketPartitionHandle {
         self.partition.log.lock().bypasses_journal = bypasses;
     }
 
-    /// Does nothing: every append already requests a flush within the linger time, and an earlier one would not be shared.
+    /// Does nothing: every append already schedules a flush. Flushing earlier would keep other writes from sharing the request.
     fn flush(&self) {}
 
     fn durable_end(&self) -> watch::Receiver<DurableEnd> {
@@ -136,6 +141,7 @@ impl PartitionStore for BucketPartitionHandle {
         if log.is_current(self.generation) {
             log.durable.subscribe()
         } else {
+            // An outdated handle gets a channel of its own, which only reports the failure.
             let failed = Some(Arc::from("the partition was reopened"));
             watch::Sender::new(DurableEnd { end: 0, failed }).subscribe()
         }
@@ -162,6 +168,7 @@ impl PartitionStore for BucketPartitionHandle {
     }
 
     fn is_foreign(&self, offsets: Range<Offset>) -> bool {
+        // A segment names a home if its batches are in a shard that the partition has moved away from.
         self.partition.log.lock().segments_in(offsets).iter().any(|segment| segment.row.home.is_some())
     }
 

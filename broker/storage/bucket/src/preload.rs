@@ -26,6 +26,7 @@ type States = HashMap<PartitionNumber, Vec<(Bytes, StateRow)>>;
 pub(super) struct PreloadedState(Arc<Mutex<States>>);
 
 impl PreloadedState {
+    /// Returns a partition's preloaded state. Reads it from SlateDB instead if it was not preloaded, or if writes may have changed it.
     pub(super) async fn take_or_read(
         &self,
         handle: &BucketPartitionHandle,
@@ -40,13 +41,13 @@ impl PreloadedState {
 }
 
 impl Shard {
-    /// Returns the scan, which partitions wait for from now on. Call it before the shard is used.
+    /// Returns the future that runs the scan. Openings of partitions wait for it from now on. Call this before the shard is used.
     pub fn preload_state(&self) -> BoxFuture<'static, ()> {
         self.preload_up_to(PRELOADED_STATE_BYTES)
     }
 
     pub(super) fn preload_up_to(&self, max_bytes: usize) -> BoxFuture<'static, ()> {
-        let preloaded = self.preloaded.0.clone().try_lock_owned();
+        let lock_result = self.preloaded.0.clone().try_lock_owned();
         let db = self.context.db.clone();
         let mut failed = self.failed();
         let registry = self.context.registry.read();
@@ -54,9 +55,9 @@ impl Shard {
         let mut unread = 0..registry.next_number;
 
         Box::pin(async move {
-            let Ok(mut preloaded) = preloaded else { return };
+            let Ok(mut preloaded) = lock_result else { return };
             tokio::select! {
-                // The remaining partitions read their own state, and report what is wrong with it.
+                // If the scan ends early, each unread partition reads its own state when it is opened, and reports any damage then.
                 _ = scan(&db, &mut states, &mut unread, max_bytes) => {}
                 _ = failed.wait_for(Option::is_some) => {}
             }
@@ -66,14 +67,17 @@ impl Shard {
     }
 }
 
-/// Fills `states`, and removes the complete partitions from `unread`. `None` if it ends early.
+/// Fills `states`, and removes the complete partitions from `unread`. Returns `None` if it stops early: at an error, at a damaged
+/// entry, or after `max_bytes`.
 async fn scan(db: &Db, states: &mut States, unread: &mut Range<PartitionNumber>, max_bytes: usize) -> Option<()> {
-    let range = keys::state_range(0).start..keys::state_range(unread.end.checked_sub(1)?).end;
+    let last_number = unread.end.checked_sub(1)?;
+    let range = keys::state_range(0).start..keys::state_range(last_number).end;
     let mut rows = db.scan_with_options(range, &scan_once_options()).await.ok()?;
 
     let mut left_bytes = max_bytes;
     while let Some(row) = rows.next().await.ok()? {
         let ShardKey::State(number) = ShardKey::parse(&row.key)? else { return None };
+        // Keys are sorted by partition number, so all earlier partitions are complete.
         unread.start = number;
         let Some(state) = states.get_mut(&number) else { continue };
         left_bytes = left_bytes.checked_sub(row.key.len() + row.value.len())?;

@@ -50,7 +50,8 @@ const REQUESTS_PER_RACE: usize = 3;
 
 /// Creates and replaces objects below `probe/`, with conditions that hold and conditions that do not.
 pub async fn probe(bucket: &Bucket) -> Result<ProbeResult, ProbeError> {
-    let (result, paths) = try_conditions(bucket).await;
+    let paths = new_object_paths(bucket);
+    let result = try_conditions(bucket, &paths).await;
     let deletion = delete(bucket.clone(), paths);
     // After a success, the broker starts without waiting for the deletion, which can be slow: some stores allow one change of an object
     // per second.
@@ -66,35 +67,42 @@ pub async fn probe(bucket: &Bucket) -> Result<ProbeResult, ProbeError> {
     result
 }
 
-/// Probes like [`probe`], for a process that ends afterwards: returns when its objects are deleted, or why they are not.
+/// Probes like [`probe`], but waits until its objects are deleted, for a process that ends afterwards. A failed deletion does not
+/// fail the probe, and is returned beside the result.
 pub async fn probe_and_delete(bucket: &Bucket) -> Result<(ProbeResult, Option<DeleteError>), ProbeError> {
-    let (result, paths) = try_conditions(bucket).await;
+    let paths = new_object_paths(bucket);
+    let result = try_conditions(bucket, &paths).await;
     let delete_error = delete(bucket.clone(), paths).await.err();
     Ok((result?, delete_error))
 }
 
-/// Runs the probes. Returns the result, and the objects to delete.
-async fn try_conditions(bucket: &Bucket) -> (Result<ProbeResult, ProbeError>, Vec<Path>) {
-    let paths: Vec<Path> = (0..=RACES).map(|_| bucket.path(&format!("probe/{}", Uuid::new_v4()))).collect();
+/// Unique paths for the probe's objects: one for the sequence of writes, and one for each race.
+fn new_object_paths(bucket: &Bucket) -> Vec<Path> {
+    (0..=RACES).map(|_| bucket.path(&format!("probe/{}", Uuid::new_v4()))).collect()
+}
+
+/// Runs the sequence of writes on the first of `paths`, and a race on each of the others.
+async fn try_conditions(bucket: &Bucket, paths: &[Path]) -> Result<ProbeResult, ProbeError> {
     let probes: Vec<_> = paths.iter().map(|path| Probe { bucket, path }).collect();
     let sequence = probes[0].run();
     let races = join_all(probes[1..].iter().map(Probe::race));
 
     // Waits for all requests, also after a failure, so that no object is written after its deletion.
     let (sequence_result, race_results) = join(sequence, races).await;
-    let races_result: Result<(), _> = race_results.into_iter().collect();
-    match (sequence_result, races_result) {
-        (Ok(result), Ok(())) => (Ok(result), paths),
-        (Err(error), _) | (_, Err(error)) => (Err(error), paths),
+    let result = sequence_result?;
+    for race_result in race_results {
+        race_result?;
     }
+    Ok(result)
 }
 
 /// Deletes the probe's objects. Those that cannot be deleted now are deleted by a controller later.
 async fn delete(bucket: Bucket, paths: Vec<Path>) -> Result<(), DeleteError> {
-    let deleted = join_all(paths.iter().map(|path| bucket.store.delete(path))).await;
-    // A repeated request does not find the object that its first attempt has deleted.
-    let failed = deleted.into_iter().filter_map(Result::err).find(|error| !matches!(error, Error::NotFound { .. }));
-    match failed {
+    let results = join_all(paths.iter().map(|path| bucket.store.delete(path))).await;
+    // `NotFound` counts as success: a repeated request does not find the object that its first attempt has deleted.
+    let first_error =
+        results.into_iter().filter_map(Result::err).find(|error| !matches!(error, Error::NotFound { .. }));
+    match first_error {
         Some(error) => Err(DeleteError { url: bucket.url.clone(), reason: error.to_string() }),
         None => Ok(()),
     }
@@ -119,9 +127,10 @@ struct StoredStamp {
 }
 
 impl Probe<'_> {
+    /// Runs the sequence of writes: two creations, and two replacements of the same version. The second of each has to be refused.
     async fn run(&self) -> Result<ProbeResult, ProbeError> {
         let [first, second, third, fourth] = ["1", "2", "3", "4"].map(|n| format!("{n} {}", Uuid::new_v4()));
-        let created = match self.put(&first, PutMode::Create, "creating an object").await? {
+        let first_version = match self.put(&first, PutMode::Create, "creating an object").await? {
             PutOutcome::Done(version) => version,
             PutOutcome::Refused => {
                 return Err(self.unsafe_store("reports that an object exists although it was never created"));
@@ -136,15 +145,15 @@ impl Probe<'_> {
             return Ok(ProbeResult { store_ms });
         }
 
-        let stale = created.clone();
-        match self.put(&third, PutMode::Update(created), "replacing an object that is unchanged").await? {
+        let stale_version = first_version.clone();
+        match self.put(&third, PutMode::Update(first_version), "replacing an object that is unchanged").await? {
             PutOutcome::Done(_) => {}
             PutOutcome::Refused => return Err(self.unsafe_store("refuses to replace an object that is unchanged")),
         }
         self.expect(&third, "loses a replacement that it acknowledged").await?;
 
         if let PutOutcome::Done(_) =
-            self.put(&fourth, PutMode::Update(stale), "replacing an object that changed").await?
+            self.put(&fourth, PutMode::Update(stale_version), "replacing an object that changed").await?
         {
             return Err(self.unsafe_store("overwrites an object despite a replace-if-unchanged condition"));
         }
@@ -212,17 +221,17 @@ impl Probe<'_> {
     }
 
     /// Fails unless the object has this stamp. Returns the time of its last write (ms since 1970).
-    async fn expect(&self, stamp: &str, otherwise: &'static str) -> Result<i64, ProbeError> {
+    async fn expect(&self, stamp: &str, violation: &'static str) -> Result<i64, ProbeError> {
         let stored = self.read_back().await?;
-        if stored.stamp == stamp { Ok(stored.written_ms) } else { Err(self.unsafe_store(otherwise)) }
+        if stored.stamp == stamp { Ok(stored.written_ms) } else { Err(self.unsafe_store(violation)) }
     }
 
     async fn read_back(&self) -> Result<StoredStamp, ProbeError> {
-        let failed = |error: Error| self.request_failed("reading an object back", error);
-        let got = self.bucket.store.get(self.path).await.map_err(failed)?;
-        let written_ms = got.meta.last_modified.timestamp_millis();
-        let version = UpdateVersion { e_tag: got.meta.e_tag.clone(), version: got.meta.version.clone() };
-        let bytes = got.bytes().await.map_err(failed)?;
+        let read_error = |error: Error| self.request_failed("reading an object back", error);
+        let object = self.bucket.store.get(self.path).await.map_err(read_error)?;
+        let written_ms = object.meta.last_modified.timestamp_millis();
+        let version = UpdateVersion { e_tag: object.meta.e_tag.clone(), version: object.meta.version.clone() };
+        let bytes = object.bytes().await.map_err(read_error)?;
         Ok(StoredStamp { stamp: String::from_utf8_lossy(&bytes).into_owned(), version, written_ms })
     }
 

@@ -9,7 +9,7 @@ use lockgate_log::store::StoreError;
 
 use super::unknown;
 
-/// The number of checks within the timeout. A pause of the process counts as one.
+/// The timeout is counted in this many checks for a response. So a pause of the process, however long, uses up only one check.
 const CHECKS: u32 = 15;
 /// A step ends after this many timeouts in any case, because the database's background tasks get responses too.
 const MAX_TIMEOUTS: u32 = 40;
@@ -31,7 +31,7 @@ impl Progress {
         step: impl Future<Output = T>,
     ) -> Result<T, StoreError> {
         let mut step = pin!(step);
-        let mut idle = 0;
+        let mut checks_without_response = 0;
         let timed_out = |after: Duration, cause| {
             unknown(format_args!("opening shard {shard} timed out after {} s {cause}", after.as_secs()))
         };
@@ -42,8 +42,8 @@ impl Progress {
             }
 
             let has_response = self.0.swap(false, Ordering::Relaxed);
-            idle = if has_response { 0 } else { idle + 1 };
-            if idle == CHECKS {
+            checks_without_response = if has_response { 0 } else { checks_without_response + 1 };
+            if checks_without_response == CHECKS {
                 return Err(timed_out(timeout, "without a response from the bucket"));
             }
         }

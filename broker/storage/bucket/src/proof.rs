@@ -35,8 +35,9 @@ impl Shard {
         self.check_writer_epoch(manifest.writer_epoch())
     }
 
-    pub(super) fn check_writer_epoch(&self, stored: u64) -> Result<(), StoreError> {
-        if i32::try_from(stored) != Ok(self.epoch()) {
+    /// Fails unless the manifest's writer epoch is that of this owner, and the shard is usable.
+    pub(super) fn check_writer_epoch(&self, stored_epoch: u64) -> Result<(), StoreError> {
+        if i32::try_from(stored_epoch) != Ok(self.epoch()) {
             return Err(StoreError::NotOwner(Arc::from(format!("shard {} was taken over", self.number()))));
         }
         self.context.check_usable()

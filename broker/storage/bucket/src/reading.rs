@@ -19,6 +19,8 @@ use super::{corrupt, rejected, unknown};
 
 /// Least size of a scan (bytes). Below it, another round trip costs more than the bytes.
 const MIN_SCAN_BYTES: usize = 16 << 10;
+/// The size of batches is not known before the first scan, so the smallest is assumed. [`RowScan`] adapts it afterwards.
+const ASSUMED_OFFSETS_PER_BATCH: Offset = 1;
 
 /// Turns a panic of SlateDB's decoders into an error. Otherwise one damaged object would end each broker that reads it.
 pub(crate) fn catch_damage<T>(
@@ -38,7 +40,7 @@ pub(super) struct StatePage {
 }
 
 impl BucketPartitionHandle {
-    /// A read that waits for the bucket. It is not read ahead, and does not wait for the memory of consumers.
+    /// Reads a range, and waits for the bucket if necessary. It bypasses the consumers' read-ahead and its memory limit.
     pub(super) async fn read_slice(&self, read: ReadRange) -> Result<BatchSlice, StoreError> {
         let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
         let (from, tail_start) = {
@@ -71,30 +73,21 @@ impl BucketPartitionHandle {
         tail_start: Offset,
         slice: &mut BatchSlice,
     ) -> Result<bool, StoreError> {
-        let offsets_per_batch = 1;
-        let no_offset_limit = Offset::MAX;
-        let mut scan = RowScan::new(self, read, offsets_per_batch);
+        let mut scan = RowScan::new(self, read, ASSUMED_OFFSETS_PER_BATCH);
         while !scan.is_done() {
             // Scan a sixteenth more than fits, because it takes a batch that does not fit to show that the slice is full.
             let bytes_left = read.max_bytes.saturating_sub(scan.bytes);
             let scan_bytes = bytes_left.saturating_add(bytes_left / 16).max(MIN_SCAN_BYTES);
-            scan.advance(scan_bytes, no_offset_limit).await?;
+            scan.advance(scan_bytes, Offset::MAX).await?;
+            // Even with a limit of 0, the scan goes on until it has found a batch.
             if scan.bytes > 0 && scan.bytes >= read.max_bytes {
                 scan.is_full = true;
             }
         }
 
-        // The check for lost batches needs an offset at which a batch is known to end. `until` may lie within a batch, but the start
-        // of the tail and the end of a segment do not.
-        let end = if read.until == tail_start {
-            Some(tail_start)
-        } else {
-            let log = self.partition.log.lock();
-            let mut ends = log.segments_in(read.from..read.until).iter().map(|segment| segment.row.end);
-            ends.rfind(|end| *end <= read.until)
-        };
-        // A scan that is full has stopped before that end.
-        let reached_end = if scan.is_full { None } else { end };
+        // The check for lost batches needs an offset at which a batch is known to end. A full scan has stopped before that offset.
+        let batch_boundary = self.last_batch_boundary(read, tail_start);
+        let reached_end = if scan.is_full { None } else { batch_boundary };
 
         let LoadedBatches { batches, has_all } = self.load_without_gaps(read.from, &scan.rows, reached_end).await?;
         let is_complete = !scan.is_full && has_all;
@@ -103,6 +96,18 @@ impl BucketPartitionHandle {
             slice.next_offset = last_offset + 1;
         }
         Ok(is_complete)
+    }
+
+    /// The last offset of a range that is known to lie between two batches: the start of the tail, or the end of a segment. The
+    /// end of the range itself may lie within a batch.
+    fn last_batch_boundary(&self, read: ReadRange, tail_start: Offset) -> Option<Offset> {
+        if read.until == tail_start {
+            return Some(tail_start);
+        }
+
+        let log = self.partition.log.lock();
+        let mut ends = log.segments_in(read.from..read.until).iter().map(|segment| segment.row.end);
+        ends.rfind(|end| *end <= read.until)
     }
 
     /// Limits the time of a read from the bucket at `offset`, and logs its error.
@@ -122,7 +127,7 @@ impl BucketPartitionHandle {
         })
     }
 
-    /// The whole stored state, by the callers' keys.
+    /// Reads all entries of the partition's state. Their keys are returned without the partition's prefix.
     pub(super) async fn read_state(&self) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
         self.shard.read_whole_state(self.partition.number).await
     }
@@ -130,9 +135,9 @@ impl BucketPartitionHandle {
 
 impl ShardContext {
     pub(super) async fn read_whole_state(&self, number: PartitionNumber) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
-        let smallest_key = &[];
-        let no_size_limit = usize::MAX;
-        Ok(self.read_state(number, smallest_key, no_size_limit).await?.entries)
+        // No key is smaller than the empty one, so a page without a size limit has all entries.
+        let page = self.read_state(number, &[], usize::MAX).await?;
+        Ok(page.entries)
     }
 
     /// Reads the state of a partition from the key `from` on, until it has `max_bytes`.
@@ -159,7 +164,7 @@ impl ShardContext {
     }
 }
 
-/// Converts the error of a read, which does not end the shard: if another broker took it over, the acknowledger task learns that.
+/// Converts the error of a read. A failed read does not end the shard, because the acknowledger task detects a takeover by itself.
 pub(super) fn read_error(error: slatedb::Error) -> StoreError {
     match error.kind() {
         slatedb::ErrorKind::Closed(_) => unknown(format_args!("the shard is closed: {error}")),

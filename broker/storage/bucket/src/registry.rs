@@ -25,7 +25,7 @@ pub(super) struct PartitionRegistry {
 pub(super) struct ShardPartitions {
     /// The partitions by id, without those that were sealed or set aside.
     pub(super) by_id: HashMap<PartitionId, Arc<BucketPartition>>,
-    /// Partitions that have moved away. One that has returned may have several.
+    /// The rows of partitions that have moved away. A partition that has left this shard more than once may have several.
     pub(super) sealed: BTreeMap<(PartitionId, PartitionNumber), Arc<BucketPartition>>,
     /// All partitions whose data is kept.
     pub(super) by_number: HashMap<PartitionNumber, Arc<BucketPartition>>,
@@ -34,7 +34,7 @@ pub(super) struct ShardPartitions {
     /// Whether the headers were read. SlateDB compacts as soon as it is open, and must not drop the data of partitions
     /// that are not known yet.
     pub(super) loaded: bool,
-    /// The features whose format has a header.
+    /// The features whose storage format the shard uses.
     pub(super) formats: HashSet<Feature>,
     /// Writer epoch of the opening that read the headers.
     pub(super) writer_epoch: u64,
@@ -62,6 +62,7 @@ impl ShardPartitions {
     pub(super) fn is_deleted(&self, number: PartitionNumber, last_offset: Offset) -> bool {
         match self.by_number.get(&number) {
             Some(partition) => last_offset < partition.durable_log_start(),
+            // A number that was assigned, and is no longer in the registry, belonged to a deleted partition.
             None => self.loaded && number < self.next_number,
         }
     }

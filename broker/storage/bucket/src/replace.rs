@@ -28,7 +28,19 @@ use super::writer::WriteOp;
 /// Limit for the batches of one replacement (bytes): they are held in memory and written at once.
 const MAX_REPLACEMENT_BYTES: u64 = 4 * MAX_SEGMENT_BYTES;
 
+/// A batch that log compaction has kept.
+struct KeptBatch {
+    header: StoredBatchHeader,
+    bytes: Bytes,
+}
+
+/// The first and the last of adjacent segments, or `None` if there are none.
+fn first_and_last(segments: &[BucketSegment]) -> Option<(&BucketSegment, &BucketSegment)> {
+    segments.first().zip(segments.last())
+}
+
 impl BucketPartitionHandle {
+    /// Replaces the batches of the closed segments that cover `offsets`, and returns when the change is durable.
     pub(super) async fn replace_segments(
         &self,
         offsets: Range<Offset>,
@@ -36,7 +48,7 @@ impl BucketPartitionHandle {
     ) -> Result<(), StoreError> {
         let old_segments = self.closed_segments(&offsets)?;
         let moves = self.partition.log.lock().moves;
-        // The comparison scans SlateDB, which therefore needs all old batches.
+        // The comparison scans SlateDB, so wait until all old batches can be read from there.
         self.wait_durable(offsets.end).await?;
         self.shard.wait_readable().await?;
 
@@ -47,18 +59,19 @@ impl BucketPartitionHandle {
 
         let mut ops = Vec::new();
         let mut new_segments = Vec::new();
+        // Each group of adjacent segments with the same prefix becomes one segment.
         for group in old_segments.chunk_by(|one, two| one.row.prefix == two.row.prefix) {
-            let (Some(first), Some(last)) = (group.first(), group.last()) else { continue };
-            let mut in_group = Vec::new();
-            while let Some(batch) = batches.next_if(|(header, _)| header.last_offset < last.row.end) {
-                in_group.push(batch);
+            let Some((first, last)) = first_and_last(group) else { continue };
+            let mut group_batches = Vec::new();
+            while let Some(batch) = batches.next_if(|batch| batch.header.last_offset < last.row.end) {
+                group_batches.push(batch);
             }
-            if in_group.first().is_some_and(|(header, _)| header.base_offset < first.start) {
+            if group_batches.first().is_some_and(|batch| batch.header.base_offset < first.start) {
                 return Err(rejected("a batch spans segments with different prefixes"));
             }
 
-            self.push_batch_ops(group, &in_group, &mut ops).await?;
-            let segment = compacted_segment(first, last, &in_group);
+            self.push_batch_ops(group, &group_batches, &mut ops).await?;
+            let segment = compacted_segment(first, last, &group_batches);
             // The new segment overwrites the row of the group's first segment. The other rows are deleted.
             for merged in &group[1..] {
                 ops.push(WriteOp::Delete(keys::segment(self.partition.number, merged.start)));
@@ -75,6 +88,7 @@ impl BucketPartitionHandle {
         let log = self.partition.log.lock();
         log.check_usable(self.generation)?;
 
+        // All segments but the last are closed.
         let closed = &log.segments[..log.segments.len().saturating_sub(1)];
         let first = closed.iter().position(|segment| segment.start == offsets.start);
         let last = closed.iter().position(|segment| segment.row.end == offsets.end);
@@ -89,14 +103,15 @@ impl BucketPartitionHandle {
     async fn push_batch_ops(
         &self,
         segments: &[BucketSegment],
-        batches: &[(StoredBatchHeader, Bytes)],
+        batches: &[KeptBatch],
         ops: &mut Vec<WriteOp>,
     ) -> Result<(), StoreError> {
-        let (Some(first), Some(last)) = (segments.first(), segments.last()) else { return Ok(()) };
+        let Some((first, last)) = first_and_last(segments) else { return Ok(()) };
         let prefix = first.row.prefix;
         let number = self.partition.number;
+        // The kept batches for which the scan has not found a stored batch yet, by their last offsets.
         let mut unmatched: HashMap<Offset, &Bytes> =
-            batches.iter().map(|(header, bytes)| (header.last_offset, bytes)).collect();
+            batches.iter().map(|batch| (batch.header.last_offset, &batch.bytes)).collect();
 
         let range = keys::batch_range(prefix, number, first.start..last.row.end);
         let mut rows =
@@ -105,9 +120,10 @@ impl BucketPartitionHandle {
             let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) else { continue };
             match unmatched.remove(&last_offset) {
                 Some(bytes) if *bytes == row.value => {}
-                // The batch has changed, or the row is a pointer. In that case the batch moves into SlateDB, so that its data
-                // object can be deleted.
+                // The batch has changed, or SlateDB has only a pointer into a data object. Overwriting such a pointer with the batch
+                // lets the object be deleted.
                 Some(bytes) => ops.push(WriteOp::Put(row.key, bytes.clone())),
+                // Log compaction has removed the batch.
                 None => ops.push(WriteOp::Delete(row.key)),
             }
         }
@@ -125,19 +141,19 @@ impl BucketPartitionHandle {
         new: Vec<BucketSegment>,
         ops: Vec<WriteOp>,
     ) -> Result<(), StoreError> {
-        let (Some(first), Some(last)) = (old.first(), old.last()) else { return Ok(()) };
+        let Some((first, last)) = first_and_last(old) else { return Ok(()) };
         let has_foreign = old.iter().any(|segment| segment.row.home.is_some());
 
         let durable_write = {
             let mut log = self.partition.log.lock();
             log.check_usable(self.generation)?;
             let first_index = log.segments.iter().position(|segment| segment.start == first.start);
-            let replaced = match first_index {
+            let old_indexes = match first_index {
                 Some(index) if log.segments[index..].starts_with(old) => index..index + old.len(),
                 Some(_) | None => return Err(rejected("the segments were changed concurrently")),
             };
 
-            log.segments.splice(replaced, new);
+            log.segments.splice(old_indexes, new);
             log.tail.remove_below(last.row.end);
             // Scans now look for the foreign batches in this shard. The counter makes them wait until SlateDB has the write.
             if has_foreign {
@@ -157,16 +173,12 @@ impl BucketPartitionHandle {
 }
 
 /// The segment with these batches that replaces the segments from `first` to `last`.
-fn compacted_segment(
-    first: &BucketSegment,
-    last: &BucketSegment,
-    batches: &[(StoredBatchHeader, Bytes)],
-) -> BucketSegment {
+fn compacted_segment(first: &BucketSegment, last: &BucketSegment, batches: &[KeptBatch]) -> BucketSegment {
     let row = SegmentRow {
         prefix: first.row.prefix,
         end: last.row.end,
-        bytes: batches.iter().map(|(_, bytes)| bytes.len() as u64).sum(),
-        max_timestamp: batches.iter().map(|(header, _)| header.max_timestamp).max().unwrap_or(-1),
+        bytes: batches.iter().map(|batch| batch.bytes.len() as u64).sum(),
+        max_timestamp: batches.iter().map(|batch| batch.header.max_timestamp).max().unwrap_or(-1),
         first_append_ms: first.row.first_append_ms,
         compacted: Compacted::Yes,
         home: None,
@@ -178,25 +190,26 @@ fn compacted_segment(
 fn collect_batches(
     batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     offsets: &Range<Offset>,
-) -> Result<Vec<(StoredBatchHeader, Bytes)>, StoreError> {
-    let mut collected: Vec<(StoredBatchHeader, Bytes)> = Vec::new();
-    let mut next = offsets.start;
-    let mut total = 0;
+) -> Result<Vec<KeptBatch>, StoreError> {
+    let mut kept_batches = Vec::new();
+    let mut next_offset = offsets.start;
+    let mut total_bytes = 0;
     for bytes in batches {
         let bytes = bytes?;
         let header = StoredBatchHeader::parse(&bytes).filter(|header| header.size == bytes.len() as u64);
         let header = header.ok_or_else(|| rejected("a replacement is not a valid record batch"))?;
 
-        total += header.size;
-        if header.base_offset < next || header.last_offset >= offsets.end || total > MAX_REPLACEMENT_BYTES {
+        total_bytes += header.size;
+        if header.base_offset < next_offset || header.last_offset >= offsets.end || total_bytes > MAX_REPLACEMENT_BYTES
+        {
             return Err(rejected(format_args!(
                 "a batch of {} bytes at {}..={} is not in order, or not within {offsets:?}",
                 header.size, header.base_offset, header.last_offset
             )));
         }
 
-        next = header.last_offset + 1;
-        collected.push((header, bytes));
+        next_offset = header.last_offset + 1;
+        kept_batches.push(KeptBatch { header, bytes });
     }
-    Ok(collected)
+    Ok(kept_batches)
 }

@@ -75,8 +75,14 @@ pub struct RequestStats {
     /// also depends on their size.
     reads: Mutex<[Option<ReadSample>; LATENCY_SAMPLES]>,
     failed_writes: Mutex<Option<FailedWrites>>,
-    /// Time, HTTP status and code of the last error response.
-    last_error: Mutex<Option<(Instant, String)>>,
+    last_error: Mutex<Option<ErrorResponse>>,
+}
+
+#[derive(Clone, Debug)]
+struct ErrorResponse {
+    received_at: Instant,
+    /// The HTTP status, followed by the store's error code if it has sent one.
+    code: String,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +98,7 @@ struct FailedWrites {
     last_at: Instant,
 }
 
-/// A request that starts this long after the last one ended begins a new outage.
+/// After this long without any request, the time without a usable response is counted from zero again.
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
 
 /// The time without a usable response.
@@ -153,7 +159,7 @@ impl RequestStats {
         self.counts[kind as usize].lock().bytes += bytes;
     }
 
-    /// The usual time until the response to a read begins. Zero without recent reads.
+    /// The median time until the response to a read begins. Missing and outdated samples count as zero.
     pub fn latency(&self) -> Duration {
         let mut times = self.reads.lock().map(|read| match read {
             Some(sample) if sample.ended_at.elapsed() < MAX_SAMPLE_AGE => sample.duration,
@@ -167,7 +173,9 @@ impl RequestStats {
     /// requests.
     pub fn unanswered_for(&self) -> Option<Duration> {
         let outage = self.outage.lock();
-        Some(outage.last_observed()?.saturating_duration_since(outage.since?))
+        let observed_at = outage.last_observed()?;
+        let unanswered_since = outage.since?;
+        Some(observed_at.saturating_duration_since(unanswered_since))
     }
 
     /// Time in which all writes failed, up to the last one. `None` without recent failures.
@@ -178,8 +186,8 @@ impl RequestStats {
 
     /// The HTTP status and the code of the last error response, if that is recent.
     pub fn last_error(&self) -> Option<String> {
-        let (at, code) = self.last_error.lock().clone()?;
-        (at.elapsed() < MAX_FAILURE_AGE).then_some(code)
+        let ErrorResponse { received_at, code } = self.last_error.lock().clone()?;
+        (received_at.elapsed() < MAX_FAILURE_AGE).then_some(code)
     }
 
     fn note_error(&self, error: &Error) {
@@ -189,7 +197,7 @@ impl RequestStats {
             Some(previous) if previous.starts_with(&code) => previous,
             Some(_) | None => code,
         };
-        *self.last_error.lock() = Some((Instant::now(), code));
+        *self.last_error.lock() = Some(ErrorResponse { received_at: Instant::now(), code });
     }
 
     fn note_read(&self, started: Instant) {
@@ -213,6 +221,7 @@ impl RequestStats {
         *failed_writes = Some(FailedWrites { first_at, last_at: Instant::now() });
     }
 
+    /// Runs a request, and records its duration and its outcome.
     async fn count<T>(&self, kind: RequestKind, request: impl Future<Output = Result<T>>) -> Result<T> {
         let started = Instant::now();
         let open_request = OpenRequest::begin(&self.outage, started);
@@ -229,7 +238,7 @@ impl RequestStats {
         if !failed && matches!(kind, RequestKind::Get | RequestKind::List) {
             self.note_read(started);
         }
-        // An unsupported operation does not mean that writes fail.
+        // An unsupported operation does not show whether writes work, so it is not noted.
         let unsupported = matches!(answer, Err(Error::NotImplemented { .. } | Error::NotSupported { .. }));
         if kind == RequestKind::Put && !unsupported {
             self.note_write(started, failed);
@@ -316,21 +325,22 @@ impl ObjectStore for CountingStore {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         tracing::trace!(%location, "get");
-        let head = options.head;
-        let got = self.requests.count(RequestKind::Get, self.store.get_opts(location, options)).await?;
-        if !head {
-            self.requests.add_bytes(RequestKind::Get, got.range.end.saturating_sub(got.range.start));
+        let is_head = options.head;
+        let response = self.requests.count(RequestKind::Get, self.store.get_opts(location, options)).await?;
+        if !is_head {
+            self.requests.add_bytes(RequestKind::Get, response.range.end.saturating_sub(response.range.start));
         }
-        Ok(got)
+        Ok(response)
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
         let requests = self.requests.clone();
-        let deleted = self.store.delete_stream(locations);
-        deleted
-            .then(move |deleted| {
+        // The store's own requests are not visible here, so each result counts as one request that has already finished.
+        self.store
+            .delete_stream(locations)
+            .then(move |result| {
                 let requests = requests.clone();
-                async move { requests.count(RequestKind::Delete, std::future::ready(deleted)).await }
+                async move { requests.count(RequestKind::Delete, std::future::ready(result)).await }
             })
             .boxed()
     }
@@ -365,6 +375,7 @@ fn count_list_requests(
 }
 
 struct CountedListing {
+    /// The store's listing.
     found: BoxStream<'static, Result<ObjectMeta>>,
     requests: Arc<RequestStats>,
     /// The number of names that were returned so far.
@@ -372,9 +383,13 @@ struct CountedListing {
 }
 
 impl CountedListing {
+    /// Returns the next object and the rest of the listing, or `None` at its end.
     async fn advance(mut self) -> Option<(Result<ObjectMeta>, Self)> {
-        let next = if self.seen.is_multiple_of(NAMES_PER_LIST_REQUEST) {
-            self.requests.count(RequestKind::List, self.found.next().map(Option::transpose)).await.transpose()
+        let starts_page = self.seen.is_multiple_of(NAMES_PER_LIST_REQUEST);
+        let next = if starts_page {
+            // `count` needs a `Result`, so the stream's `Option<Result>` is transposed for it, and then back.
+            let page_request = self.found.next().map(Option::transpose);
+            self.requests.count(RequestKind::List, page_request).await.transpose()
         } else {
             self.found.next().await
         };

@@ -1,6 +1,9 @@
 //! *Rows*: the values of a shard's keys other than batches. Each begins with the version of its format.
 //!
 //! Version 2 of a partition's and a segment's row adds fields to version 1. Only partitions that take part in a move have it.
+//!
+//! When a partition moves to another shard, the *target*, its row in the old shard is *sealed*. Its batches stay there, in their
+//! *home*, as a *loan* to the target.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lockgate_log::store::{Offset, PartitionId};
@@ -11,10 +14,13 @@ use super::moves::MoveNumber;
 
 const VERSION: u8 = 1;
 const VERSION_2: u8 = 2;
+
+// The flags of a partition's row.
 const ASIDE_FLAG: u8 = 1;
 const SEALED_FLAG: u8 = 2;
 const IMPORTED_FLAG: u8 = 4;
-/// The lengths of rows, with the byte of their version. That of a state's row is without its value.
+
+// The lengths of rows, including their version byte. The header of a state's row is followed by the entry's value.
 const SHARD_ROW_LEN: usize = 5;
 const STATE_HEADER_LEN: usize = 9;
 const PARTITION_ROW_V1_LEN: usize = 30;
@@ -54,10 +60,11 @@ pub(super) struct RowMoves {
 /// Marks a partition that has left the shard, which keeps its batches as a loan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seal {
+    /// The move that has sealed the row.
     pub(super) number: MoveNumber,
     /// The only shard that may import it.
     pub(super) target: u32,
-    /// The target is known to have the rows, so they are no longer complete here.
+    /// Whether the target is known to have imported the partition. Its state is then deleted here, so it cannot be exported again.
     pub(super) is_imported: bool,
 }
 
@@ -179,6 +186,7 @@ impl PartitionRow {
         let log_start = fields.get_i64();
 
         let mut moves = RowMoves::default();
+        // Only version 2 has more fields.
         if fields.has_remaining() {
             moves.made_by = fields.get_u32();
             let seal =
@@ -237,6 +245,7 @@ impl SegmentRow {
             home: None,
         };
 
+        // Only version 2 has more fields.
         if fields.has_remaining() {
             segment.compacted = match fields.get_u8() {
                 0 => Compacted::Unknown,

@@ -24,14 +24,15 @@ const MAX_L0_FILES: usize = 128 + super::throttle::BLOCKED_L0_FILES;
 const CONCURRENT_L0_UPLOADS: usize = 2;
 /// Prefixes that are drained in one round, beside the merges.
 const MAX_DRAINS: usize = 8;
-/// Pieces that a merge holds of each source, and their size (bytes).
+/// A merge reads this many pieces of each source file ahead.
 const MERGE_FETCH_TASKS: usize = 2;
+/// The size of such a piece (bytes).
 const MERGE_FETCH_BYTES: usize = 512 << 10;
 /// Size of merged files (bytes), with small and with large blocks. Every flush writes a manifest that lists all files, and a
 /// merge holds the index of one file for each source, about 2 MiB.
 const MERGED_FILE_BYTES: usize = 256 << 20;
 const LARGE_MERGED_FILE_BYTES: usize = 512 << 20;
-/// Blocks are large from this size of memtables on (bytes). A read wastes up to one block in each file.
+/// With memtables of at least this size (bytes), files get large blocks. Their cost is that a read wastes up to one block per file.
 const LARGE_BLOCKS_L0_BYTES: usize = 32 << 20;
 const MANIFEST_UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -107,7 +108,7 @@ impl BucketSettings {
         Settings {
             // `flusher` flushes on demand.
             flush_interval: None,
-            // Files of an older manifest may already be deleted.
+            // The manifest is read several times within `garbage_age`, because an older one may name files that are deleted.
             manifest_poll_interval: self.manifest_poll.min(self.garbage_age / 4),
             manifest_update_timeout: MANIFEST_UPDATE_TIMEOUT,
             l0_sst_size_bytes: self.l0_bytes,
@@ -167,7 +168,7 @@ impl BucketSettings {
     }
 }
 
-/// What all shards of a broker share.
+/// The settings and resources that all shards of a broker share.
 #[derive(Clone)]
 pub struct ShardEnvironment {
     pub settings: BucketSettings,

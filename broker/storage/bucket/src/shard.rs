@@ -93,10 +93,10 @@ impl Shard {
         let timeout = environment.settings.open_timeout;
         let progress = Progress::default();
         let opening = open_database(bucket.clone(), number, expected_epoch, environment.clone(), progress.clone());
-        let opened = wait_for_opening(&progress, timeout, number, tokio::spawn(opening)).await?;
+        let database = wait_for_opening(&progress, timeout, number, tokio::spawn(opening)).await?;
 
-        let db = opened.db.clone();
-        match Self::start(bucket, number, opened, environment, &progress).await {
+        let db = database.db.clone();
+        match Self::start(bucket, number, database, environment, &progress).await {
             Ok(shard) => Ok(shard),
             Err(error) => {
                 let is_fenced = matches!(db.subscribe().borrow().close_reason, Some(CloseReason::Fenced));
@@ -106,6 +106,7 @@ impl Shard {
         }
     }
 
+    /// Loads the partitions of an open database, and spawns the shard's tasks.
     async fn start(
         bucket: &Bucket,
         number: u32,
@@ -127,10 +128,13 @@ impl Shard {
         );
         *registry.write() = ShardPartitions { writer_epoch, ..partitions };
 
+        // The writer receives commands and hold requests. It sends groups of writes to the committer, which gives them to SlateDB, and
+        // pending writes to the acknowledger, which waits until they are durable.
         let (command_sender, commands) = mpsc::unbounded_channel();
-        let (pending_sender, pending) = mpsc::unbounded_channel();
+        let (pending_sender, pending_writes) = mpsc::unbounded_channel();
         let (group_sender, groups) = mpsc::unbounded_channel();
         let (holds, hold_requests) = mpsc::unbounded_channel();
+
         let stop = CancellationToken::new();
         let close_timeout = settings.close_timeout;
         let memtable_interval = settings.garbage_interval.min(MAX_MEMTABLE_AGE);
@@ -145,7 +149,7 @@ impl Shard {
         let span = Self::span(number);
         let spawn =
             |task: BoxFuture<'static, ()>| tasks.spawn(fail_on_panic(context.clone(), task).instrument(span.clone()));
-        spawn(Box::pin(run_acknowledger(context.clone(), db.subscribe(), pending)));
+        spawn(Box::pin(run_acknowledger(context.clone(), db.subscribe(), pending_writes)));
         spawn(Box::pin(writer.run(commands, hold_requests, stop.clone())));
         spawn(Box::pin(run_committer(context.clone(), groups, stop.clone())));
         spawn(Box::pin(run_flusher(context.clone(), stop.clone())));
@@ -178,12 +182,12 @@ impl Shard {
         self.number
     }
 
-    /// The leader epoch of the partitions in this shard. Those that have moved add an offset.
+    /// The leader epoch of the partitions in this shard. A partition that has moved here adds its own epoch offset to it.
     pub fn epoch(&self) -> i32 {
         self.context.epoch
     }
 
-    /// Why the shard no longer works, as soon as another broker takes it over, its store fails, or it is closed.
+    /// Watches for the end of the shard. The channel gets the reason when the shard is taken over or closed, or its store fails.
     pub fn failed(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.context.failed()
     }
@@ -263,13 +267,13 @@ impl Shard {
     pub fn close(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             let timeout = self.context.settings.close_timeout;
-            let stopped = match tokio::time::timeout(timeout, self.stop_writes()).await {
-                Ok(stopped) => stopped,
+            let stop_result = match tokio::time::timeout(timeout, self.stop_writes()).await {
+                Ok(result) => result,
                 Err(_) => Err(unknown(format_args!("shard {} was closed before all writes were durable", self.number))),
             };
             self.context.fail("the shard was closed");
             self.tasks.wait().await;
-            stopped
+            stop_result
         })
     }
 }
@@ -303,7 +307,8 @@ async fn load_partitions(
     headers.into_partitions()
 }
 
-/// Refuses further writes, and waits until the bucket has all earlier ones and names no journal members.
+/// Refuses further writes, and waits until the bucket has all earlier ones. The last write deletes the list of journal members,
+/// because the next owner has nothing to recover from them.
 async fn store_last_writes(shard: Arc<ShardContext>) -> Result<(), StoreError> {
     let partitions = shard.registry.all();
     for partition in &partitions {

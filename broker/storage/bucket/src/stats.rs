@@ -1,4 +1,4 @@
-//! What all shards of a broker have done since its start, for metrics.
+//! Counters of the writes of all shards since the broker's start, for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -10,7 +10,8 @@
 //!   into data objects. They are limited to a rate, which is halved again and again as the backlog grows. So SlateDB does
 //!   not reach its own limits, at which it would stop all writes.
 //!
-//! A *group* is the writes that [`super::writer`] has collected for one flush.
+//! A *group* is the writes that [`super::writer`] has collected for one flush. The *inline share* is the fraction of recent bytes
+//! that were inline. An *L0 file* is a flushed memtable that waits to be merged; each segment prefix (see [`super::keys`]) has its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,7 +46,7 @@ const FREE_L0_FILES: usize = 20;
 /// The rate is halved for every this many L0 files above [`FREE_L0_FILES`].
 const L0_FILES_PER_HALVING: f64 = 4.0;
 /// Extra L0 files that a prefix may have while its merge fails, because slowing producers would not repair the merge.
-/// New records avoid such a prefix, so only the prefix of headers can keep growing.
+/// New records avoid such a prefix. Only the prefix with the shard's metadata cannot be avoided, and keeps growing.
 pub(super) const BLOCKED_L0_FILES: usize = 1024;
 /// How often the rate is halved while the memtables grow from their limit to twice as much.
 const HALVINGS_PER_MEMTABLE_LIMIT: f64 = 16.0;
@@ -59,14 +60,14 @@ pub(super) struct Throttle {
     max_window: usize,
     /// The window that suits the bucket's speed (bytes).
     window: AtomicUsize,
-    /// The L0 backlog of the segment prefix that has the largest.
+    /// The highest number of L0 files under one segment prefix.
     l0_files: AtomicUsize,
     pace: Mutex<Pace>,
     /// The number of requests that wait.
     waiting: AtomicUsize,
     /// Held by the first waiting request. The lock is fair, so requests pass in the order of their arrival.
     turn: tokio::sync::Mutex<()>,
-    /// Wakes the request that holds `turn`.
+    /// Wakes the request that holds `turn`, so that it checks the limits again.
     released: Notify,
     /// Wakes [`run_manifest_refresher`].
     too_many_l0_files: Notify,
@@ -90,6 +91,13 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         self.shard.throttle.waiting.fetch_sub(1, Ordering::AcqRel);
         self.shard.stats.count_throttled(self.since.elapsed());
+    }
+}
+
+impl Waiting {
+    /// Waits until a request of this size may append, and then drops the guard.
+    async fn finish(self, bytes: usize) {
+        self.shard.wait_for_turn(bytes).await;
     }
 }
 
@@ -194,6 +202,7 @@ impl Throttle {
         }
 
         let cost = Duration::from_secs_f64(bytes as f64 * pace.inline_share / rate);
+        // After an idle time `pace.next` lies in the past. At most `MAX_CREDIT` of that time is set against the cost.
         let credit_start = now.checked_sub(MAX_CREDIT).unwrap_or(now);
         pace.next = pace.next.max(credit_start) + cost;
         Ok(())
@@ -201,6 +210,7 @@ impl Throttle {
 }
 
 impl ShardContext {
+    /// Updates the throttle with the largest backlog of L0 files in this manifest.
     pub(super) fn count_l0_files(&self, manifest: &VersionedManifest) {
         let backlog = manifest.segments().iter().map(|segment| self.l0_backlog(segment)).max();
         self.throttle.set_l0_files(backlog.unwrap_or(0));
@@ -217,40 +227,39 @@ impl ShardContext {
     /// Returns `None` if a request with this many bytes may append now, or else a future that the request has to await first.
     pub(super) fn throttle_request(self: &Arc<Self>, bytes: usize) -> Option<BoxFuture<'static, ()>> {
         if !self.throttle.has_waiting_requests() && self.has_room() {
-            let charged = self.try_charge(bytes);
-            if charged.is_ok() {
+            let charge_result = self.try_charge(bytes);
+            if charge_result.is_ok() {
                 return None;
             }
         }
 
         self.throttle.waiting.fetch_add(1, Ordering::AcqRel);
         let waiting = Waiting { shard: self.clone(), since: Instant::now() };
-        Some(
-            async move {
-                waiting.shard.wait_for_turn(bytes).await;
-                drop(waiting);
-            }
-            .boxed(),
-        )
+        Some(waiting.finish(bytes).boxed())
     }
 
+    /// Waits behind earlier requests, then for room in the window, and then for the rate limit. Returns early if the shard ends.
     async fn wait_for_turn(&self, bytes: usize) {
         let _turn = self.throttle.turn.lock().await;
         loop {
-            let released = self.throttle.released.notified();
+            // Subscribe before the checks, so that no wake-up is missed.
+            let wake_up = self.throttle.released.notified();
             if self.is_ending() {
                 return;
             }
             if !self.has_room() {
-                // With a journal, the memory may be held by a group whose flush is not due for a while.
+                // A flush makes room. It is requested, because a shard with a journal may otherwise delay it.
                 self.request_flush();
-                released.await;
+                wake_up.await;
                 continue;
             }
 
-            let Err(retry_at) = self.try_charge(bytes) else { return };
+            let retry_at = match self.try_charge(bytes) {
+                Ok(()) => return,
+                Err(retry_at) => retry_at,
+            };
             // A wake-up ends the wait early, because the rate limit may have been lifted.
-            let _ = tokio::time::timeout_at(retry_at, released).await;
+            let _ = tokio::time::timeout_at(retry_at, wake_up).await;
         }
     }
 
@@ -263,6 +272,7 @@ impl ShardContext {
         self.memory.has_room(self.throttle.window(), self.throttle.memory_limit())
     }
 
+    /// Calls [`Throttle::try_charge`] with the current rate and time.
     fn try_charge(&self, bytes: usize) -> Result<(), Instant> {
         let memtable_fill = self.memory.broker.memtable_bytes() as f64 / self.settings.memtable_bytes as f64;
         self.throttle.try_charge(bytes, self.throttle.rate(memtable_fill), Instant::now())
@@ -282,6 +292,7 @@ async fn refresh_manifest_while_throttled(shard: &ShardContext) {
             if let Err(error) = shard.db.refresh_manifest().await {
                 tracing::debug!(%error, "manifest not read");
             }
+            // A failing merge changes which L0 files count, even if the manifest is unchanged.
             if shard.registry.failing_merges.count() > 0 {
                 shard.count_l0_files(&shard.db.manifest());
             }

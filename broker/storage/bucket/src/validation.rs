@@ -25,8 +25,8 @@ pub(super) fn with_checksum(location: &Path, payload: PutPayload) -> PutPayload 
     payload.into_iter().chain([Bytes::from([&crc.to_be_bytes(), MAGIC].concat())]).collect()
 }
 
-/// Returns the object, or no bytes if its checksum does not match. SlateDB reports those as damage, but would repeat a
-/// request that fails.
+/// Returns the object, or empty bytes if it has a checksum that does not match. SlateDB reports an empty object as damage,
+/// whereas it would retry after an error.
 pub(super) fn verified(object: Bytes) -> Bytes {
     match object.strip_suffix(MAGIC).and_then(<[u8]>::split_last_chunk) {
         Some((content, crc)) if crc32c::crc32c(content) != u32::from_be_bytes(*crc) => Bytes::new(),
@@ -39,6 +39,7 @@ pub(super) fn has_valid_checksum(object: &Bytes) -> bool {
     object.ends_with(MAGIC) && !verified(object.clone()).is_empty()
 }
 
+/// Reads an object. Verifies the checksum of a manifest or a list of compactions, and that a file has the whole requested range.
 pub(super) async fn get_validated(store: &dyn ObjectStore, location: &Path, options: GetOptions) -> Result<GetResult> {
     let range = options.range.clone();
     let is_head = options.head;
@@ -64,7 +65,7 @@ pub(super) async fn get_validated(store: &dyn ObjectStore, location: &Path, opti
     }
 }
 
-/// Replaces the body of a response by what [`verified`] leaves of it.
+/// Reads the body of a response, and replaces it by an empty one if its checksum does not match.
 async fn verified_response(found: GetResult) -> Result<GetResult> {
     let meta = found.meta.clone();
     let attributes = found.attributes.clone();

@@ -9,6 +9,10 @@
 //!
 //! A *run* is a group's batches of one partition. The *window* is the limit that [`super::throttle`] sets for the shard's bytes
 //! that are not in the bucket yet.
+//!
+//! A command is *readable* when SlateDB has it, and *durable* when it would survive a crash. [`super::acknowledger`] reports
+//! durability: for a journaled batch when the journal's *members* (other brokers) have it, and otherwise when the bucket has it.
+//! A *withheld* write gets a sequence number, but is not sent to the members.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -74,7 +78,7 @@ pub(super) struct AppendedBatch {
     pub(super) may_use_objects: bool,
 }
 
-/// What happens after a write.
+/// The action that follows a write.
 pub(super) enum WriteCallback {
     /// When the write is durable, advance the partition's durable end, and release the batch's memory.
     Appended(AppendedBatch),
@@ -82,7 +86,7 @@ pub(super) enum WriteCallback {
     Readable(oneshot::Sender<()>),
     /// Notify the caller when the write is durable.
     Durable(oneshot::Sender<()>),
-    /// Tell the journal that this write names its members.
+    /// Tell the journal that this write stores the list of its members in the shard.
     MembersNamed,
     None,
 }
@@ -102,6 +106,14 @@ enum GroupFlush {
     WithLaterGroup,
 }
 
+/// The content that the journal's members get for a write.
+#[derive(Clone, Copy)]
+enum MemberContent<'a> {
+    /// The changes at these indexes of the group.
+    Changes(&'a [usize]),
+    Withheld,
+}
+
 pub(super) struct ShardWriter {
     shard: Arc<ShardContext>,
     /// The channel to the committer.
@@ -110,10 +122,13 @@ pub(super) struct ShardWriter {
     pending: mpsc::UnboundedSender<PendingWrite>,
     /// Number of the last write, which is also its sequence number in SlateDB.
     last_sequence: u64,
+    /// The id of the last data object that was created.
     last_object: ObjectId,
+    /// The write that is being collected.
     write: JournalWrite,
+    /// The group that is being collected.
     group: Group,
-    /// The next write is not given to the journal's members.
+    /// Whether the write that is being collected has to be withheld.
     withholds: bool,
     /// The time since which a write has been waiting for a flush.
     unflushed_since: Option<Instant>,
@@ -129,6 +144,7 @@ struct JournalWrite {
     ops: Vec<usize>,
     bytes: usize,
     batches: Vec<AppendedBatch>,
+    /// Whether one of the commands stores the list of the journal's members.
     names_members: bool,
 }
 
@@ -143,6 +159,7 @@ struct Group {
     has_left_out: bool,
     /// Batches that only the bucket acknowledges.
     batches: Vec<AppendedBatch>,
+    /// The size of all batches of the group, journaled or not.
     batch_bytes: usize,
     /// The callers that wait until the group is readable.
     readable: Vec<oneshot::Sender<()>>,
@@ -197,10 +214,13 @@ impl ShardWriter {
                 () = &mut stopped => return,
                 Some(hold) = holds.recv() => self.hold(hold).await,
                 () = &mut timer, if due.is_some() => self.flush(),
-                count = commands.recv_many(&mut received, MAX_RECEIVED_COMMANDS) => match count {
-                    0 => return,
-                    _ => self.add_all(&mut received),
-                },
+                count = commands.recv_many(&mut received, MAX_RECEIVED_COMMANDS) => {
+                    let is_channel_closed = count == 0;
+                    if is_channel_closed {
+                        return;
+                    }
+                    self.add_all(&mut received);
+                }
                 // The next iteration computes the flush time again.
                 () = self.shard.flush_requested.notified() => {}
             }
@@ -217,24 +237,24 @@ impl ShardWriter {
         pause.wait().await;
     }
 
-    /// When the next flush is due. Every flush is a paid request: it waits for `linger`, so that more writes share it,
-    /// and for the flush interval since the last one. While a journal acknowledges, it waits longer.
+    /// When the next flush is due, or `None` without unflushed writes. Every flush is a paid request. So it waits for `linger`, to let
+    /// more writes share it, and for the flush interval since the last flush. It waits longer while the journal acknowledges all writes.
     fn flush_due(&self) -> Option<Instant> {
-        let since = self.unflushed_since?;
+        let unflushed_since = self.unflushed_since?;
         let settings = &self.shard.settings;
         // If producers wait for room, the group cannot fill up. So one that is three quarters full is flushed at once.
         let is_nearly_full = self.group.bytes >= self.full_group_bytes() / 4 * 3;
         if is_nearly_full && self.shard.is_out_of_room() {
-            return Some(since);
+            return Some(unflushed_since);
         }
 
-        let earliest = since + settings.linger;
+        let earliest = unflushed_since + settings.linger;
         let due = match self.last_flush {
             Some(last_flush) => earliest.max(last_flush + settings.flush_interval),
             None => earliest,
         };
         let may_wait = !self.awaits_bucket && self.shard.may_flush_late();
-        Some(if may_wait { due.max(since + settings.journal_flush_interval) } else { due })
+        Some(if may_wait { due.max(unflushed_since + settings.journal_flush_interval) } else { due })
     }
 
     /// The size at which a group is flushed. It is at most half of the window, so that producers can fill the next group
@@ -243,6 +263,7 @@ impl ShardWriter {
         FULL_GROUP_BYTES.min(self.shard.throttle.window() / 2)
     }
 
+    /// Adds the commands that arrived together, and ends their write. Each group that fills up meanwhile is flushed.
     fn add_all(&mut self, commands: &mut Vec<WriteCommand>) {
         let full_bytes = self.full_group_bytes();
         for command in commands.drain(..) {
@@ -255,10 +276,11 @@ impl ShardWriter {
         }
         self.end_write();
 
-        // Two kinds of callers need no new flush: those whose commands have no changes, and so wait only for earlier writes,
-        // and those who wait only until their changes are readable.
-        let has_only_callers = self.group.ops.is_empty() && !self.group.durable.is_empty();
-        if has_only_callers || !self.group.readable.is_empty() {
+        // Two kinds of callers need no new flush, so the group ends at once for them: those whose commands have no changes, and so
+        // wait only for earlier writes, and those who wait only until their changes are readable.
+        let has_callers_without_changes = self.group.ops.is_empty() && !self.group.durable.is_empty();
+        let has_waiting_readers = !self.group.readable.is_empty();
+        if has_callers_without_changes || has_waiting_readers {
             self.end_group(GroupFlush::WithLaterGroup);
         }
     }
@@ -268,10 +290,14 @@ impl ShardWriter {
         let is_journaled = route != WriteRoute::Bucket && self.shard.journal().is_some();
         let first_op_index = self.group.ops.len();
         let bytes = ops.iter().map(WriteOp::len).sum::<usize>();
-        self.withholds |= route == WriteRoute::Withheld;
+        if route == WriteRoute::Withheld {
+            self.withholds = true;
+        }
         if !ops.is_empty() {
             self.unflushed_since.get_or_insert_with(Instant::now);
-            self.group.has_left_out |= !is_journaled;
+            if !is_journaled {
+                self.group.has_left_out = true;
+            }
         }
 
         self.group.bytes += bytes;
@@ -320,28 +346,30 @@ impl ShardWriter {
 
         let JournalWrite { ops, bytes, batches, names_members } = std::mem::take(&mut self.write);
         let backlog_bytes = self.shard.memory.add_journaled(batches.iter().map(|batch| batch.bytes).sum());
-        let fits = bytes <= MAX_JOURNALED_BYTES && backlog_bytes <= self.shard.settings.max_journal_backlog_bytes;
-        let is_withheld = std::mem::take(&mut self.withholds);
-        let ops_for_members = if fits && !is_withheld { Some(ops.as_slice()) } else { None };
+        let exceeds_limit =
+            bytes > MAX_JOURNALED_BYTES || backlog_bytes > self.shard.settings.max_journal_backlog_bytes;
+        let content =
+            if exceeds_limit || self.withholds { MemberContent::Withheld } else { MemberContent::Changes(&ops) };
+        self.withholds = false;
 
         // The acknowledger gets the write before the journal does. It wakes when the members answer, and must find the write then.
         if !batches.is_empty() {
-            _ = self.pending.send(PendingWrite::journaled(self.last_sequence + 1, batches));
+            let next_sequence = self.last_sequence + 1;
+            _ = self.pending.send(PendingWrite::journaled(next_sequence, batches));
         }
-        self.number_write(ops_for_members, names_members);
+        self.number_write(content, names_members);
     }
 
-    /// Gives a write the next number, and tells the journal. `ops_for_members` has the indexes of the changes that the journal's
-    /// members get, and is `None` if the write is withheld.
-    fn number_write(&mut self, ops_for_members: Option<&[usize]>, names_members: bool) {
+    /// Gives a write the next sequence number, and passes it to the journal.
+    fn number_write(&mut self, content: MemberContent<'_>, names_members: bool) {
         self.last_sequence += 1;
         if let Some(journal) = self.shard.journal() {
-            let encoded = match ops_for_members {
-                Some(indexes) if journal.has_followers() => {
+            let encoded = match content {
+                MemberContent::Changes(indexes) if journal.has_followers() => {
                     let ops = indexes.iter().map(|index| &self.group.ops[*index]);
                     Some(encode_write(self.shard.clock.now_ms(), ops))
                 }
-                _ => None,
+                MemberContent::Changes(_) | MemberContent::Withheld => None,
             };
             journal.written(self.last_sequence, encoded, names_members);
         }
@@ -361,10 +389,10 @@ impl ShardWriter {
         let has_data_objects = self.shard.objects.are_enabled();
         if self.group.has_left_out {
             // The changes that bypassed the journal need a sequence number too. Members get an empty write for it, so that they
-            // see no gap. Releases from before data objects cannot recover an empty write, so it is withheld for their sake.
-            let ops_for_members: Option<&[usize]> = if has_data_objects { Some(&[]) } else { None };
-            let names_members = false;
-            self.number_write(ops_for_members, names_members);
+            // see no gap. A shard without data objects may be opened by an earlier release, which cannot recover an empty write.
+            // In such a shard, the write is withheld instead.
+            let content = if has_data_objects { MemberContent::Changes(&[]) } else { MemberContent::Withheld };
+            self.number_write(content, /* names_members */ false);
         }
 
         let Group { mut ops, candidates, batches, batch_bytes, readable, durable, .. } =
@@ -375,18 +403,19 @@ impl ShardWriter {
             Vec::new()
         };
         let object_bytes = objects.iter().flat_map(|object| &object.batches).map(Bytes::len).sum();
-        self.shard.count_written(batch_bytes - object_bytes, object_bytes);
+        let inline_bytes = batch_bytes - object_bytes;
+        self.shard.count_written(inline_bytes, object_bytes);
 
         let flush = group_flush == GroupFlush::Now;
-        let end = GroupEnd {
+        let group_end = GroupEnd {
             flushed: flush.then(Instant::now),
             bytes: batch_bytes,
             bytes_in_flight: self.shard.memory.undurable_bytes(),
             last_object: self.last_object,
             callers: durable,
         };
-        let since = self.unflushed_since.unwrap_or_else(Instant::now);
-        _ = self.pending.send(PendingWrite::group(self.last_sequence, since, batches, end));
+        let unflushed_since = self.unflushed_since.unwrap_or_else(Instant::now);
+        _ = self.pending.send(PendingWrite::group(self.last_sequence, unflushed_since, batches, group_end));
         self.shard.acknowledger_due.notify_one();
 
         let uploads = objects.into_iter().map(|object| Upload::start(self.shard.clone(), object)).collect();

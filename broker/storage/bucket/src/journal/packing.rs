@@ -1,5 +1,7 @@
 //! A shorter form of a journal's writes, for the network between zones.
 //!
+//! A *write* is a list of *changes*. Each change puts or deletes one *row*: a key of SlateDB with its value.
+//!
 //! Each append also writes the rows of its segment and its producer. For a small batch these are as large as the batch, and repeat
 //! its offset, time and sequence number. So each number is sent as its difference from a *guess*, which the receiver can make too.
 //! Records are copied uncompressed, so that their size on the network reveals nothing about their content.
@@ -17,8 +19,9 @@ use self::Quantity::{Offset, Partition, Prefix, Producer, Sequence, Time};
 use super::DELETED;
 use crate::keys::ShardKey;
 
-/// A write whose changes are larger on average would gain too little for the time that copying it takes (bytes).
+/// Writes whose changes are larger on average are not packed (bytes). The saving would not justify the time for the copy.
 const MAX_AVERAGE_CHANGE: usize = 4 << 10;
+/// A group has one field for each bit of the byte that marks its differences.
 const FIELDS_IN_GROUP: usize = 8;
 
 /// A kind of number that occurs several times in a write.
@@ -32,10 +35,13 @@ enum Quantity {
     Sequence,
 }
 
+/// The number of variants of [`Quantity`].
 const QUANTITIES: usize = 6;
 
+/// How sender and receiver predict the value of a field.
 #[derive(Clone, Copy)]
 enum Guess {
+    /// The field is close to this constant.
     Usually(i64),
     /// The field is close to the quantity's last value.
     Near(Quantity),
@@ -135,6 +141,7 @@ const PRODUCER_STATE: &[Field] = &[
 ];
 
 impl Layout {
+    /// Chooses the layout for a row with this key, and returns its index in [`LAYOUTS`].
     fn index_for(key: &[u8]) -> usize {
         let index = match ShardKey::parse(key) {
             Some(ShardKey::Batch(..)) => BATCH_LAYOUT,
@@ -162,6 +169,7 @@ impl Layout {
 struct LastValues([i64; QUANTITIES]);
 
 impl LastValues {
+    /// The values at the start of a write: its time, and zero for the other quantities.
     fn at(written_ms: i64) -> Self {
         let mut values = [0; QUANTITIES];
         values[Time as usize] = written_ms;
@@ -175,6 +183,7 @@ impl LastValues {
         }
     }
 
+    /// Remembers a field's value for later guesses, if its guess is [`Guess::Next`].
     fn learn(&mut self, guess: Guess, value: i64) {
         if let Next(quantity) = guess {
             self.0[quantity as usize] = value;
@@ -185,6 +194,7 @@ impl LastValues {
 /// One change in the result of [`super::encode_write`].
 struct Change<'a> {
     key_len: usize,
+    /// The length of the value, or [`DELETED`] if the change deletes the key.
     value_len: u32,
     /// The key, followed by the value.
     row: &'a [u8],
@@ -202,22 +212,24 @@ pub fn pack_write(write: &[u8]) -> Option<Bytes> {
     while !rest.is_empty() {
         let key_len = rest.try_get_u32().ok()? as usize;
         let value_len = rest.try_get_u32().ok()?;
-        changes.push(Change { key_len, value_len, row: rest.split_off(..row_len(key_len, value_len))? });
+        let row = rest.split_off(..row_len(key_len, value_len))?;
+        changes.push(Change { key_len, value_len, row });
     }
+
     if write.len() > changes.len().max(1) * MAX_AVERAGE_CHANGE {
         return None;
     }
 
     let mut packed = Vec::with_capacity(write.len());
     put_number(&mut packed, written_ms);
-    let mut last = LastValues::at(written_ms);
+    let mut last_values = LastValues::at(written_ms);
     for change in changes {
-        pack_change(&change, &mut last, &mut packed);
+        pack_change(&change, &mut last_values, &mut packed);
     }
     if packed.len() < write.len() { Some(packed.into()) } else { None }
 }
 
-fn pack_change(change: &Change<'_>, last: &mut LastValues, packed: &mut Vec<u8>) {
+fn pack_change(change: &Change<'_>, last_values: &mut LastValues, packed: &mut Vec<u8>) {
     let index = Layout::index_for(&change.row[..change.key_len]);
     let layout = &LAYOUTS[index];
     packed.put_u8(index as u8);
@@ -233,14 +245,16 @@ fn pack_change(change: &Change<'_>, last: &mut LastValues, packed: &mut Vec<u8>)
         packed.put_u8(0);
         for (bit, &(width, guess)) in group.iter().enumerate() {
             let value = row.get_int(width);
-            let difference = value.wrapping_sub(last.guess(guess));
+            let difference = value.wrapping_sub(last_values.guess(guess));
             if difference != 0 {
                 packed[marks_position] |= 1 << bit;
                 put_number(packed, difference);
             }
-            last.learn(guess, value);
+            last_values.learn(guess, value);
         }
     }
+
+    // The bytes after the last field are copied unchanged.
     packed.put_slice(row);
 }
 
@@ -251,9 +265,9 @@ pub fn unpack_write(mut packed: &[u8]) -> Option<Bytes> {
     let written_ms = take_number(&mut packed)?;
     write.put_i64(written_ms);
 
-    let mut last = LastValues::at(written_ms);
+    let mut last_values = LastValues::at(written_ms);
     while !packed.is_empty() {
-        unpack_change(&mut packed, &mut last, &mut write)?;
+        unpack_change(&mut packed, &mut last_values, &mut write)?;
     }
 
     // The copy drops the spare capacity, which a journal member's memory limit would not count.
@@ -261,8 +275,9 @@ pub fn unpack_write(mut packed: &[u8]) -> Option<Bytes> {
 }
 
 /// Moves one change from `packed` to `write`. Returns `None` if the change is damaged.
-fn unpack_change(packed: &mut &[u8], last: &mut LastValues, write: &mut Vec<u8>) -> Option<()> {
-    let layout = LAYOUTS.get(usize::from(packed.try_get_u8().ok()?))?;
+fn unpack_change(packed: &mut &[u8], last_values: &mut LastValues, write: &mut Vec<u8>) -> Option<()> {
+    let layout_index = packed.try_get_u8().ok()?;
+    let layout = LAYOUTS.get(usize::from(layout_index))?;
     let key_len = match layout.key_len {
         Some(len) => len as u32,
         None => u32::try_from(take_number(packed)?).ok()?,
@@ -271,18 +286,19 @@ fn unpack_change(packed: &mut &[u8], last: &mut LastValues, write: &mut Vec<u8>)
     write.put_u32(key_len);
     write.put_u32(value_len);
 
-    let mut left = row_len(key_len as usize, value_len);
-    for group in layout.fields_in(left).chunks(FIELDS_IN_GROUP) {
+    let mut remaining_len = row_len(key_len as usize, value_len);
+    for group in layout.fields_in(remaining_len).chunks(FIELDS_IN_GROUP) {
         let marks = packed.try_get_u8().ok()?;
         for (bit, &(width, guess)) in group.iter().enumerate() {
             let difference = if marks & (1 << bit) == 0 { 0 } else { take_number(packed)? };
-            let value = last.guess(guess).wrapping_add(difference);
+            let value = last_values.guess(guess).wrapping_add(difference);
             write.put_int(value, width);
-            last.learn(guess, value);
-            left -= width;
+            last_values.learn(guess, value);
+            remaining_len -= width;
         }
     }
-    write.put_slice(packed.split_off(..left)?);
+
+    write.put_slice(packed.split_off(..remaining_len)?);
     Some(())
 }
 

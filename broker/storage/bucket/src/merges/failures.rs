@@ -1,5 +1,7 @@
 //! Merges that fail, usually because one of their files is damaged. SlateDB repeats them for ever, and no other merge of L0
 //! files can start under the same segment prefix. So new records go to the next prefix, and producers do not wait.
+//!
+//! SlateDB does not report a failure; it only schedules the merge again. So failures are inferred from each merge's status.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,61 +25,68 @@ pub(crate) struct FailingMerges {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
+    /// The merge has been waiting for SlateDB's worker since this time.
     Scheduled(Instant),
     Started,
     Failing,
 }
 
 impl Progress {
-    /// What is known of a merge, given what was known `before` and the status that SlateDB reports now.
-    fn next(before: Option<Self>, status: CompactionStatus, start_time: Duration) -> Option<Self> {
-        match (before, status) {
-            (Some(Self::Failing), _) | (Some(Self::Started), CompactionStatus::Scheduled) => Some(Self::Failing),
-            (Some(Self::Scheduled(at)), CompactionStatus::Scheduled) if at.elapsed() > start_time => {
+    /// Derives a merge's progress from the status that SlateDB reports now. `None` means that the merge has not yet been seen
+    /// scheduled or running.
+    fn next(previous: Option<Self>, status: CompactionStatus, start_timeout: Duration) -> Option<Self> {
+        match (previous, status) {
+            (Some(Self::Failing), _) => Some(Self::Failing),
+            // The merge has run, and is scheduled again.
+            (Some(Self::Started), CompactionStatus::Scheduled) => Some(Self::Failing),
+            // The worker should have started the merge by now.
+            (Some(Self::Scheduled(since)), CompactionStatus::Scheduled) if since.elapsed() > start_timeout => {
                 Some(Self::Failing)
             }
             (None, CompactionStatus::Scheduled) => Some(Self::Scheduled(Instant::now())),
             (_, CompactionStatus::Running) => Some(Self::Started),
-            _ => before,
+            _ => previous,
         }
     }
 }
 
 impl FailingMerges {
-    /// Returns those of the unfinished merges that have not failed. SlateDB reports no failure, but schedules the merge
-    /// again. The worker takes a scheduled merge within `start_time`.
+    /// Records which of the unfinished merges are failing, and returns the others. A merge also counts as failing if it stays
+    /// scheduled for longer than `start_timeout`.
     pub(crate) fn update<'a>(
         &self,
-        active: impl Iterator<Item = &'a Compaction>,
-        start_time: Duration,
+        unfinished_merges: impl Iterator<Item = &'a Compaction>,
+        start_timeout: Duration,
     ) -> Vec<&'a Compaction> {
-        let mut progress = self.progress.lock();
-        let before = std::mem::take(&mut *progress);
+        // The map is rebuilt, so that finished merges are forgotten.
+        let mut progress_by_id = self.progress.lock();
+        let previous_progress = std::mem::take(&mut *progress_by_id);
 
-        let mut working = Vec::new();
-        let mut prefixes = Vec::new();
-        for merge in active {
+        let mut healthy_merges = Vec::new();
+        let mut blocked_prefixes = Vec::new();
+        for merge in unfinished_merges {
             let id = merge.id().into();
-            let now = Progress::next(before.get(&id).copied(), merge.status(), start_time);
-            if let Some(now) = now {
-                progress.insert(id, now);
+            let progress = Progress::next(previous_progress.get(&id).copied(), merge.status(), start_timeout);
+            if let Some(progress) = progress {
+                progress_by_id.insert(id, progress);
             }
 
-            if now != Some(Progress::Failing) {
-                working.push(merge);
+            if progress != Some(Progress::Failing) {
+                healthy_merges.push(merge);
             } else if let Some(prefix) = SegmentPrefix::parse(merge.spec().segment()) {
-                prefixes.push(prefix);
+                blocked_prefixes.push(prefix);
             }
         }
 
-        self.prefixes.store(Arc::new(prefixes));
-        working
+        self.prefixes.store(Arc::new(blocked_prefixes));
+        healthy_merges
     }
 
     pub(crate) fn count(&self) -> usize {
         self.prefixes.load().len()
     }
 
+    /// Whether a merge of this prefix is failing.
     pub(crate) fn blocks(&self, prefix: SegmentPrefix) -> bool {
         self.prefixes.load().contains(&prefix)
     }

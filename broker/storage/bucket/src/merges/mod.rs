@@ -5,8 +5,8 @@
 //!
 //! - [`plan`] chooses the files.
 //! - [`slots`] decides which shard of the broker may merge, which bounds the memory for reading.
-//! - [`uploads`] pauses merges while the bucket lacks too much of their output, which bounds the memory for writing.
-//! - [`polls`] starts the next step as soon as there is one.
+//! - [`uploads`] pauses merges while too much of their output is still being uploaded, which bounds the memory for writing.
+//! - [`polls`] wakes SlateDB's compactor as soon as it has work.
 //! - [`failures`] keeps a merge that cannot succeed from holding up the shard.
 //!
 //! [`super::retention`] connects them to SlateDB, because merges also drop deleted records.
@@ -27,7 +27,7 @@ use self::uploads::FileUploads;
 use super::retention::ShardRetention;
 use super::settings::BucketSettings;
 
-/// What the merges of all shards of a broker share.
+/// The limits that the merges of all shards of a broker share.
 pub struct BrokerMerges {
     pub(super) slots: Arc<MergeSlots>,
     pub(super) uploads: Arc<FileUploads>,

@@ -15,8 +15,13 @@
 //! | all, the oldest first | while the prefix has more deleted than live bytes |
 //!
 //! So records are merged once or twice, unless their prefix gets more than about 20,000 full L0 files.
+//!
+//! A cleanup starts with the L0 files, because they may hold the tombstones of records in the runs. Then it merges the runs, from
+//! the oldest to the newest. [`Cleanup`] records how far it has got.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 
 use slatedb::compactor::SourceId;
 
@@ -28,7 +33,7 @@ use crate::limits::MAX_RUNS;
 const MAX_SOURCES: usize = 16;
 /// Small files are merged from this number on.
 const MIN_SMALL_SOURCES: usize = 8;
-/// Runs of a prefix that are left as they are. A read needs a request for each.
+/// Up to this number of runs in a prefix, only small runs are merged. A read needs a request for each run.
 const MANY_RUNS: usize = 48;
 /// A run is small below this multiple of a memtable's size.
 const SMALL_RUN: u64 = 2;
@@ -38,7 +43,7 @@ const LARGE_RUN: u64 = 64;
 /// every few newer ones.
 const MIN_RUN_GROWTH: u64 = 4;
 /// A cleanup has to free two memtables' worth of bytes. These are the lower and the upper bound of that threshold.
-const MIN_DELETED_BYTES: (u64, u64) = (1 << 20, 64 << 20);
+const MIN_DELETED_BYTES: RangeInclusive<u64> = (1 << 20)..=(64 << 20);
 /// Merges of at most this many bytes need little memory and time.
 const SMALL_MERGE_BYTES: u64 = 4 << 20;
 
@@ -52,6 +57,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
+    /// The id of the run, or `None` for an L0 file.
     fn run(&self) -> Option<u32> {
         match self.id {
             SourceId::SortedRun(run) => Some(run),
@@ -114,35 +120,53 @@ enum Cleanup {
 
 impl Merge {
     fn of_l0_files(files: &PrefixFiles, sources: &[Source], cleanup: Option<Cleanup>) -> Self {
-        let is_l0 = true;
-        let kind = merge_kind(files.prefix, total_bytes(sources), is_l0);
+        let kind = merge_kind(files.prefix, total_bytes(sources), SourceKind::L0Files);
         Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run: None, kind, cleanup }
     }
 
     fn of_runs(files: &PrefixFiles, sources: &[Source], cleanup: Option<Cleanup>) -> Self {
         let replaced_run = sources.last().and_then(Source::run);
-        let is_l0 = false;
-        let kind = merge_kind(files.prefix, total_bytes(sources), is_l0);
+        let kind = merge_kind(files.prefix, total_bytes(sources), SourceKind::Runs);
         Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run, kind, cleanup }
     }
 }
 
-pub(crate) fn merge_kind(prefix: SegmentPrefix, bytes: u64, is_l0: bool) -> MergeKind {
+/// The kind of files that a merge reads.
+#[derive(Clone, Copy)]
+pub(crate) enum SourceKind {
+    L0Files,
+    Runs,
+}
+
+/// The kind of slot that a merge of this many bytes needs.
+pub(crate) fn merge_kind(prefix: SegmentPrefix, bytes: u64, sources: SourceKind) -> MergeKind {
     if prefix.class == RetentionClass::META || bytes <= SMALL_MERGE_BYTES {
-        MergeKind::Small
-    } else if is_l0 {
-        MergeKind::L0
-    } else {
-        MergeKind::Runs
+        return MergeKind::Small;
+    }
+    match sources {
+        SourceKind::L0Files => MergeKind::L0,
+        SourceKind::Runs => MergeKind::Runs,
     }
 }
 
-/// How urgent a merge is, with the number of such files in its prefix. Too many runs only slow reads, but too many L0
-/// files slow producers, so those are more urgent.
+/// How urgent a merge is; greater is more urgent. Each variant has the prefix's number of runs or L0 files. Too many runs only
+/// slow reads, but too many L0 files slow producers, so `L0` sorts above `Runs`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
     Runs(usize),
     L0(usize),
+}
+
+/// The merges that could start in one prefix.
+struct PrefixMerges {
+    l0: Option<Merge>,
+    runs: Option<Merge>,
+}
+
+/// A merge that competes with those of other prefixes for a slot.
+struct Candidate {
+    urgency: Urgency,
+    merge: Merge,
 }
 
 /// Plans the merges of one shard.
@@ -161,33 +185,53 @@ impl MergePlanner {
     pub(crate) fn plan(&mut self, prefixes: &[PrefixFiles]) -> Vec<Merge> {
         // A cleanup is forgotten when its prefix is gone or no longer needs it.
         let previous_cleanups = std::mem::take(&mut self.cleanups);
-        let mut merges = Vec::new();
+        let mut candidates = Vec::new();
         for files in prefixes {
-            let needs_cleanup = self.has_many_deleted_bytes(files);
-            let cleanup = if needs_cleanup { previous_cleanups.get(&files.prefix).copied() } else { None };
-            if let Some(cleanup) = cleanup {
-                self.cleanups.insert(files.prefix, cleanup);
-            }
+            let merges = if self.has_many_deleted_bytes(files) {
+                let cleanup = previous_cleanups.get(&files.prefix).copied();
+                if let Some(cleanup) = cleanup {
+                    self.cleanups.insert(files.prefix, cleanup);
+                }
+                self.merges_during_cleanup(files, cleanup)
+            } else {
+                self.regular_merges(files)
+            };
 
-            let is_before_runs = matches!(cleanup, None | Some(Cleanup::Finished)) || files.runs.is_empty();
-            // A cleanup starts with the L0 files: they may hold the tombstones of the records in the runs.
-            let cleans_l0 = needs_cleanup && is_before_runs && !files.l0.is_empty();
-            let starts_cleanup_now = cleans_l0 && are_idle(&files.runs);
-            if let Some(merge) = self.l0_merge(files, starts_cleanup_now) {
-                merges.push((Urgency::L0(files.l0.len()), merge));
+            if let Some(merge) = merges.l0 {
+                candidates.push(Candidate { urgency: Urgency::L0(files.l0.len()), merge });
             }
-
-            let cleans_runs = needs_cleanup && !cleans_l0;
-            let cleanup_merge = if cleans_runs { cleanup_merge(files, cleanup) } else { None };
-            if let Some(merge) = cleanup_merge.or_else(|| self.run_merge(files)) {
-                merges.push((Urgency::Runs(files.runs.len()), merge));
+            if let Some(merge) = merges.runs {
+                candidates.push(Candidate { urgency: Urgency::Runs(files.runs.len()), merge });
             }
         }
 
         // Put the most urgent merge of each kind first, and keep only that one.
-        merges.sort_by_key(|(urgency, merge)| (merge.kind, std::cmp::Reverse(*urgency)));
-        merges.dedup_by_key(|(_, merge)| merge.kind);
-        merges.into_iter().map(|(_, merge)| merge).collect()
+        candidates.sort_by_key(|candidate| (candidate.merge.kind, Reverse(candidate.urgency)));
+        candidates.dedup_by_key(|candidate| candidate.merge.kind);
+        candidates.into_iter().map(|candidate| candidate.merge).collect()
+    }
+
+    /// The merges that keep the number of a prefix's files low.
+    fn regular_merges(&self, files: &PrefixFiles) -> PrefixMerges {
+        PrefixMerges { l0: self.l0_merge(files), runs: self.run_merge(files) }
+    }
+
+    /// The merges of a prefix that needs a cleanup. The cleanup's next merge takes the place of a regular one.
+    fn merges_during_cleanup(&self, files: &PrefixFiles, cleanup: Option<Cleanup>) -> PrefixMerges {
+        let is_cleaning_runs = match cleanup {
+            Some(Cleanup::L0Merged | Cleanup::MergedUpTo(_)) => !files.runs.is_empty(),
+            Some(Cleanup::Finished) | None => false,
+        };
+
+        if is_cleaning_runs || files.l0.is_empty() {
+            let runs = cleanup_merge(files, cleanup).or_else(|| self.run_merge(files));
+            PrefixMerges { l0: self.l0_merge(files), runs }
+        } else if are_idle(&files.runs) {
+            PrefixMerges { l0: l0_cleanup_merge(files), runs: self.run_merge(files) }
+        } else {
+            // The cleanup starts when the runs are no longer busy.
+            self.regular_merges(files)
+        }
     }
 
     /// Notes that a planned merge has got a slot.
@@ -205,15 +249,14 @@ impl MergePlanner {
         }
         let Some(live_bytes) = files.live_bytes else { return false };
 
-        let (lower_bound, upper_bound) = MIN_DELETED_BYTES;
-        let min_deleted_bytes = (2 * self.l0_bytes).clamp(lower_bound, upper_bound);
+        let min_deleted_bytes = (2 * self.l0_bytes).clamp(*MIN_DELETED_BYTES.start(), *MIN_DELETED_BYTES.end());
         let stored_bytes = total_bytes(&files.l0) + total_bytes(&files.runs);
         stored_bytes > live_bytes.saturating_mul(2).saturating_add(min_deleted_bytes)
     }
 
-    /// The next merge of L0 files. SlateDB allows one in a prefix at a time, and it has to include the oldest file.
-    fn l0_merge(&self, files: &PrefixFiles, is_cleanup: bool) -> Option<Merge> {
-        let min_files = if files.is_over || is_cleanup {
+    /// The next regular merge of L0 files. SlateDB allows one in a prefix at a time, and it has to include the oldest file.
+    fn l0_merge(&self, files: &PrefixFiles) -> Option<Merge> {
+        let min_files = if files.is_over {
             1
         } else if self.is_small(files, total_bytes(&files.l0)) {
             MIN_SMALL_SOURCES
@@ -224,8 +267,7 @@ impl MergePlanner {
             return None;
         }
 
-        let cleanup = is_cleanup.then_some(Cleanup::L0Merged);
-        Some(Merge::of_l0_files(files, oldest(&files.l0), cleanup))
+        Some(Merge::of_l0_files(files, oldest(&files.l0), None))
     }
 
     /// Whether a run counts as small. Runs of headers always do: headers are overwritten, so merging does not make their runs grow.
@@ -233,19 +275,20 @@ impl MergePlanner {
         files.prefix.class == RetentionClass::META || bytes < SMALL_RUN * self.l0_bytes
     }
 
+    /// The next regular merge of runs.
     fn run_merge(&self, files: &PrefixFiles) -> Option<Merge> {
         if !are_idle(&files.runs) {
             return None;
         }
         let sources = self.small_runs(files).or_else(|| self.surplus_runs(&files.runs))?;
-        let cleanup = None;
-        Some(Merge::of_runs(files, sources, cleanup))
+        Some(Merge::of_runs(files, sources, None))
     }
 
     /// Finds enough adjacent small runs for a merge.
     fn small_runs<'a>(&self, files: &'a PrefixFiles) -> Option<&'a [Source]> {
         let min_runs = if files.is_over && files.l0.is_empty() { 2 } else { MIN_SMALL_SOURCES };
-        files.runs.split(|run| !self.is_small(files, run.bytes)).find(|small| small.len() >= min_runs).map(oldest)
+        let mut small_run_groups = files.runs.split(|run| !self.is_small(files, run.bytes));
+        small_run_groups.find(|group| group.len() >= min_runs).map(oldest)
     }
 
     /// Chooses adjacent runs to merge if the prefix has too many runs.
@@ -255,13 +298,15 @@ impl MergePlanner {
         }
 
         let is_at_limit = runs.len() > MAX_RUNS;
-        let worthwhile = || runs.windows(MAX_SOURCES).filter(|sources| self.is_worthwhile(sources, is_at_limit));
-        match worthwhile().map(total_bytes).min() {
+        let mut worthwhile_merges =
+            runs.windows(MAX_SOURCES).filter(|sources| self.is_worthwhile(sources, is_at_limit));
+        match worthwhile_merges.clone().map(total_bytes).min() {
             Some(cheapest_bytes) => {
                 // Take the oldest merge that costs at most 50% more, so that no small runs are left between larger ones.
                 let max_bytes = cheapest_bytes + cheapest_bytes / 2;
-                worthwhile().rfind(|sources| total_bytes(sources) <= max_bytes)
+                worthwhile_merges.rfind(|sources| total_bytes(sources) <= max_bytes)
             }
+            // No merge is worthwhile, but the number of runs has to fall. Take the cheapest.
             None if is_at_limit => runs.windows(MAX_SOURCES).min_by_key(|sources| total_bytes(sources)),
             None => None,
         }
@@ -275,7 +320,15 @@ impl MergePlanner {
     }
 }
 
-/// The oldest runs that the present cleanup has not merged yet.
+/// The merge that starts a cleanup. It takes the oldest L0 files, even if there is only one.
+fn l0_cleanup_merge(files: &PrefixFiles) -> Option<Merge> {
+    if !are_idle(&files.l0) {
+        return None;
+    }
+    Some(Merge::of_l0_files(files, oldest(&files.l0), Some(Cleanup::L0Merged)))
+}
+
+/// The merge of the oldest runs that the cleanup has not merged yet. `None` if the prefix is busy, or has no runs.
 fn cleanup_merge(files: &PrefixFiles, cleanup: Option<Cleanup>) -> Option<Merge> {
     if !files.is_idle() {
         return None;

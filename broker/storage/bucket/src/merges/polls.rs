@@ -27,6 +27,7 @@ pub(crate) struct MergePolls {
     clock: Arc<ClusterClock>,
     coordinator: PollClock,
     worker: PollClock,
+    /// Whether the coordinator's last proposal had merges for the worker.
     has_new_merges: AtomicBool,
 }
 
@@ -58,8 +59,8 @@ impl MergePolls {
         self.coordinator.wake.clone()
     }
 
-    /// Notes whether the last proposal had merges. The worker is woken only for these, so a merge that fails is not
-    /// repeated at once.
+    /// Notes whether the coordinator's last proposal had merges. The worker is woken only if it had, so that a merge that fails
+    /// is not repeated at once.
     pub(crate) fn set_has_new_merges(&self, has_new_merges: bool) {
         self.has_new_merges.store(has_new_merges, Ordering::Release);
     }
@@ -111,6 +112,13 @@ struct PollClock {
     wake: Arc<Notify>,
 }
 
+impl PollClock {
+    /// Consumes a pending notification, if there is one, without waiting.
+    fn discard_wake_up(&self) {
+        std::pin::pin!(self.wake.notified()).enable();
+    }
+}
+
 impl SystemClock for PollClock {
     fn now(&self) -> DateTime<Utc> {
         self.clock.now()
@@ -122,7 +130,7 @@ impl SystemClock for PollClock {
             if was_woken {
                 tokio::time::sleep(self.delay).await;
                 // Discard a wake-up that came during the delay: the poll that follows sees that change too.
-                std::pin::pin!(self.wake.notified()).enable();
+                self.discard_wake_up();
             }
         })
     }

@@ -14,12 +14,14 @@ use crate::limits::SMALL_MERGES;
 pub(crate) enum MergeKind {
     /// A merge of headers, or of few bytes. These have their own slots.
     Small,
+    /// A large merge of L0 files.
     L0,
     /// A merge of sorted runs. These may take minutes, so they get at most half of the slots for large merges.
     Runs,
 }
 
 pub(crate) struct MergeSlots {
+    /// The number of slots that [`MergeKind::L0`] and [`MergeKind::Runs`] share.
     large_merges: usize,
     state: Mutex<SlotState>,
 }
@@ -28,12 +30,13 @@ pub(crate) struct MergeSlots {
 struct SlotState {
     /// The last id that was given to a [`ShardSlots`].
     next_shard: u64,
-    /// The running merges, by that id.
+    /// The running merges, by the id of their [`ShardSlots`].
     running: HashMap<u64, Vec<MergeKind>>,
     /// The requests for a slot, oldest first.
     waiting: Vec<Waiting>,
 }
 
+/// A shard's request for one slot.
 struct Waiting {
     shard: u64,
     kind: MergeKind,
@@ -72,17 +75,11 @@ pub(crate) struct ShardSlots {
 }
 
 impl ShardSlots {
-    /// Replaces what the shard runs and what it waits for. Returns the wanted kinds that may start, which then count as running.
+    /// Replaces the shard's running merges and its requests for slots. Returns the wanted kinds that have got a slot, which
+    /// count as running from now on.
     pub(crate) fn update(&self, running: &[MergeKind], wanted: &[MergeKind]) -> Vec<MergeKind> {
         let mut state = self.slots.state.lock();
-
-        // Update this shard's requests. Those that it still has keep their place in the queue.
-        state.waiting.retain(|waiting| waiting.shard != self.shard || wanted.contains(&waiting.kind));
-        for &kind in wanted {
-            if !state.waiting.iter().any(|waiting| waiting.shard == self.shard && waiting.kind == kind) {
-                state.waiting.push(Waiting { shard: self.shard, kind, wake: self.wake.clone() });
-            }
-        }
+        self.update_requests(&mut state.waiting, wanted);
 
         // Hand out the free slots in the order of the queue.
         state.running.remove(&self.shard);
@@ -108,6 +105,17 @@ impl ShardSlots {
             state.running.insert(self.shard, [running, &granted].concat());
         }
         granted
+    }
+
+    /// Makes this shard's requests in the queue match `wanted`. A request that is already queued keeps its place.
+    fn update_requests(&self, queue: &mut Vec<Waiting>, wanted: &[MergeKind]) {
+        queue.retain(|request| request.shard != self.shard || wanted.contains(&request.kind));
+        for &kind in wanted {
+            let is_queued = queue.iter().any(|request| request.shard == self.shard && request.kind == kind);
+            if !is_queued {
+                queue.push(Waiting { shard: self.shard, kind, wake: self.wake.clone() });
+            }
+        }
     }
 }
 

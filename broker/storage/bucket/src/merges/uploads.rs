@@ -10,11 +10,13 @@ use tokio::sync::Notify;
 
 use crate::limits::UPLOAD_BYTES_PER_MERGE;
 
-/// Counts the parts that are being uploaded. Those of L0 files count too, but never wait: their memtables hold more memory.
+/// Counts the bytes of the parts that are being uploaded. Parts of L0 files count too, but only merges wait for room: a waiting
+/// flush would keep its whole memtable in memory.
 #[derive(Debug)]
 pub(crate) struct FileUploads {
     max_bytes: usize,
     bytes: AtomicUsize,
+    /// Notified when the upload of a part ends.
     finished: Notify,
 }
 
@@ -32,12 +34,14 @@ impl FileUploads {
     pub(crate) async fn wait_for_room(&self) {
         while self.is_full() {
             let finished = self.finished.notified();
+            // A part may have finished just before the subscription.
             if self.is_full() {
                 finished.await;
             }
         }
     }
 
+    /// Wraps an upload, so that its parts are counted.
     pub(crate) fn count(self: &Arc<Self>, upload: Box<dyn MultipartUpload>) -> Box<dyn MultipartUpload> {
         Box::new(FileUpload { upload, uploads: self.clone() })
     }

@@ -17,6 +17,7 @@ use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl BucketStore {
+    /// Asks the shards of these partitions, and returns the damaged partitions, each with the reason.
     pub(crate) async fn ask_for_damage(&self, ids: Vec<PartitionId>) -> HashMap<PartitionId, String> {
         let mut by_shard = BTreeMap::<u32, Vec<_>>::new();
         for id in ids {
@@ -34,6 +35,7 @@ impl BucketStore {
 
         let mut reasons = HashMap::new();
         for response in join_all(calls).await {
+            // After a timeout or an error, the partitions count as undamaged; see `ANSWER_TIMEOUT`.
             let Ok(Ok(Response::Damage(damaged))) = response else { continue };
             for (id, reason) in damaged {
                 reasons.insert(id, String::from_utf8_lossy(&reason).into_owned());
@@ -44,6 +46,7 @@ impl BucketStore {
 }
 
 impl ShardContext {
+    /// Returns the damaged ones among these partitions, each with the reason.
     pub(super) async fn answer_damage(&self, ids: Vec<PartitionId>) -> Vec<(PartitionId, Bytes)> {
         let checks = ids.into_iter().map(|id| async move {
             let partition = self.registry.read().rows_of(id).next_back().cloned()?;

@@ -1,4 +1,5 @@
-//! The rows of sealed partitions, for the target of their move.
+//! Exports a moving partition from its old shard. The partition is *sealed* there, and so takes no more writes. Its *rows* (the
+//! entries in SlateDB of its segments and its state) are sent to the move's target in pages.
 //!
 //! A sealed row does not change until the target has it. So pages fit together, also if they come from different owners.
 
@@ -15,6 +16,7 @@ use super::messages::{ExportPage, ExportRequest};
 use super::rules::{exported_segments, is_exportable};
 use crate::limits::MAX_SHARD_RESPONSE_BYTES;
 
+/// The size of one segment in a response.
 const SEGMENT_BYTES: usize = size_of::<Offset>() + SEGMENT_ROW_LEN;
 
 impl ShardContext {
@@ -30,27 +32,29 @@ impl ShardContext {
         partition.check_undamaged()?;
         self.confirm_moved_row(&partition, request.number).await?;
 
+        let max_segments = max_bytes / SEGMENT_BYTES;
         let mut page = {
             let log = partition.log.lock();
-            let own = SegmentHome { shard: self.moves.number, number: partition.number };
-            let segments = exported_segments(log.segments_in(request.segments_from..Offset::MAX), log.log_start, own);
-            let segments = segments.take(max_bytes / SEGMENT_BYTES).collect();
+            let own_home = SegmentHome { shard: self.moves.number, number: partition.number };
+            let remaining_segments = log.segments_in(request.segments_from..Offset::MAX);
+            let segments = exported_segments(remaining_segments, log.log_start, own_home).take(max_segments).collect();
             ExportPage { log_start: log.log_start, end: log.end(), segments, state: Vec::new(), is_last: false }
         };
 
         // The state follows the last segment, in the room that is left.
-        if page.segments.len() < max_bytes / SEGMENT_BYTES {
-            let left = max_bytes - page.segments.len() * SEGMENT_BYTES;
-            let state = self.read_state(partition.number, &request.state_from, left).await?;
+        if page.segments.len() < max_segments {
+            let bytes_left = max_bytes - page.segments.len() * SEGMENT_BYTES;
+            let state = self.read_state(partition.number, &request.state_from, bytes_left).await?;
             page.state = state.entries;
             page.is_last = state.is_last;
         }
 
-        // The rows may have been deleted during the scan.
+        // Check again, because the rows may have been deleted during the scan.
         self.exportable(request)?;
         Ok(page)
     }
 
+    /// Finds the partition that was sealed for the requested move. Fails if there is none, or it is known to be imported.
     fn exportable(&self, request: &ExportRequest) -> Result<Arc<BucketPartition>, StoreError> {
         let ExportRequest { id, number, target, .. } = *request;
         let partitions = self.registry.read();

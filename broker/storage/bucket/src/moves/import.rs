@@ -40,40 +40,42 @@ impl Shard {
     /// Imports partitions, and returns a result for each move when the bucket has them. Repeating it changes nothing. A
     /// result is `Rejected` while the source cannot be reached, or has not sealed the partition.
     pub fn import<'a>(&'a self, moves: &'a [PartitionMove]) -> BoxFuture<'a, Vec<Result<(), StoreError>>> {
-        Box::pin(async move {
-            let mut exports = self.fetch_missing(moves).await;
-
-            let mut ops = Vec::new();
-            let mut rows = Vec::new();
-            let mut results = Vec::with_capacity(moves.len());
-            let queued_write = {
-                let mut partitions = self.context.registry.write();
-                for (index, partition_move) in moves.iter().enumerate() {
-                    let result =
-                        self.import_in_memory(&mut partitions, partition_move, exports.remove(&index), &mut ops);
-                    if result.is_ok()
-                        && let Some(row) = newest_row(&partitions, partition_move)
-                    {
-                        rows.push(row);
-                    }
-                    results.push(result);
-                }
-                if !ops.is_empty() {
-                    ops.push(WriteOp::Put(keys::shard(), ShardRow { next_number: partitions.next_number }.encode()));
-                }
-                self.context.send_moved_rows(ops)
-            };
-
-            let write_result = self.context.confirm_moved_rows(queued_write, &rows).await;
-            results.into_iter().map(|result| result.and_then(|()| write_result.clone())).collect()
-        })
+        Box::pin(self.import_partitions(moves))
     }
 
-    /// The rows that this shard lacks, by the index of their move.
+    async fn import_partitions(&self, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
+        let mut exports = self.fetch_missing(moves).await;
+
+        let mut ops = Vec::new();
+        let mut imported_rows = Vec::new();
+        let mut results = Vec::with_capacity(moves.len());
+        let queued_write = {
+            let mut partitions = self.context.registry.write();
+            for (index, partition_move) in moves.iter().enumerate() {
+                let result = self.import_in_memory(&mut partitions, partition_move, exports.remove(&index), &mut ops);
+                if result.is_ok()
+                    && let Some(row) = newest_row(&partitions, partition_move)
+                {
+                    imported_rows.push(row);
+                }
+                results.push(result);
+            }
+            if !ops.is_empty() {
+                ops.push(WriteOp::Put(keys::shard(), ShardRow { next_number: partitions.next_number }.encode()));
+            }
+            self.context.send_moved_rows(ops)
+        };
+
+        let write_result = self.context.confirm_moved_rows(queued_write, &imported_rows).await;
+        results.into_iter().map(|result| result.and_then(|()| write_result.clone())).collect()
+    }
+
+    /// Fetches the rows of the partitions that are not imported yet, and returns them by the index of their move.
     async fn fetch_missing(&self, moves: &[PartitionMove]) -> BTreeMap<usize, Fetched> {
         let mut by_source: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
         for (index, partition_move) in moves.iter().enumerate() {
-            if matches!(self.decide(&self.context.registry.read(), partition_move), Ok(Step::Write)) {
+            let decision = self.decide(&self.context.registry.read(), partition_move);
+            if matches!(decision, Ok(Step::Write)) {
                 by_source.entry(partition_move.source).or_default().push(index);
             }
         }
@@ -94,10 +96,9 @@ impl Shard {
         while !unfinished.is_empty() {
             let requests =
                 unfinished.iter().map(|fetch| next_request(&moves[fetch.index], fetch.rows.as_ref())).collect();
-            let pages = match self.context.call(source, Request::Export(requests)).await {
-                Ok(Response::Export(pages)) if pages.len() == unfinished.len() => pages,
-                failed => {
-                    let error = failed.err().unwrap_or_else(invalid_response);
+            let pages = match self.request_pages(source, requests).await {
+                Ok(pages) => pages,
+                Err(error) => {
                     finished.extend(unfinished.into_iter().map(|fetch| (fetch.index, Err(error.clone()))));
                     break;
                 }
@@ -117,8 +118,23 @@ impl Shard {
         finished
     }
 
+    /// Asks the source for pages. Returns for each request its page, or the source's reason for refusing it.
+    async fn request_pages(
+        &self,
+        source: u32,
+        requests: Vec<ExportRequest>,
+    ) -> Result<Vec<Result<ExportPage, String>>, StoreError> {
+        let request_count = requests.len();
+        match self.context.call(source, Request::Export(requests)).await? {
+            Response::Export(pages) if pages.len() == request_count => Ok(pages),
+            _ => Err(invalid_response()),
+        }
+    }
+
+    /// Decides whether the partition still has to be imported. Fails if this shard cannot accept the move.
     fn decide(&self, partitions: &ShardPartitions, partition_move: &PartitionMove) -> Result<Step, StoreError> {
         self.context.check_usable()?;
+        // Moves are numbered from 1 on.
         if partition_move.target != self.number() || partition_move.number == 0 {
             let PartitionMove { number, target, .. } = partition_move;
             return Err(rejected(format_args!("shard {} cannot import move {number} to {target}", self.number())));
@@ -148,9 +164,10 @@ impl Shard {
 fn newest_row(partitions: &ShardPartitions, partition_move: &PartitionMove) -> Option<MovedRow> {
     let partition = partitions.rows_of(partition_move.id).next_back()?;
     let creating_move = partition.log.lock().moves.made_by;
-    Some((partition.clone(), creating_move))
+    Some(MovedRow { partition: partition.clone(), move_number: creating_move })
 }
 
+/// The request for the page that follows the `rows` fetched so far.
 fn next_request(partition_move: &PartitionMove, rows: Option<&ExportPage>) -> ExportRequest {
     let mut segments_from = 0;
     let mut state_from = Bytes::new();
@@ -172,6 +189,7 @@ fn next_request(partition_move: &PartitionMove, rows: Option<&ExportPage>) -> Ex
     }
 }
 
+/// Appends a page to the `rows` fetched so far.
 fn add_page(rows: Option<ExportPage>, page: ExportPage) -> Result<ExportPage, StoreError> {
     // An empty page makes no progress, so the fetch would never end.
     if !page.is_last && page.segments.is_empty() && page.state.is_empty() {
@@ -187,6 +205,7 @@ fn add_page(rows: Option<ExportPage>, page: ExportPage) -> Result<ExportPage, St
     Ok(ExportPage { is_last: page.is_last, ..rows })
 }
 
+/// Checks the exported rows, adds the partition to the registry under a new number, and adds its writes to `ops`.
 fn add_partition(
     partitions: &mut ShardPartitions,
     partition_move: &PartitionMove,

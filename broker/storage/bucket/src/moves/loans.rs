@@ -6,6 +6,8 @@
 //!
 //! A *row* is a partition's entry in the shard's database. A sealed row is *obsolete*, and is deleted, when its loan is empty and
 //! the shard has a newer row of the same partition.
+//!
+//! The work is done in *rounds*. Each applies the answers of earlier rounds, deletes obsolete rows, and asks for new answers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -40,8 +42,10 @@ impl Shard {
         let mut usage = LoanUsage::default();
         for partition in self.context.sealed_rows() {
             let log = partition.log.lock();
-            let own = log.segments_in(log.log_start..log.end()).iter().filter(|segment| segment.row.home.is_none());
-            let bytes: u64 = own.map(|segment| segment.row.bytes).sum();
+            let segments = log.segments_in(log.log_start..log.end());
+            // A segment that names a home is part of another loan.
+            let own_segments = segments.iter().filter(|segment| segment.row.home.is_none());
+            let bytes: u64 = own_segments.map(|segment| segment.row.bytes).sum();
             if bytes > 0 {
                 usage.loans += 1;
                 usage.bytes += bytes;
@@ -75,19 +79,31 @@ pub(crate) struct LoanAnswers {
 
 struct LoanAnswer {
     partition: Arc<BucketPartition>,
+    /// The first offset of the loan that the partition's current shard still needs.
     needed_from: Offset,
     received: Instant,
 }
 
-/// What a round does with the sealed rows.
+/// The sealed rows that a round deletes, and those that it asks about.
 struct RoundPlan {
-    obsolete_rows: Vec<(Arc<BucketPartition>, RowMoves)>,
+    obsolete_rows: Vec<ObsoleteRow>,
     /// The rows to ask about, by the current shard of their partition.
-    questions: BTreeMap<u32, Vec<(Arc<BucketPartition>, Seal)>>,
+    questions: BTreeMap<u32, Vec<SealedRow>>,
+}
+
+struct ObsoleteRow {
+    partition: Arc<BucketPartition>,
+    /// The row's moves at the time when it was found obsolete.
+    moves: RowMoves,
+}
+
+struct SealedRow {
+    partition: Arc<BucketPartition>,
+    seal: Seal,
 }
 
 impl LoanAnswers {
-    /// Applies the answers that are old enough at `now`, and asks for new ones. A failure affects only its own loans.
+    /// Runs one round at the time `now`. It goes on with the other loans after a failure, and returns the first error.
     pub(crate) async fn round(&mut self, shard: &ShardContext, now: Instant) -> Result<(), StoreError> {
         let due_answers = self.take_due(now, shard.settings.garbage_age);
         let mut results = Vec::new();
@@ -96,12 +112,14 @@ impl LoanAnswers {
             results.extend(join_all(shrinking).await);
         }
 
+        // Other shards are reached through the broker's store, to which this shard may not be attached.
         let Some(store) = shard.moves.store() else { return Ok(()) };
         let RoundPlan { obsolete_rows, questions } = self.plan_round(shard, &store);
         drop(store);
 
         for rows in obsolete_rows.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
-            results.extend(join_all(rows.iter().map(|(row, moves)| shard.delete_row(row, *moves))).await);
+            let deletions = rows.iter().map(|row| shard.delete_row(&row.partition, row.moves));
+            results.extend(join_all(deletions).await);
         }
 
         let mut requests = Vec::new();
@@ -129,22 +147,24 @@ impl LoanAnswers {
             };
             let Some(seal) = moves.seal else { continue };
             if is_obsolete(moves, is_empty, &shard.registry.read().moves_of(partition.id)) {
-                obsolete_rows.push((partition, moves));
+                obsolete_rows.push(ObsoleteRow { partition, moves });
                 continue;
             }
 
+            // Until the import is confirmed, even an empty loan has the partition's state to free; see `shrink_loan`.
             let has_nothing_to_free = is_empty && seal.is_imported;
             let has_answer = self.waiting.contains_key(&partition.number);
             if has_nothing_to_free || has_answer {
                 continue;
             }
             if let Some(current_shard) = store.placement.shard_of(partition.id) {
-                questions.entry(current_shard).or_default().push((partition, seal));
+                questions.entry(current_shard).or_default().push(SealedRow { partition, seal });
             }
         }
         RoundPlan { obsolete_rows, questions }
     }
 
+    /// Removes and returns the answers that have waited for at least `age`.
     fn take_due(&mut self, now: Instant, age: Duration) -> Vec<LoanAnswer> {
         self.waiting
             .extract_if(|_, answer| now.saturating_duration_since(answer.received) >= age)
@@ -158,25 +178,22 @@ impl ShardContext {
         self.registry.read().sealed.values().cloned().collect()
     }
 
-    async fn ask_loans(
-        &self,
-        current_shard: u32,
-        rows: &[(Arc<BucketPartition>, Seal)],
-    ) -> Result<Vec<LoanAnswer>, StoreError> {
+    /// Asks a shard from which offsets on it needs the loans of these rows. Loans for which it cannot tell get no answer.
+    async fn ask_loans(&self, current_shard: u32, rows: &[SealedRow]) -> Result<Vec<LoanAnswer>, StoreError> {
         let mut loans = Vec::with_capacity(rows.len());
-        for (partition, seal) in rows {
+        for SealedRow { partition, seal } in rows {
             let home = SegmentHome { shard: self.moves.number, number: partition.number };
             loans.push(Loan { id: partition.id, home, sealed_by: seal.number });
         }
 
-        let needed = match self.call(current_shard, Request::Loans(loans)).await? {
-            Response::Loans(needed) if needed.len() == rows.len() => needed,
+        let needed_offsets = match self.call(current_shard, Request::Loans(loans)).await? {
+            Response::Loans(offsets) if offsets.len() == rows.len() => offsets,
             _ => return Err(invalid_response()),
         };
 
         let received = Instant::now();
         let mut answers = Vec::new();
-        for ((partition, _), needed_from) in rows.iter().zip(needed) {
+        for (SealedRow { partition, .. }, needed_from) in rows.iter().zip(needed_offsets) {
             if let Some(needed_from) = needed_from {
                 answers.push(LoanAnswer { partition: partition.clone(), needed_from, received });
             }
@@ -225,8 +242,7 @@ impl ShardContext {
             log.tail.remove_below(start);
             let removed_segments = log.closed_below(start);
 
-            let aside = false;
-            let mut ops = vec![partition.put_op(&log, aside)];
+            let mut ops = vec![partition.update_op(&log)];
             ops.extend(
                 removed_segments.iter().map(|segment_start| WriteOp::Delete(keys::segment(number, *segment_start))),
             );

@@ -1,4 +1,4 @@
-//! What shards ask each other about partitions that move between them, and its encoding.
+//! The requests and responses between shards about moving partitions, and their encoding.
 //!
 //! The old shard *seals* the partition against writes, and *exports* its segment list and state. It keeps the batches as a *loan*,
 //! which the new shard reads from there. A *row* is an entry of a shard's database.
@@ -22,7 +22,7 @@ const EXPORT: u8 = 1;
 const READ: u8 = 2;
 const LOANS: u8 = 3;
 const DAMAGE: u8 = 4;
-/// Bytes of a lent row beside its value.
+/// The bytes that each entry of [`LentRows`] needs besides its value: an offset (8) and a length (4).
 pub(super) const ROW_OVERHEAD_BYTES: usize = 12;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +54,7 @@ pub(super) struct ExportRequest {
     pub(super) id: PartitionId,
     pub(super) number: MoveNumber,
     pub(super) target: u32,
+    /// The offset from which the segments are wanted.
     pub(super) segments_from: Offset,
     /// The key from which the state is wanted.
     pub(super) state_from: Bytes,
@@ -69,18 +70,20 @@ pub(super) struct ExportPage {
     pub(super) is_last: bool,
 }
 
+/// Asks for a range of a loan's batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LoanRead {
     pub(super) id: PartitionId,
     /// The partition number of the sealed row.
     pub(super) number: PartitionNumber,
     pub(super) prefix: SegmentPrefix,
-    /// The last offsets of the batches.
+    /// The range in which the last offsets of the wanted batches lie.
     pub(super) offsets: Range<Offset>,
     /// The limit for the size of the batches, also those in data objects. The first one may be larger.
     pub(super) max_bytes: u32,
 }
 
+/// The response to a [`LoanRead`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LentRows {
     /// The last offset of each batch, and the batch or a pointer to it.
@@ -89,6 +92,7 @@ pub(super) struct LentRows {
     pub(super) next_len: u32,
 }
 
+/// Identifies a loan: its partition, the place of its batches, and the move that has left them there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Loan {
     pub(super) id: PartitionId,
@@ -171,6 +175,7 @@ pub fn fuzz_shard_messages(input: &[u8]) {
 /// A part of a message.
 trait Field: Sized {
     fn write(&self, output: &mut BytesMut);
+    /// Consumes the field from the start of `input`. Returns `None` if it is incomplete or invalid.
     fn read(input: &mut Bytes) -> Option<Self>;
 }
 
@@ -284,8 +289,9 @@ impl Field for SegmentRow {
 
 impl<A: Field, B: Field> Field for (A, B) {
     fn write(&self, output: &mut BytesMut) {
-        self.0.write(output);
-        self.1.write(output);
+        let (first, second) = self;
+        first.write(output);
+        second.write(output);
     }
 
     fn read(input: &mut Bytes) -> Option<Self> {
@@ -320,7 +326,9 @@ impl<T: Field> Field for Option<T> {
     }
 
     fn read(input: &mut Bytes) -> Option<Self> {
-        if bool::read(input)? { T::read(input).map(Some) } else { Some(None) }
+        let has_value = bool::read(input)?;
+        let field = if has_value { Some(T::read(input)?) } else { None };
+        Some(field)
     }
 }
 
@@ -334,11 +342,14 @@ impl<T: Field> Field for Result<T, String> {
     }
 
     fn read(input: &mut Bytes) -> Option<Self> {
-        if bool::read(input)? {
-            T::read(input).map(Ok)
+        let is_ok = bool::read(input)?;
+        let field = if is_ok {
+            Ok(T::read(input)?)
         } else {
-            String::from_utf8(Bytes::read(input)?.into()).ok().map(Err)
-        }
+            let reason = Bytes::read(input)?;
+            Err(String::from_utf8(reason.into()).ok()?)
+        };
+        Some(field)
     }
 }
 

@@ -9,7 +9,7 @@
 //! | the rows are fetched in pages, and written under a new partition number | target | [`export`], [`import`] |
 //! | the catalog stores the new shard, which opens the partition | | |
 //! | old segments are read from their *home*, which keeps the batches as a *loan* | | [`read`] |
-//! | the home asks what is still needed, and deletes the rest | home | [`loans`] |
+//! | the home asks the new shard, the *borrower*, which batches it still needs, and deletes the rest | home | [`loans`] |
 //!
 //! A segment names its home directly, however often its partition has moved since. [`rules`] has the decisions, without I/O.
 //!
@@ -66,6 +66,7 @@ pub trait RemoteShards: Send + Sync + 'static {
 pub(super) struct ShardMoves {
     /// The bucket, which has the data objects of all shards.
     pub(super) bucket: Bucket,
+    /// The number of this shard.
     pub(super) number: u32,
     store: OnceLock<Weak<BucketStore>>,
 }
@@ -90,18 +91,31 @@ impl Shard {
     pub fn serve(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
             let request = Request::decode(request).ok_or_else(|| rejected("the request of a shard is invalid"))?;
-            Ok(self.context.with_call_timeout(self.context.answer(request)).await?.encode())
+            let response = self.context.with_call_timeout(self.context.answer(request)).await?;
+            Ok(response.encode())
         })
     }
 }
 
-/// A row, and the move that has made or sealed it.
-type MovedRow = (Arc<BucketPartition>, MoveNumber);
+/// A partition's row that a move has imported or sealed.
+struct MovedRow {
+    partition: Arc<BucketPartition>,
+    move_number: MoveNumber,
+}
+
+/// The result of [`ShardContext::send_moved_rows`].
+enum MoveWrite<F> {
+    /// The write is queued. The future completes when it is durable.
+    Queued(F),
+    Failed(StoreError),
+    NothingToWrite,
+}
 
 impl BucketStore {
     /// Asks a shard directly if this broker has its lease, and otherwise through its owner.
     async fn call(&self, shard: u32, request: Request) -> Result<Response, StoreError> {
         let remote = self.remote.get();
+        // A store without remote shards needs no leases.
         let has_lease = || remote.is_none_or(|remote| remote.has_lease(shard));
         if let Some(local) = self.shard(shard).map(|local| local.context.clone())
             && has_lease()
@@ -119,14 +133,15 @@ impl BucketStore {
 impl ShardContext {
     /// Asks a shard, which may be this one. Every error is `Rejected`: it says nothing about the caller's own shard.
     async fn call(&self, shard: u32, request: Request) -> Result<Response, StoreError> {
-        let calling = async {
-            let store = self.moves.store().ok_or_else(|| rejected("this broker is not serving"))?;
-            store.call(shard, request).await
-        };
-        self.with_call_timeout(calling).await.map_err(|error| match error {
+        self.with_call_timeout(self.call_through_store(shard, request)).await.map_err(|error| match error {
             StoreError::Rejected(reason) => rejected(format_args!("request to shard {shard} failed: {reason}")),
             error => rejected(format_args!("request to shard {shard} failed: {error}")),
         })
+    }
+
+    async fn call_through_store(&self, shard: u32, request: Request) -> Result<Response, StoreError> {
+        let store = self.moves.store().ok_or_else(|| rejected("this broker is not serving"))?;
+        store.call(shard, request).await
     }
 
     async fn with_call_timeout<T>(&self, call: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
@@ -136,6 +151,7 @@ impl ShardContext {
             .map_err(|_| rejected(format_args!("timed out after {} s", timeout.as_secs())))?
     }
 
+    /// Answers a request. Fails unless this shard is usable both before and after the work.
     fn answer(&self, request: Request) -> BoxFuture<'_, Result<Response, StoreError>> {
         Box::pin(async move {
             self.check_usable()?;
@@ -150,35 +166,43 @@ impl ShardContext {
         })
     }
 
-    /// Sends the rows of seals or imports as one write. The caller holds the registry's lock, so that the write is on its way
-    /// when others see these rows in memory. Returns the result of [`Self::write_durably`], or `None` if there is nothing to write.
+    /// Queues the rows of seals or imports as one write. The caller holds the registry's lock, so that the write is queued
+    /// before other tasks see these rows in memory.
     fn send_moved_rows(
         &self,
         mut ops: Vec<WriteOp>,
-    ) -> Option<Result<impl Future<Output = Result<(), StoreError>> + Send + '_, StoreError>> {
+    ) -> MoveWrite<impl Future<Output = Result<(), StoreError>> + Send + '_> {
         if ops.is_empty() {
-            return None;
+            return MoveWrite::NothingToWrite;
         }
         ops.push(WriteOp::Put(keys::format(Feature::PartitionMoves), FORMAT_ROW));
         // The write is withheld from the journal, because the journal may lack earlier writes of these partitions.
-        Some(self.write_durably(ops, WriteRoute::Withheld))
+        match self.write_durably(ops, WriteRoute::Withheld) {
+            Ok(durable_write) => MoveWrite::Queued(durable_write),
+            Err(error) => MoveWrite::Failed(error),
+        }
     }
 
-    /// Waits until the bucket has these rows, and marks their moves as durable. `queued_write` comes from [`Self::send_moved_rows`].
+    /// Waits until the bucket has these rows, and marks their moves as durable.
     async fn confirm_moved_rows(
         &self,
-        queued_write: Option<Result<impl Future<Output = Result<(), StoreError>>, StoreError>>,
+        write: MoveWrite<impl Future<Output = Result<(), StoreError>>>,
         rows: &[MovedRow],
     ) -> Result<(), StoreError> {
-        match queued_write {
-            Some(durable_write) => durable_write?.await?,
-            None if rows.iter().all(|(partition, number)| partition.is_move_durable(*number)) => return Ok(()),
-            // An earlier call has queued the rows, and they may still be on their way.
-            None => self.wait_durable().await?,
+        match write {
+            MoveWrite::Queued(durable_write) => durable_write.await?,
+            MoveWrite::Failed(error) => return Err(error),
+            MoveWrite::NothingToWrite => {
+                if rows.iter().all(|row| row.partition.is_move_durable(row.move_number)) {
+                    return Ok(());
+                }
+                // An earlier call has queued the rows, and they may still be on their way.
+                self.wait_durable().await?;
+            }
         }
 
-        for (partition, number) in rows {
-            partition.advance_durable_move(*number);
+        for row in rows {
+            row.partition.advance_durable_move(row.move_number);
         }
         self.registry.write().formats.insert(Feature::PartitionMoves);
         Ok(())

@@ -25,7 +25,7 @@ const HAND_OVER_TIME: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 impl BucketPartitionHandle {
-    /// Retries for a short time, because the shard has no owner during each hand-over.
+    /// Sends a read to the home. It is retried for a short time, because the home has no owner during a hand-over.
     async fn ask_home(&self, shard: u32, read: LoanRead) -> Result<Response, StoreError> {
         let retry_time = HAND_OVER_TIME.min(self.shard.settings.read_timeout / 2);
         let began = Instant::now();
@@ -41,7 +41,9 @@ impl BucketPartitionHandle {
         }
     }
 
-    /// The first rows with last offsets in a range, at least one if there is any, and the size of the next batch in the range.
+    /// Reads the rows of the batches whose last offsets are in `offsets`, up to `max_bytes`. The first batch may be larger.
+    ///
+    /// Returns the rows, and the size of the first batch that did not fit. That size is `None` if the range has no more batches.
     pub(crate) async fn read_loan(
         &self,
         home: SegmentHome,
@@ -55,21 +57,24 @@ impl BucketPartitionHandle {
             return Err(invalid_response());
         };
 
+        // In the response, a length of 0 means that no batch follows.
+        let next_len = if next_len == 0 { None } else { Some(next_len as usize) };
         let is_ordered = rows.is_sorted_by(|(one, _), (two, _)| one < two);
         let is_in_range = rows.iter().all(|(last_offset, _)| offsets.contains(last_offset));
-        let makes_progress = !rows.is_empty() || next_len == 0;
+        let makes_progress = !rows.is_empty() || next_len.is_none();
         let is_valid = is_ordered && is_in_range && makes_progress;
         if !is_valid {
             return Err(invalid_response());
         }
 
-        let rows = rows.into_iter().map(|(last, value)| BatchRow::decode(Some(home.shard), prefix, last, value));
-        let next_len = if next_len == 0 { None } else { Some(next_len as usize) };
+        let rows =
+            rows.into_iter().map(|(last_offset, value)| BatchRow::decode(Some(home.shard), prefix, last_offset, value));
         Ok((rows.collect::<Result<_, _>>()?, next_len))
     }
 }
 
 impl ShardContext {
+    /// Answers a read as the home, and reports the result to the shard's health.
     pub(super) async fn read_lent_rows(&self, read: &LoanRead) -> Result<LentRows, StoreError> {
         let result = self.scan_lent_rows(read).await;
         match &result {
@@ -86,6 +91,7 @@ impl ShardContext {
         let mut scan = StoredRows::scan(self, read.prefix, read.number, read.offsets.clone(), scanned_bytes).await?;
 
         let mut page = LentRows { rows: Vec::new(), next_len: 0 };
+        // The two sizes differ for batches in data objects, of which the response has only the pointers.
         let mut batch_bytes = 0;
         let mut response_bytes = 0;
         while let Some((last_offset, value)) = scan.next().await? {
@@ -106,8 +112,8 @@ impl ShardContext {
         Ok(page)
     }
 
-    /// Fails unless the loan still has the whole range. Unlike the read of a log, this one must not begin later than it
-    /// was asked to: the reader would take that for compaction.
+    /// Fails unless the loan still has the whole range. Returning only the later batches would be wrong: the reader would assume
+    /// that log compaction has removed the earlier ones.
     fn check_lent(&self, read: &LoanRead) -> Result<(), StoreError> {
         let partition = self.registry.read().sealed.get(&(read.id, read.number)).cloned();
         let partition = partition.ok_or_else(|| rejected("it has no loan of the partition"))?;
@@ -116,10 +122,10 @@ impl ShardContext {
         let log = partition.log.lock();
         let offsets = &read.offsets;
         let mut segments = log.segments_in(offsets.clone()).iter();
-        let is_lent = log.log_start <= offsets.start
-            && offsets.start < offsets.end
-            && offsets.end <= log.end()
-            && segments.all(|segment| segment.row.home.is_none() && segment.row.prefix == read.prefix);
+        let is_within_log = log.log_start <= offsets.start && offsets.start < offsets.end && offsets.end <= log.end();
+        // A segment that names a home is part of another loan.
+        let is_lent =
+            is_within_log && segments.all(|segment| segment.row.home.is_none() && segment.row.prefix == read.prefix);
         if !is_lent {
             return Err(rejected(format_args!("its loan of {}..{} lacks {offsets:?}", log.log_start, log.end())));
         }

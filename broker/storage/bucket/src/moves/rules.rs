@@ -15,19 +15,21 @@ pub(super) enum Step {
     IsWritten,
 }
 
-/// Decides whether a move has to seal the partition. `rows` are all that the source has of it.
+/// Decides whether a move has to seal the partition. `rows` are all of the partition's rows in the source shard.
 pub(super) fn decide_seal(rows: &[RowMoves], partition_move: &PartitionMove) -> Result<Step, StoreError> {
     let PartitionMove { number, target, .. } = *partition_move;
     if rows.iter().filter_map(|row| row.seal).any(|seal| seal.number == number && seal.target == target) {
         return Ok(Step::IsWritten);
     }
 
-    match rows.iter().find(|row| row.seal.is_none()) {
-        Some(row) if row.made_by < number => Ok(Step::Write),
-        _ => match rows.iter().map(|row| row.last()).max() {
-            Some(last) => Err(rejected(format_args!("move {number} cannot seal the partition after move {last}"))),
-            None => Err(StoreError::NotFound),
-        },
+    let unsealed_row = rows.iter().find(|row| row.seal.is_none());
+    if unsealed_row.is_some_and(|row| row.made_by < number) {
+        return Ok(Step::Write);
+    }
+
+    match rows.iter().map(|row| row.last()).max() {
+        Some(last) => Err(rejected(format_args!("move {number} cannot seal the partition after move {last}"))),
+        None => Err(StoreError::NotFound),
     }
 }
 
@@ -36,25 +38,27 @@ pub(super) fn is_exportable(row: RowMoves, number: MoveNumber, target: u32) -> b
     row.seal.is_some_and(|seal| seal.number == number && seal.target == target && !seal.is_imported)
 }
 
-/// Decides whether a move has to import the partition. `rows` are all that the target has of it.
+/// Decides whether a move has to import the partition. `rows` are all of the partition's rows in the target shard.
 pub(super) fn decide_import(rows: &[RowMoves], number: MoveNumber) -> Result<Step, StoreError> {
     if rows.iter().any(|row| row.made_by >= number) {
         return Ok(Step::IsWritten);
     }
-    if !rows.iter().all(|row| row.seal.is_some_and(|seal| seal.number < number)) {
+    let are_sealed_by_earlier_moves = rows.iter().all(|row| row.seal.is_some_and(|seal| seal.number < number));
+    if !are_sealed_by_earlier_moves {
         return Err(rejected(format_args!("the target of move {number} already has the partition")));
     }
     Ok(Step::Write)
 }
 
-/// The segments with offsets from the log start on, as another shard sees them. `own` names the sealed row.
+/// The segments from the log start on, as the target stores them: each segment with batches names its home. That is `own_home`,
+/// unless the segment has a home from an earlier move.
 pub(crate) fn exported_segments(
     segments: &[BucketSegment],
     log_start: Offset,
-    own: SegmentHome,
+    own_home: SegmentHome,
 ) -> impl Iterator<Item = BucketSegment> {
     segments.iter().filter(move |segment| segment.row.end > segment.start.max(log_start)).map(move |segment| {
-        let home = if segment.row.bytes == 0 { None } else { Some(segment.row.home.unwrap_or(own)) };
+        let home = if segment.row.bytes == 0 { None } else { Some(segment.row.home.unwrap_or(own_home)) };
         BucketSegment { start: segment.start, row: SegmentRow { home, ..segment.row } }
     })
 }
@@ -81,7 +85,9 @@ pub(super) fn needed_from(
     Some(first.map_or(Offset::MAX, |segment| segment.start.max(log_start)))
 }
 
-/// Whether a sealed row can be removed: its loan is empty, and a newer row of the partition takes over its refusals.
+/// Whether a sealed row can be removed: its loan is empty, and the shard has a newer row of the partition. That newer row then
+/// keeps delayed requests from creating or importing the partition again.
 pub(super) fn is_obsolete(row: RowMoves, is_empty: bool, rows: &[RowMoves]) -> bool {
-    is_empty && row.seal.is_some_and(|seal| seal.is_imported && rows.iter().any(|other| other.made_by > seal.number))
+    let Some(seal) = row.seal else { return false };
+    is_empty && seal.is_imported && rows.iter().any(|other| other.made_by > seal.number)
 }

@@ -24,36 +24,41 @@ impl Shard {
         let mut ops = Vec::new();
         let mut rows = Vec::new();
         let mut results = Vec::with_capacity(moves.len());
-        let sent = {
+        let queued_write = {
             let mut partitions = self.context.registry.write();
             for partition_move in moves {
-                let sealed = self.seal_in_memory(&mut partitions, partition_move, &mut ops);
-                if let Ok(Some(row)) = &sealed {
-                    rows.push(row.clone());
+                let result = self.seal_in_memory(&mut partitions, partition_move, &mut ops);
+                if result.is_ok()
+                    && let Some(row) = sealed_row(&partitions, partition_move)
+                {
+                    rows.push(row);
                 }
-                results.push(sealed.map(drop));
+                results.push(result);
             }
             self.context.send_moved_rows(ops)
         };
 
-        for (sealed, _) in moves.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
-            release(sealed);
+        for (partition_move, result) in moves.iter().zip(&results) {
+            if result.is_ok() {
+                release(partition_move);
+            }
         }
 
-        let stored = self.context.confirm_moved_rows(sent, &rows).await;
+        let write_result = self.context.confirm_moved_rows(queued_write, &rows).await;
         let reason: Arc<str> = Arc::from("the partition has moved to another shard");
-        for (partition, _) in &rows {
-            partition.fail(&reason);
+        for row in &rows {
+            row.partition.fail(&reason);
         }
-        results.into_iter().map(|result| result.and_then(|()| stored.clone())).collect()
+        results.into_iter().map(|result| result.and_then(|()| write_result.clone())).collect()
     }
 
+    /// Seals the partition in the registry and adds its write to `ops`, unless this move has already sealed it.
     fn seal_in_memory(
         &self,
         partitions: &mut ShardPartitions,
         partition_move: &PartitionMove,
         ops: &mut Vec<WriteOp>,
-    ) -> Result<Option<MovedRow>, StoreError> {
+    ) -> Result<(), StoreError> {
         let PartitionMove { id, number, source, target } = *partition_move;
         self.context.check_usable()?;
         if source != self.number() || target == source {
@@ -65,14 +70,18 @@ impl Shard {
             partition.check_undamaged()?;
             let mut log = partition.log.lock();
             log.seal(Seal { number, target, is_imported: false });
-            let aside = false;
-            ops.push(partition.put_op(&log, aside));
+            ops.push(partition.update_op(&log));
             // The partition stays in `by_number`, so merges and the sweep keep its batches.
             partitions.remove_id(id, partition.number);
             partitions.sealed.insert((id, partition.number), partition.clone());
         }
-
-        let sealed = partitions.rows_of(id).find(|partition| partition.log.lock().moves.last() == number);
-        Ok(sealed.map(|partition| (partition.clone(), number)))
+        Ok(())
     }
+}
+
+/// Finds the partition's row that this move has sealed.
+fn sealed_row(partitions: &ShardPartitions, partition_move: &PartitionMove) -> Option<MovedRow> {
+    let PartitionMove { id, number, .. } = *partition_move;
+    let partition = partitions.rows_of(id).find(|partition| partition.log.lock().moves.last() == number)?;
+    Some(MovedRow { partition: partition.clone(), move_number: number })
 }

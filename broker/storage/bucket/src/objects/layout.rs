@@ -40,7 +40,7 @@ impl ObjectId {
     }
 }
 
-/// Where a data object is: all its batches have the same segment prefix.
+/// The name of a data object: the segment prefix that all its batches share, and its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ObjectName {
     pub prefix: SegmentPrefix,
@@ -75,7 +75,8 @@ impl ObjectName {
     }
 }
 
-/// Stands in SlateDB for one batch in a data object with the segment prefix of the batch's key.
+/// The place of a batch in a data object. SlateDB stores it instead of the batch. The object has the same segment prefix as the
+/// batch's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchPointer {
     pub object: ObjectId,
@@ -129,7 +130,7 @@ impl ObjectRun {
     }
 }
 
-/// What a data object contains, in the order of its bytes. Written together with the pointers.
+/// The runs of a data object, in the order of its bytes. The row is written together with the pointers to their batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectRow {
     pub runs: Vec<ObjectRun>,

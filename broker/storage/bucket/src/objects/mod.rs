@@ -32,8 +32,9 @@ pub(super) struct DataObjects {
     pub(super) store: Arc<dyn ObjectStore>,
     /// The folder of the objects, which has one folder for each segment prefix.
     pub(super) folder: Path,
-    /// Whether the bucket has the shard's header of format 5, at which earlier releases stop.
+    /// Whether the shard has durably switched to format 5, which allows data objects. Earlier releases refuse to open it then.
     enabled: AtomicBool,
+    /// The bits of the [`ObjectId`] that [`Self::last_durable`] returns.
     last_durable: AtomicU64,
     pub(super) sweep: SweepState,
 }
@@ -55,7 +56,7 @@ impl DataObjects {
         name.path(&self.folder)
     }
 
-    /// Whether the shard may write what only format 5 has.
+    /// Whether the shard may write data objects, and use the other additions of format 5.
     pub(super) fn are_enabled(&self) -> bool {
         self.enabled.load(Ordering::Acquire)
     }

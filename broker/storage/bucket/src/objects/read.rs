@@ -81,8 +81,8 @@ impl BatchRow {
             (BatchValue::Inline(_), BatchValue::Inline(_)) => true,
             (
                 BatchValue::Pointer { home, object, range },
-                BatchValue::Pointer { home: other_home, object: other, range: next },
-            ) => home == other_home && object == other && range.end == next.start,
+                BatchValue::Pointer { home: next_home, object: next_object, range: next_range },
+            ) => home == next_home && object == next_object && range.end == next_range.start,
             _ => false,
         }
     }
@@ -91,8 +91,8 @@ impl BatchRow {
 /// A batch with its last offset.
 pub(crate) type LoadedBatch = (Offset, Bytes);
 
-/// The batches of the rows, up to the first one that cannot be read. An error if that is the first row: consumers get all
-/// records before the damage, and none after it.
+/// Loads the batches of the rows, and stops at the first one that cannot be read. It fails only if that is the very first batch.
+/// So consumers get all records before the damage, and none after it.
 pub(crate) async fn load_batches(shard: &ShardContext, rows: &[BatchRow]) -> Result<Vec<LoadedBatch>, StoreError> {
     let loads: Vec<_> = rows.chunk_by(BatchRow::is_followed_by).map(|run| load_run(shard, run)).collect();
     let mut runs = stream::iter(loads).buffered(PARALLEL_REQUESTS);
@@ -113,6 +113,7 @@ pub(crate) async fn load_batches(shard: &ShardContext, rows: &[BatchRow]) -> Res
 /// Returns a result for each batch of a run, or a single error if the request fails.
 async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBatch, StoreError>> {
     let Some(BatchValue::Pointer { home, object, range }) = run.first().map(|row| &row.value) else {
+        // The first row is inline, so all rows of the run are.
         return run.iter().filter_map(BatchRow::inline_batch).map(Ok).collect();
     };
 
@@ -120,8 +121,9 @@ async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBa
         Some(home) => object.path(&objects_folder(&shard_path(&shard.moves.bucket, *home))),
         None => shard.objects.path(*object),
     };
-    let range = range.start..range.start + run.iter().map(|row| row.len() as u64).sum::<u64>();
-    let mut rest = match shard.reads.queue.get(path.clone(), range).await {
+    let run_bytes: u64 = run.iter().map(|row| row.len() as u64).sum();
+    let run_range = range.start..range.start + run_bytes;
+    let mut rest = match shard.reads.queue.get(path.clone(), run_range).await {
         Ok(response) => response.bytes,
         Err(object_store::Error::NotFound { .. }) => {
             return vec![Err(corrupt(format_args!("data object {path} is missing; {REMEDY}")))];
@@ -143,6 +145,7 @@ async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBa
     batches
 }
 
+/// Describes the damage of a batch for an error message. Returns `None` if the batch is intact.
 fn find_damage(row: &BatchRow, batch: &[u8]) -> Option<&'static str> {
     if batch.len() < row.len() {
         return Some("is incomplete");

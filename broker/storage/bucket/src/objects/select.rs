@@ -1,4 +1,6 @@
 //! Decides which batches of a group go into data objects.
+//!
+//! A *group* is the writes of one flush. A *run* is a group's batches of one partition under one segment prefix.
 
 use bytes::Bytes;
 use lockgate_log::store::Offset;
@@ -14,7 +16,7 @@ pub(crate) struct NewObject {
     pub batches: Vec<Bytes>,
 }
 
-/// A batch that may go into a data object.
+/// A batch that may go into a data object. Candidates sort by prefix, then by partition, then by offset.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     prefix: SegmentPrefix,
@@ -45,26 +47,29 @@ fn is_large(run: &[Candidate]) -> bool {
 
 /// Replaces the batches of large runs in `ops` by pointers, and adds a row for each returned object.
 ///
-/// `candidates` are the indexes of the batches whose topics allow it. `last` is the id before the first new one, and is advanced.
+/// `indexes` are the positions in `ops` of the batches whose topics allow it. `last_id` is advanced for each new object.
 /// When an epoch has used up its ids, batches stay in SlateDB.
-pub(crate) fn move_into_objects(ops: &mut Vec<WriteOp>, candidates: &[usize], last: &mut ObjectId) -> Vec<NewObject> {
-    let mut candidates: Vec<_> = candidates.iter().filter_map(|index| Candidate::at(ops, *index)).collect();
+pub(crate) fn move_into_objects(ops: &mut Vec<WriteOp>, indexes: &[usize], last_id: &mut ObjectId) -> Vec<NewObject> {
+    let mut candidates: Vec<_> = indexes.iter().filter_map(|index| Candidate::at(ops, *index)).collect();
     candidates.sort_unstable();
 
     let mut objects = Vec::new();
-    // Each segment prefix gets an object of its own. A run is the batches of one partition in it.
+    // Each segment prefix gets an object of its own.
     for batches in candidates.chunk_by(|one, two| one.prefix == two.prefix) {
         let runs: Vec<_> =
             batches.chunk_by(|one, two| one.partition == two.partition).filter(|run| is_large(run)).collect();
-        let len: usize = runs.iter().map(|run| total_len(run)).sum();
-        if (MIN_OBJECT_BYTES..=u32::MAX as usize).contains(&len) && last.counter < u32::MAX {
-            last.counter += 1;
-            objects.push(new_object(ops, ObjectName { prefix: batches[0].prefix, id: *last }, &runs));
+        let object_bytes: usize = runs.iter().map(|run| total_len(run)).sum();
+        // Pointers store positions as `u32`.
+        let has_valid_size = (MIN_OBJECT_BYTES..=u32::MAX as usize).contains(&object_bytes);
+        if has_valid_size && last_id.counter < u32::MAX {
+            last_id.counter += 1;
+            objects.push(new_object(ops, ObjectName { prefix: batches[0].prefix, id: *last_id }, &runs));
         }
     }
     objects
 }
 
+/// Moves the batches of `runs` from `ops` into a new object. `ops` gets pointers in their place, and the object's row.
 fn new_object(ops: &mut Vec<WriteOp>, name: ObjectName, runs: &[&[Candidate]]) -> NewObject {
     let mut batches = Vec::new();
     let mut position = 0;

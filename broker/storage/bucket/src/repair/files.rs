@@ -18,7 +18,7 @@ use super::super::journal::batch;
 use super::super::writer::WriteOp;
 use super::super::{BucketSettings, unknown};
 
-/// Size of a file (bytes). It is in memory three times.
+/// The size at which a file is full (bytes). Building a file takes three times its size in memory.
 const FILE_BYTES: usize = 32 << 20;
 /// The distance between the random seeds of two files. SlateDB derives file names from the seed, and increments it for each
 /// thread. With adjacent seeds, two files could get the same name and replace each other.
@@ -34,11 +34,15 @@ pub(crate) struct FileWriter<'a> {
     seed: u64,
     /// The size at which a file is full.
     pub(crate) max_bytes: usize,
+    /// The rows of the next file.
     ops: Vec<WriteOp>,
+    /// The size of `ops`.
     bytes: usize,
+    /// The files that were uploaded since the last call of [`Self::finish`].
     files: Vec<SsTableView>,
 }
 
+/// A clock that always shows this time (ms since 1970).
 pub(crate) struct FixedClock(pub(crate) i64);
 
 impl Clock for FixedClock {
@@ -80,13 +84,13 @@ impl<'a> FileWriter<'a> {
         Ok(std::mem::take(&mut self.files))
     }
 
+    /// Builds a file from the collected rows, and uploads it.
     async fn write_file(&mut self) -> Result<(), StoreError> {
         self.bytes = 0;
         self.seed += SEEDS_PER_FILE;
 
         let memory = Arc::new(InMemory::new());
-        let is_local_directory = false;
-        let settings = BucketSettings::default().slatedb(is_local_directory);
+        let settings = BucketSettings::default().slatedb(/* local */ false);
         let builder = Db::builder(self.shard.path.clone(), memory.clone())
             .with_settings(Settings { garbage_collector_options: None, ..settings })
             .with_system_clock(ClusterClock::new(Arc::new(FixedClock(self.last_write_ms))))

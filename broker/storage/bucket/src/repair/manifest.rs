@@ -14,6 +14,9 @@ use uuid::Uuid;
 
 /// The format version of both objects, and of the files that all releases write.
 const VERSION: u16 = 2;
+// The values of SlateDB's `FilterFormat`.
+const LEGACY_FILTER: u8 = 0;
+const COMPOSITE_FILTER: u8 = 1;
 
 /// The files of a segment prefix, newest first.
 #[derive(Default)]
@@ -23,15 +26,27 @@ pub(crate) struct Tree {
     pub(crate) runs: Vec<(u32, Vec<SsTableView>)>,
 }
 
+impl Tree {
+    fn is_empty(&self) -> bool {
+        self.l0.is_empty() && self.runs.is_empty()
+    }
+
+    fn all_files(&self) -> impl Iterator<Item = &SsTableView> {
+        self.runs.iter().flat_map(|(_id, files)| files).chain(&self.l0)
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Manifest {
     pub(crate) writer_epoch: u64,
     pub(crate) compactor_epoch: u64,
     /// The files have all writes up to this object of the write-ahead log.
     pub(crate) replay_after: u64,
+    /// The id of the last object of the write-ahead log.
     pub(crate) last_wal: u64,
     /// The sequence number of the last write in the files.
     pub(crate) last_write: u64,
+    /// The files, by segment prefix.
     pub(crate) trees: BTreeMap<Bytes, Tree>,
     /// The checkpoints of restore points, which have a name and do not expire.
     pub(crate) checkpoints: Vec<Checkpoint>,
@@ -44,6 +59,7 @@ pub(crate) struct Checkpoint {
     pub(crate) name: String,
 }
 
+/// A value in a FlatBuffer.
 enum Value {
     Byte(u8),
     U16(u16),
@@ -65,10 +81,15 @@ impl Manifest {
         });
 
         let mut checkpoints = Vec::new();
-        for one in stored.checkpoints() {
-            if let Some(name) = one.name.clone() {
-                let created_seconds = one.create_time.timestamp() as u32;
-                checkpoints.push(Checkpoint { id: one.id, manifest_id: one.manifest_id, created_seconds, name });
+        for checkpoint in stored.checkpoints() {
+            if let Some(name) = checkpoint.name.clone() {
+                let created_seconds = checkpoint.create_time.timestamp() as u32;
+                checkpoints.push(Checkpoint {
+                    id: checkpoint.id,
+                    manifest_id: checkpoint.manifest_id,
+                    created_seconds,
+                    name,
+                });
             }
         }
 
@@ -84,9 +105,9 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self, key_format: &str) -> Bytes {
-        let trees = self.trees.iter().filter(|(_, tree)| !(tree.l0.is_empty() && tree.runs.is_empty()));
+        let trees = self.trees.iter().filter(|(_, tree)| !tree.is_empty());
         let segments = trees.map(|(prefix, tree)| segment(prefix, tree));
-        let files = self.trees.values().flat_map(|tree| tree.runs.iter().flat_map(|(_, run)| run).chain(&tree.l0));
+        let files = self.trees.values().flat_map(Tree::all_files);
 
         encode(vec![
             (2, Byte(1)), // initialized
@@ -151,7 +172,8 @@ fn checkpoint(Checkpoint { id, manifest_id, created_seconds, name }: &Checkpoint
 }
 
 fn file(SsTableHandle { id, info, .. }: &SsTableHandle) -> Value {
-    let filter_format = if info.filter_format == Default::default() { 1 } else { 0 };
+    // SlateDB's default is the composite format.
+    let filter_format = if info.filter_format == Default::default() { COMPOSITE_FILTER } else { LEGACY_FILTER };
     let mut fields = vec![
         (1, U64(info.index_offset)),
         (2, U64(info.index_len)),
@@ -178,7 +200,7 @@ fn encode(fields: Vec<(u16, Value)>) -> Bytes {
     [&VERSION.to_be_bytes(), builder.finished_data()].concat().into()
 }
 
-/// Adds a value to the buffer. Returns `None` for numbers, which are part of their table.
+/// Adds a value to the buffer, and returns its offset there. Returns `None` for a number, which is written with its table.
 fn add(builder: &mut FlatBufferBuilder<'_>, value: &Value) -> Option<WIPOffset<UnionWIPOffset>> {
     Some(match value {
         Byte(_) | U16(_) | U32(_) | U64(_) => return None,

@@ -2,8 +2,8 @@
 //!
 //! 1. A manifest with a higher epoch fences the owner. This *lock manifest* names an unknown format of keys, so no release opens the shard.
 //! 2. An empty object at the end of the write-ahead log stops the owner's last writes.
-//! 3. What can be read of the damaged segment prefixes is written to new files, see [`rewrite`].
-//! 4. What garbage collection would now delete is copied to `set-aside/<shard>/<epoch>/`.
+//! 3. The readable data of the damaged segment prefixes is written to new files, see [`rewrite`].
+//! 4. Objects that may contain lost records, and that garbage collection would now delete, are copied to `set-aside/<shard>/<epoch>/`.
 //! 5. The next manifest names the new files, and ends the repair.
 //!
 //! Invariant: nothing is deleted, and the shard's content changes only in the last step. An interrupted repair can be repeated, and
@@ -53,7 +53,7 @@ pub struct RepairedShard {
     pub is_complete: bool,
 }
 
-/// Repairs a shard that [`check`](super::check()) has found damaged. `None` if it no longer is.
+/// Repairs a shard that [`check`](super::check()) has found damaged. Returns `None` if the shard is no longer damaged.
 pub fn repair<'a>(
     bucket: &'a Bucket,
     damage: &'a ShardReport,
@@ -131,55 +131,26 @@ async fn copy_endangered(
     orphans: BTreeSet<ObjectName>,
     folder: &Path,
 ) -> Result<(), StoreError> {
-    let mut kept: BTreeSet<_> = orphans.into_iter().map(|name| name.path(&shard.folder("records"))).collect();
-    kept.extend(report.objects.iter().filter(|(_, fault)| **fault == Fault::Corrupt).map(|(path, _)| path.clone()));
+    let mut paths: BTreeSet<_> = orphans.into_iter().map(|name| name.path(&shard.folder("records"))).collect();
+    paths.extend(report.objects.iter().filter(|(_, fault)| **fault == Fault::Corrupt).map(|(path, _)| path.clone()));
     let has_damaged_file = report.objects.keys().any(|path| path.prefix_matches(&shard.folder("compacted")));
     if has_damaged_file && !shard.is_manifest_lost {
         // The files that the damaged one was merged from may still exist, although the manifest no longer names them.
-        kept.extend(shard.other_files.iter().cloned());
+        paths.extend(shard.other_files.iter().cloned());
     }
 
-    let copies: Vec<_> = kept.into_iter().map(|path| copy(shard, path, folder.clone())).collect();
+    let copies: Vec<_> = paths.into_iter().map(|path| copy(shard, path, folder.clone())).collect();
     stream::iter(copies).buffer_unordered(PARALLEL_COPIES).try_collect::<()>().await.map_err(unknown)
 }
 
-/// Fences the owner. Returns the manifest that keeps brokers out, and its number.
+/// Steps 1 and 2: fences the owner. Returns the lock manifest and its id.
 async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreError> {
     let mut shard = Snapshot::read(bucket, number).await?;
-    let mut highest_known_epoch = shard.floor.epoch;
-    let is_manifest_lost = shard.is_manifest_lost;
-    let manifests = shard.folder("manifest");
-    let is_epoch_lost = is_manifest_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
-    if is_epoch_lost && number == 0 {
-        // The owner of shard 0 is the controller, so the names in this folder show which epochs it has had.
-        let controllers = list(&*bucket.store, &bucket.path("controller")).await?;
-        highest_known_epoch = controllers.keys().filter_map(stem).fold(highest_known_epoch, u64::max);
-    }
-    let step = if is_epoch_lost { EPOCH_MARGIN } else { 1 };
-
-    let manifest = loop {
-        let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
-        manifest.writer_epoch = manifest.writer_epoch.max(highest_known_epoch) + step;
-        manifest.compactor_epoch = manifest.writer_epoch.max(manifest.compactor_epoch + step);
-        if is_manifest_lost {
-            manifest.trees.clear();
-        }
-
-        let encoded = manifest.encode(if is_manifest_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
-        let path = shard.numbered("manifest", shard.last_manifest + 1);
-        // `create` does not fit here: another repair would write the same bytes, and both would succeed.
-        match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {
-            Ok(_) => break manifest,
-            // Someone has written a manifest meanwhile. Try again on top of it.
-            Err(Error::AlreadyExists { .. }) if !is_manifest_lost => shard.read_manifest().await?,
-            Err(error) => return Err(unknown(error)),
-        }
-    };
-
+    let manifest = write_lock_manifest(bucket, &mut shard).await?;
     create_next(&shard, "wal", shard.last_wal, Bytes::new()).await?;
     create_next(&shard, "compactions", shard.last_compactions, manifest.encode_compactions()).await?;
 
-    // Corrupt boundaries of garbage collection are reset.
+    // SlateDB stores in this folder up to which number it has deleted old objects. Damaged entries are reset to 0.
     let boundaries = shard.folder("gc");
     for path in shard.damaged.into_inner().into_keys() {
         if path.prefix_matches(&boundaries) {
@@ -189,13 +160,47 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreErr
     Ok((manifest, shard.last_manifest + 1))
 }
 
+/// Writes the lock manifest, with a higher epoch than any owner has had. Afterwards, its id is `shard.last_manifest + 1`.
+async fn write_lock_manifest(bucket: &Bucket, shard: &mut Snapshot) -> Result<Manifest, StoreError> {
+    let is_manifest_lost = shard.is_manifest_lost;
+    let manifests = shard.folder("manifest");
+    let is_epoch_lost = is_manifest_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
+    let epoch_increase = if is_epoch_lost { EPOCH_MARGIN } else { 1 };
+
+    let mut highest_known_epoch = shard.floor.epoch;
+    if is_epoch_lost && shard.number == 0 {
+        // The owner of shard 0 is the controller, so the names in this folder show which epochs it has had.
+        let controllers = list(&*bucket.store, &bucket.path("controller")).await?;
+        highest_known_epoch = controllers.keys().filter_map(stem).fold(highest_known_epoch, u64::max);
+    }
+
+    loop {
+        let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
+        manifest.writer_epoch = manifest.writer_epoch.max(highest_known_epoch) + epoch_increase;
+        manifest.compactor_epoch = manifest.writer_epoch.max(manifest.compactor_epoch + epoch_increase);
+        if is_manifest_lost {
+            manifest.trees.clear();
+        }
+
+        let encoded = manifest.encode(if is_manifest_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
+        let path = shard.numbered("manifest", shard.last_manifest + 1);
+        // `create` would accept an existing object with the same bytes. Then two concurrent repairs would both succeed.
+        match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {
+            Ok(_) => return Ok(manifest),
+            // The owner or another repair has written a manifest meanwhile. Try again on top of it.
+            Err(Error::AlreadyExists { .. }) if !is_manifest_lost => shard.read_manifest().await?,
+            Err(error) => return Err(unknown(error)),
+        }
+    }
+}
+
 /// Creates the next object in a folder of numbered objects. `last` is the highest number that is known to be used.
 async fn create_next(shard: &Snapshot, folder: &str, mut last: u64, content: Bytes) -> Result<(), StoreError> {
     let bucket = &shard.bucket;
     // The owner may have written more objects since, and garbage collection may have freed the numbers just after `last`.
-    let newer = bucket.store.list_with_offset(Some(&shard.folder(folder)), &shard.numbered(folder, last));
-    let newer: Vec<_> = newer.map_ok(|meta| stem(&meta.location)).try_collect().await.map_err(unknown)?;
-    last = newer.into_iter().flatten().fold(last, u64::max);
+    let listing = bucket.store.list_with_offset(Some(&shard.folder(folder)), &shard.numbered(folder, last));
+    let newer_numbers: Vec<_> = listing.map_ok(|meta| stem(&meta.location)).try_collect().await.map_err(unknown)?;
+    last = newer_numbers.into_iter().flatten().fold(last, u64::max);
 
     loop {
         let is_created = create(bucket, &shard.numbered(folder, last + 1), content.clone()).await?;
@@ -206,17 +211,20 @@ async fn create_next(shard: &Snapshot, folder: &str, mut last: u64, content: Byt
     }
 }
 
-/// Creates an object if it is absent. Returns false if it exists with another content.
+/// Creates an object if it is absent. Returns false if another writer may have created it.
 async fn create(bucket: &Bucket, path: &Path, content: Bytes) -> Result<bool, StoreError> {
     let store = &*bucket.store;
     match create_if_absent(store, path, || store.put_opts(path, content.clone().into(), PutMode::Create.into())).await {
-        // Equal content counts as an own earlier attempt, unless it is empty: that may be the fence of an owner that is still writing.
-        Err(Error::AlreadyExists { .. }) => Ok(!content.is_empty() && get(bucket, path).await? == Some(content)),
+        // An existing empty object may be the fence of an owner that is still writing.
+        Err(Error::AlreadyExists { .. }) if content.is_empty() => Ok(false),
+        // An object with the same content counts as an earlier attempt of this request.
+        Err(Error::AlreadyExists { .. }) => Ok(get(bucket, path).await? == Some(content)),
         Err(error) => Err(unknown(format_args!("writing {path} failed: {error}"))),
         Ok(_) => Ok(true),
     }
 }
 
+/// Copies an object to `folder`, under its path relative to the shard. An object outside the shard is skipped.
 async fn copy(shard: &Snapshot, path: Path, folder: Path) -> std::io::Result<()> {
     let Some(target) = path.prefix_match(&shard.path).map(|parts| parts.fold(folder, Path::join)) else {
         return Ok(());

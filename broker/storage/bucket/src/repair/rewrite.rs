@@ -39,6 +39,7 @@ pub(super) async fn rewrite(
     damaged: &BTreeSet<SegmentPrefix>,
     manifest: &mut Manifest,
 ) -> Result<BTreeSet<ObjectName>, StoreError> {
+    // All new rows get the highest sequence number that the shard has used.
     let last_wal_write = scan.shard.wal.values().map(|row| row.seq).max().unwrap_or(0);
     manifest.last_write = manifest.last_write.max(scan.headers.last_write).max(last_wal_write).max(1);
     let files = FileWriter::new(&scan.shard, manifest.writer_epoch, manifest.last_write, scan.headers.last_write_ms);
@@ -77,6 +78,7 @@ pub(super) async fn rewrite(
 }
 
 impl Rewrite<'_> {
+    /// Writes the prefix's rows from the write-ahead log to new files.
     async fn write_wal(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
         for (key, row) in self.scan.shard.wal.range(key_range(prefix)) {
             let op = match &row.value {
@@ -123,13 +125,15 @@ impl Rewrite<'_> {
         let mut gap_ends = BTreeMap::new();
         for (number, segment) in self.scan.segments(prefix) {
             let SegmentContent { mut rows, gaps } = self.scan.read_segment(&mut cursor, number, segment).await?;
-            let aborted = if gaps.is_empty() { BTreeMap::new() } else { aborted_producers(self.state(number)) };
+            let producers_with_aborts =
+                if gaps.is_empty() { BTreeMap::new() } else { aborted_producers(self.state(number)) };
             for gap in gaps {
                 gap_ends.insert((number, gap.start), gap.end);
-                rows.extend(lost_batches(gap, &aborted, segment.row.max_timestamp));
+                rows.extend(lost_batches(gap, &producers_with_aborts, segment.row.max_timestamp));
             }
             rows.sort_by_key(|(last_offset, _)| *last_offset);
-            self.sizes.insert((number, segment.start), rows.iter().map(|(_, value)| batch_len(value)).sum());
+            let segment_bytes = rows.iter().map(|(_, value)| batch_len(value)).sum();
+            self.sizes.insert((number, segment.start), segment_bytes);
 
             for (last_offset, value) in rows {
                 if let Some(BatchPointer { object, len, .. }) = BatchPointer::decode(&value) {
@@ -140,6 +144,7 @@ impl Rewrite<'_> {
             }
         }
 
+        // An object may contain lost batches if its old row is missing, or lists offsets that are now in a gap.
         let old_object_rows = self.object_rows(prefix).await?;
         self.add_orphans_without_row(prefix, &old_object_rows);
         for (name, row) in old_object_rows {
@@ -154,12 +159,14 @@ impl Rewrite<'_> {
         Ok(())
     }
 
+    /// The readable entries of a partition's state.
     fn state(&self, number: PartitionNumber) -> impl Iterator<Item = StateEntry> {
         self.scan.headers.others.range(keys::state_range(number)).filter_map(|(key, row)| {
             Some(StateEntry { key: key.slice(keys::STATE_PREFIX_LEN..), value: StateRow::decode(row)?.value })
         })
     }
 
+    /// Writes all headers and the partitions' state, with the new sizes of the rewritten segments.
     async fn write_headers(&mut self) -> Result<(), StoreError> {
         let headers = &self.scan.headers;
         let mut rows = headers.others.clone();
@@ -168,7 +175,9 @@ impl Rewrite<'_> {
             rows.insert(keys::partition(*number), partition.row.encode());
             for segment in &partition.segments {
                 let mut row = segment.row;
-                row.bytes = self.sizes.get(&(*number, segment.start)).copied().unwrap_or(row.bytes);
+                if let Some(new_bytes) = self.sizes.get(&(*number, segment.start)) {
+                    row.bytes = *new_bytes;
+                }
                 let has_moved = partition.row.moves.made_by > 0 || row.home.is_some();
                 let encoded = if has_moved { row.encode_version_2() } else { row.encode() };
                 rows.insert(keys::segment(*number, segment.start), encoded);

@@ -2,6 +2,7 @@
 //! [`super::super::merges`] for which the broker has a slot.
 //!
 //! A *drain* removes a prefix's files from the manifest without reading them. SlateDB calls both drains and merges *compactions*.
+//! *Live* records are those that are not deleted. Their sizes, `live_bytes`, are `None` while they are unknown; no prefix is drained then.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use slatedb::config::CompactorOptions;
 
 use super::super::keys::SegmentPrefix;
 use super::super::merges::ShardMerges;
-use super::super::merges::plan::{MergePlanner, PrefixFiles, Source, merge_kind};
+use super::super::merges::plan::{MergePlanner, PrefixFiles, Source, SourceKind, merge_kind};
 use super::super::merges::polls::MergePolls;
 use super::super::merges::slots::{MergeKind, ShardSlots};
 use super::ShardRetention;
@@ -96,14 +97,15 @@ impl CompactionScheduler for RetentionScheduler {
 }
 
 impl RetentionScheduler {
+    /// Describes the manifest's files for the planner. The sources of active compactions are marked as busy.
     fn files_by_prefix(
         &self,
         state: &CompactorStateView,
-        active: &[&CompactionSpec],
+        active_specs: &[&CompactionSpec],
         live_bytes: Option<&HashMap<SegmentPrefix, u64>>,
     ) -> Vec<PrefixFiles> {
-        let busy: HashSet<_> = active.iter().flat_map(|spec| spec.sources()).collect();
-        let source = |id: SourceId, bytes| Source { id, bytes, is_busy: busy.contains(&id) };
+        let busy_ids: HashSet<_> = active_specs.iter().flat_map(|spec| spec.sources()).collect();
+        let source = |id: SourceId, bytes| Source { id, bytes, is_busy: busy_ids.contains(&id) };
 
         let mut prefixes = Vec::new();
         for segment in state.manifest().segments() {
@@ -121,7 +123,7 @@ impl RetentionScheduler {
     }
 }
 
-/// The slot that a compaction uses, also one that an earlier owner has scheduled. Drains need none.
+/// The kind of slot that an active compaction occupies. Returns `None` for a drain, which needs no slot, and for an unknown prefix.
 fn running_kind(spec: &CompactionSpec, prefixes: &[PrefixFiles]) -> Option<MergeKind> {
     if spec.is_drain() {
         return None;
@@ -131,16 +133,15 @@ fn running_kind(spec: &CompactionSpec, prefixes: &[PrefixFiles]) -> Option<Merge
     let files = prefixes.iter().find(|files| files.prefix == prefix)?;
     let sources = files.l0.iter().chain(&files.runs).filter(|source| spec.sources().contains(&source.id));
     let bytes = sources.map(|source| source.bytes).sum();
-    let has_sorted_runs = spec.has_sr_sources();
-    let is_l0 = !has_sorted_runs;
-    Some(merge_kind(prefix, bytes, is_l0))
+    let source_kind = if spec.has_sr_sources() { SourceKind::Runs } else { SourceKind::L0Files };
+    Some(merge_kind(prefix, bytes, source_kind))
 }
 
-/// The number for the next run, which has to be higher than all others in the shard.
-fn first_unused_run(state: &CompactorStateView, active: &[&CompactionSpec]) -> u32 {
-    let stored = state.manifest().segments().iter().flat_map(|segment| segment.compacted()).map(|run| run.id);
-    let highest = stored.chain(active.iter().filter_map(|spec| spec.destination())).max();
-    highest.map_or(0, |highest| highest.saturating_add(1))
+/// The id for the next sorted run, which has to be higher than all others in the shard.
+fn first_unused_run(state: &CompactorStateView, active_specs: &[&CompactionSpec]) -> u32 {
+    let stored_ids = state.manifest().segments().iter().flat_map(|segment| segment.compacted()).map(|run| run.id);
+    let reserved_ids = active_specs.iter().filter_map(|spec| spec.destination());
+    stored_ids.chain(reserved_ids).max().map_or(0, |highest_id| highest_id.saturating_add(1))
 }
 
 /// Whether no live record is stored under this prefix.
@@ -148,7 +149,7 @@ fn can_be_drained(prefix: SegmentPrefix, live_bytes: Option<&HashMap<SegmentPref
     prefix.class.has_time_spans() && live_bytes.is_some_and(|live| !live.contains_key(&prefix))
 }
 
-/// Drops all present files. Files that are flushed later stay.
+/// The drain of a prefix's present files; files that are flushed later stay. Returns `None` if it has no files, or busy ones.
 fn drain_spec(files: &PrefixFiles) -> Option<CompactionSpec> {
     let sources: Vec<_> = files.l0.iter().chain(&files.runs).map(|source| source.id).collect();
     if sources.is_empty() || !files.is_idle() {

@@ -51,11 +51,11 @@ impl ShardRetention {
         prefix.class.has_time_spans() && prefix.time_span < prefix.class.time_span(self.clock.now_ms())
     }
 
-    /// Bytes of the segments that have records above their partition's log start, by prefix. All other data under prefixes of
-    /// records can be dropped. `None` if this is not known for all partitions.
+    /// Returns the bytes of the segments that have records above their partition's log start, by prefix. Batches outside these
+    /// segments can be dropped. Returns `None` if the sizes are not known for all partitions.
     ///
-    /// `writer_epoch` is that of the manifest with the files, which has to be read first. With another epoch than this shard's,
-    /// the files may contain records of another owner.
+    /// The caller reads the manifest first, and passes its `writer_epoch`. If that is not this owner's epoch, the result is `None`,
+    /// because the manifest's files may contain records that this owner does not know.
     fn live_bytes(&self, writer_epoch: u64) -> Option<HashMap<SegmentPrefix, u64>> {
         let partitions = {
             let partitions = self.registry.read();
@@ -65,7 +65,7 @@ impl ShardRetention {
             partitions.by_number.values().cloned().collect::<Vec<_>>()
         };
 
-        let mut live = HashMap::new();
+        let mut bytes_by_prefix = HashMap::new();
         for partition in partitions {
             // Nothing is dropped while a partition is damaged, because its repair may need all of its records.
             if partition.check_undamaged().is_err() {
@@ -77,10 +77,12 @@ impl ShardRetention {
             // One map lookup serves all adjacent segments of a prefix: this runs at every poll of the compactor, and an old shard
             // has millions of segments.
             for segments in log.segments.chunk_by(|one, next| one.row.prefix == next.row.prefix) {
-                let own = segments.iter().filter(|segment| segment.row.end > log_start && segment.row.home.is_none());
-                let bytes: u64 = own.map(|segment| segment.row.bytes).sum();
+                // A segment that names a home is a loan, whose bytes are counted by that home.
+                let live_segments =
+                    segments.iter().filter(|segment| segment.row.end > log_start && segment.row.home.is_none());
+                let bytes: u64 = live_segments.map(|segment| segment.row.bytes).sum();
                 if bytes > 0 {
-                    *live.entry(segments[0].row.prefix).or_default() += bytes;
+                    *bytes_by_prefix.entry(segments[0].row.prefix).or_default() += bytes;
                 }
             }
         }
@@ -90,10 +92,11 @@ impl ShardRetention {
         if self.registry.read().pending_checkpoints > 0 {
             return None;
         }
-        Some(live)
+        Some(bytes_by_prefix)
     }
 
     /// Whether a batch can be dropped: its partition was deleted, or its log starts after the batch.
+    /// No batch can while a restore point is being taken.
     fn is_deleted(&self, number: PartitionNumber, last_offset: Offset) -> bool {
         let partitions = self.registry.read();
         partitions.pending_checkpoints == 0 && partitions.is_deleted(number, last_offset)

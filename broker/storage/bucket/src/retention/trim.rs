@@ -18,30 +18,31 @@ impl BucketPartitionHandle {
             if log_start > end {
                 return Err(rejected(format_args!("the log start cannot move to {log_start}, beyond the end {end}")));
             }
-            // The log start in memory may be that of an earlier call, which still waits for the bucket.
+            // Compare with the durable log start: the one in memory may come from an earlier call that still waits for the bucket.
             if log_start <= self.partition.durable_log_start() {
                 return Ok(());
             }
         }
         self.wait_durable(log_start).await?;
 
-        let (removed, stored) = {
+        let (removed_starts, durable_write) = {
             let mut log = self.partition.log.lock();
             log.check_usable(self.generation)?;
             debug_assert!(log_start <= log.durable.borrow().end, "the log start does not pass the durable end");
             log.log_start = log.log_start.max(log_start);
             log.tail.remove_below(log_start);
 
-            let removed = log.closed_below(log_start);
+            let removed_starts = log.closed_below(log_start);
             // The row stores `log.log_start`, and not the argument: a concurrent trim may have gone further, and must not be undone.
-            let aside = false;
-            let mut ops = vec![self.partition.put_op(&log, aside)];
-            ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(self.partition.number, *start))));
-            (removed, self.shard.write_durably(ops, log.next_route())?)
+            let mut ops = vec![self.partition.update_op(&log)];
+            ops.extend(
+                removed_starts.iter().map(|start| WriteOp::Delete(keys::segment(self.partition.number, *start))),
+            );
+            (removed_starts, self.shard.write_durably(ops, log.next_route())?)
         };
 
-        stored.await?;
-        self.partition.finish_trim(log_start, &removed);
+        durable_write.await?;
+        self.partition.finish_trim(log_start, &removed_starts);
         Ok(())
     }
 }
@@ -55,10 +56,10 @@ impl PartitionLog {
 }
 
 impl BucketPartition {
-    /// Notes that a log start is durable. Only then may compaction drop records: otherwise a crash restores the old start
-    /// without them.
-    pub(crate) fn finish_trim(&self, log_start: Offset, removed: &[Offset]) {
+    /// Notes that a log start is durable, and forgets the segments with the sorted `removed_starts`. Only now may compaction drop
+    /// their records, because a crash can no longer restore the old log start.
+    pub(crate) fn finish_trim(&self, log_start: Offset, removed_starts: &[Offset]) {
         self.advance_durable_log_start(log_start);
-        self.log.lock().segments.retain(|segment| removed.binary_search(&segment.start).is_err());
+        self.log.lock().segments.retain(|segment| removed_starts.binary_search(&segment.start).is_err());
     }
 }

@@ -16,7 +16,7 @@ use crate::keys::PartitionNumber;
 
 /// The number of object counters that one block covers.
 pub(super) const BLOCK_LEN: u32 = 1_024;
-/// Blocks that one scan reads, and whose rows are in memory together.
+/// The most blocks that the sweep reads in one scan. All runs of their objects are in memory during that scan.
 const MAX_SCANNED_BLOCKS: usize = 8;
 
 /// One range of offsets for each partition, which covers all that were added.
@@ -62,8 +62,15 @@ fn covering_range(one: &RangeInclusive<Offset>, other: &RangeInclusive<Offset>) 
     start..=end
 }
 
-/// The live runs of one partition in a block.
+/// An object with those of its runs that are live.
+pub(super) struct LiveObject {
+    pub(super) name: ObjectName,
+    pub(super) runs: Vec<ObjectRun>,
+}
+
+/// The summary of one partition's live runs in a block.
 struct LiveRuns {
+    /// A range that covers all the runs.
     offsets: RangeInclusive<Offset>,
     /// The lowest last offset among the runs. No run is trimmed away until the log start has passed it.
     first_end: Offset,
@@ -101,9 +108,10 @@ impl Block {
             })
     }
 
-    fn set_live_runs(&mut self, objects: &[(ObjectName, Vec<ObjectRun>)]) {
+    /// Builds the summaries from the block's objects, and adds their other bytes to `dead_bytes`.
+    fn set_live_runs(&mut self, objects: &[LiveObject]) {
         let mut by_partition = BTreeMap::new();
-        for (name, runs) in objects {
+        for LiveObject { name, runs } in objects {
             let object_bytes = self.position(*name).map_or(0, |index| u64::from(self.objects[index].bytes));
             let live_bytes = runs.iter().map(|run| u64::from(run.bytes)).sum();
             self.dead_bytes += object_bytes.saturating_sub(live_bytes);
@@ -129,11 +137,13 @@ fn with_counter(name: ObjectName, counter: u32) -> ObjectName {
     ObjectName { id: ObjectId { counter, ..name.id }, ..name }
 }
 
+/// The first name of the block to which an object belongs.
 fn block_start(name: ObjectName) -> ObjectName {
     with_counter(name, name.id.counter - name.id.counter % BLOCK_LEN)
 }
 
 impl ObjectIndex {
+    /// Adds an object, unless the index has it already.
     pub(super) fn insert(&mut self, name: ObjectName, bytes: u32) {
         let block = self.blocks.entry(block_start(name)).or_default();
         if let Err(index) = block.position(name) {
@@ -152,7 +162,8 @@ impl ObjectIndex {
         Some(removed.bytes)
     }
 
-    /// The blocks that may have a dead object, as ranges of whole blocks with the same prefix.
+    /// Finds the blocks that may have a dead object, and returns them as ranges of names, one for each scan. A range has up to
+    /// [`MAX_SCANNED_BLOCKS`] adjacent blocks with the same prefix.
     pub(super) fn changed(
         &self,
         replaced: &OffsetRanges,
@@ -160,22 +171,22 @@ impl ObjectIndex {
     ) -> Vec<RangeInclusive<ObjectName>> {
         let mut ranges: Vec<RangeInclusive<ObjectName>> = Vec::new();
         // The number of blocks that the last range can still take. An unchanged block ends it.
-        let mut room = 0;
+        let mut room_in_last_range = 0;
         for (&start, block) in &self.blocks {
             if !block.has_changed(replaced, &is_deleted) {
-                room = 0;
+                room_in_last_range = 0;
                 continue;
             }
 
             let end = with_counter(start, start.id.counter + (BLOCK_LEN - 1));
             match ranges.last_mut() {
-                Some(last) if room > 0 && last.start().prefix == start.prefix => {
-                    *last = *last.start()..=end;
-                    room -= 1;
+                Some(range) if room_in_last_range > 0 && range.start().prefix == start.prefix => {
+                    *range = *range.start()..=end;
+                    room_in_last_range -= 1;
                 }
                 _ => {
                     ranges.push(start..=end);
-                    room = MAX_SCANNED_BLOCKS - 1;
+                    room_in_last_range = MAX_SCANNED_BLOCKS - 1;
                 }
             }
         }
@@ -191,20 +202,15 @@ impl ObjectIndex {
     }
 
     /// Rebuilds the summaries of a range of whole blocks. `objects` has all their objects with the live runs, sorted by name.
-    pub(super) fn set_live_runs(
-        &mut self,
-        blocks: &RangeInclusive<ObjectName>,
-        objects: Vec<(ObjectName, Vec<ObjectRun>)>,
-    ) {
+    pub(super) fn set_live_runs(&mut self, blocks: &RangeInclusive<ObjectName>, objects: Vec<LiveObject>) {
         for (_, block) in self.blocks.range_mut(blocks.clone()) {
             block.has_new_objects = false;
             block.live = Vec::new();
             block.dead_bytes = 0;
         }
 
-        for block_objects in objects.chunk_by(|(one, _), (other, _)| block_start(*one) == block_start(*other)) {
-            let (first_name, _) = block_objects[0];
-            if let Some(block) = self.blocks.get_mut(&block_start(first_name)) {
+        for block_objects in objects.chunk_by(|one, other| block_start(one.name) == block_start(other.name)) {
+            if let Some(block) = self.blocks.get_mut(&block_start(block_objects[0].name)) {
                 block.set_live_runs(block_objects);
             }
         }
@@ -240,7 +246,10 @@ mod tests {
         for blocks in scans {
             let runs = |name: ObjectName| {
                 let offset = Offset::from(name.id.counter);
-                (name, vec![ObjectRun { partition: 7, first_offset: offset, last_offset: offset, bytes: 6 }])
+                LiveObject {
+                    name,
+                    runs: vec![ObjectRun { partition: 7, first_offset: offset, last_offset: offset, bytes: 6 }],
+                }
             };
             index.set_live_runs(&blocks, index.names(&blocks).into_iter().map(runs).collect());
         }

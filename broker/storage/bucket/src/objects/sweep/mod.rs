@@ -1,6 +1,7 @@
 //! The sweep: finds the dead data objects of a shard, and deletes them. [`task`] connects it to the shard.
 //!
-//! Each data object has a *row* in SlateDB, which lists its *runs*. A run is the object's batches of one partition.
+//! Each data object has a *row* in SlateDB, which lists its *runs*. A run is the object's batches of one partition. SlateDB also
+//! has a *pointer* to each of these batches, until log compaction *replaces* the batch.
 //!
 //! An object is dead if it has no row, or if no run in its row has a batch above the durable log start of an existing partition.
 //! It has no row if its owner ended between upload and rows, if its segment prefix was drained, or if a sweep removed the row.
@@ -11,7 +12,7 @@
 //! 2. It learns of objects: from the shard's uploads, and in a few rounds from a listing.
 //! 3. It reads the shard's last durable object, and ignores all later ones. Their rows may be on their way, or belong to a later
 //!    owner. Fencing does not stop a deletion, so this bound is all that protects them.
-//! 4. It reads the rows of the [blocks](index) in which something has changed.
+//! 4. It reads the rows of those [blocks](index) (groups of adjacent objects) that have new objects or deleted batches.
 //! 5. It removes the rows of dead objects. The objects count as dead only when that write is durable, because all changes that
 //!    the round has read are then durable too.
 
@@ -29,7 +30,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use lockgate_log::store::{Offset, StoreError};
 
-use self::index::{ObjectIndex, OffsetRanges};
+use self::index::{LiveObject, ObjectIndex, OffsetRanges};
 use super::super::keys::{PartitionNumber, SegmentPrefix};
 use super::layout::{ObjectId, ObjectName, ObjectRow, ObjectRun};
 
@@ -52,7 +53,10 @@ pub struct DataObjectUsage {
 /// A data object with its size (bytes).
 type SizedObject = (ObjectName, u32);
 
-/// What the sweep needs of its shard. A read that is incomplete has to return an error.
+/// The object that each batch points to, by partition and by the batch's last offset.
+type PointersByPartition = BTreeMap<PartitionNumber, BTreeMap<Offset, ObjectId>>;
+
+/// The sweep's access to its shard. A read that is incomplete has to return an error.
 trait SweptShard {
     /// The time of a monotonic clock.
     fn now(&self) -> Duration;
@@ -97,7 +101,7 @@ trait SweptShard {
     async fn delete(&self, name: ObjectName) -> Result<(), StoreError>;
 }
 
-/// What went wrong in a round. The next one tries again.
+/// The errors of a round. The next round tries again.
 #[derive(Debug, Default)]
 struct RoundErrors {
     /// The first error of step 1.
@@ -107,6 +111,7 @@ struct RoundErrors {
 }
 
 struct DeadObject {
+    /// When the object was found dead, on the clock of [`SweptShard::now`].
     since: Duration,
     bytes: u32,
 }
@@ -142,6 +147,7 @@ impl Sweeper {
         }
     }
 
+    /// Runs one round.
     async fn sweep(&mut self, shard: &impl SweptShard) -> RoundErrors {
         self.round += 1;
         let deleting = self.delete_dead(shard).await.err();
@@ -183,12 +189,14 @@ impl Sweeper {
         outcome
     }
 
-    /// Steps 2 to 5 of a round.
+    /// Steps 2 to 5 of a round. It goes on after a failed listing or block, and returns the first error.
     async fn find_dead(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
         // Replacements are taken before uploads, so that the objects of all replaced batches are known.
         self.replaced.extend(shard.take_replaced());
         self.uploaded.extend(shard.take_uploaded());
-        self.may_have_objects |= !self.uploaded.is_empty();
+        if !self.uploaded.is_empty() {
+            self.may_have_objects = true;
+        }
         if !self.may_have_objects {
             self.replaced = OffsetRanges::default();
             return Ok(());
@@ -200,13 +208,7 @@ impl Sweeper {
             wait_for_earlier_writes(shard).await?;
         }
 
-        // This id is read before any row is. So if an object up to it turns out to have no row, it will never get one.
-        let last_durable_id = shard.last_durable();
-        for (name, bytes) in self.uploaded.extract_if(.., |(name, _)| name.id <= last_durable_id) {
-            if !self.dead.contains_key(&name) {
-                self.index.insert(name, bytes);
-            }
-        }
+        self.index_durable_uploads(shard);
 
         // Nothing is declared dead while a partition is damaged, because its repair may need any object.
         if shard.has_damaged_partition() {
@@ -223,6 +225,18 @@ impl Sweeper {
         outcome
     }
 
+    /// Step 3 of a round: moves the uploaded objects up to the last durable one into the index.
+    fn index_durable_uploads(&mut self, shard: &impl SweptShard) {
+        // This id is read before any row is. So if an object up to it turns out to have no row, it will never get one.
+        let last_durable_id = shard.last_durable();
+        for (name, bytes) in self.uploaded.extract_if(.., |(name, _)| name.id <= last_durable_id) {
+            if !self.dead.contains_key(&name) {
+                self.index.insert(name, bytes);
+            }
+        }
+    }
+
+    /// Adds the bucket's objects up to the last durable one to the index, if a listing is due in this round.
     async fn list_if_due(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
         if self.round < self.next_listing {
             return Ok(());
@@ -255,23 +269,17 @@ impl Sweeper {
         let mut live_objects = Vec::new();
         let mut writes = Vec::new();
         for (name, stored_row) in rows {
-            let mut row = stored_row.clone();
-            for run in row.runs.iter_mut().filter(|run| self.replaced.overlaps_run(run)) {
-                if let Some(pointers) = pointers.get(&run.partition) {
-                    shrink_run(run, name.id, pointers);
-                }
-            }
-
+            let row = self.without_replaced_batches(&stored_row, name.id, &pointers);
             let live_runs: Vec<_> = row.runs.iter().copied().filter(|run| is_live(shard, run)).collect();
             if live_runs.is_empty() {
-                let removal = (name, None);
-                writes.push(removal);
+                // Writing `None` removes the row.
+                writes.push((name, None));
                 dead_objects.push(name);
             } else {
                 if row != stored_row {
                     writes.push((name, Some(row)));
                 }
-                live_objects.push((name, live_runs));
+                live_objects.push(LiveObject { name, runs: live_runs });
             }
         }
 
@@ -290,13 +298,29 @@ impl Sweeper {
         Ok(())
     }
 
+    /// Returns a copy of an object's row, with each run that compaction may have changed limited to its remaining batches.
+    fn without_replaced_batches(
+        &self,
+        stored_row: &ObjectRow,
+        object: ObjectId,
+        pointers: &PointersByPartition,
+    ) -> ObjectRow {
+        let mut row = stored_row.clone();
+        for run in row.runs.iter_mut().filter(|run| self.replaced.overlaps_run(run)) {
+            if let Some(pointers) = pointers.get(&run.partition) {
+                shrink_run(run, object, pointers);
+            }
+        }
+        row
+    }
+
     /// The pointers of the live runs that compaction may have changed, by partition.
     async fn remaining_pointers(
         &self,
         shard: &impl SweptShard,
         prefix: SegmentPrefix,
         rows: &[(ObjectName, ObjectRow)],
-    ) -> Result<BTreeMap<PartitionNumber, BTreeMap<Offset, ObjectId>>, StoreError> {
+    ) -> Result<PointersByPartition, StoreError> {
         let mut ranges = OffsetRanges::default();
         for run in rows.iter().flat_map(|(_, row)| &row.runs) {
             // A run that is not live now never becomes live, so its pointers do not matter.

@@ -33,7 +33,7 @@ const READ_AHEAD_BYTES: usize = 256 << 10;
 /// Least time between two warnings of a shard's sweep.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What a shard and its sweep tell each other.
+/// The state that a shard shares with its sweep.
 #[derive(Default)]
 pub(crate) struct SweepState {
     /// The objects whose upload has begun since the last round.
@@ -45,10 +45,11 @@ pub(crate) struct SweepState {
 
 impl SweepState {
     pub(crate) fn add_upload(&self, object: &NewObject) {
-        self.uploaded.lock().push((object.name, object.batches.iter().map(Bytes::len).sum::<usize>() as u32));
+        let object_bytes: usize = object.batches.iter().map(Bytes::len).sum();
+        self.uploaded.lock().push((object.name, object_bytes as u32));
     }
 
-    /// Notes that pointers of these offsets may have been replaced, by a write that was sent before.
+    /// Notes that log compaction may have replaced the batches at these offsets. Its write has to be queued before this call.
     pub(crate) fn add_replacement(&self, partition: PartitionNumber, offsets: Range<Offset>) {
         self.replaced.lock().add(partition, offsets.start..=offsets.end.saturating_sub(1));
     }
@@ -63,8 +64,8 @@ impl Shard {
 
 /// Sweeps at intervals until the shard is closed.
 pub(crate) async fn run_sweep(shard: Arc<ShardContext>, stop: CancellationToken) {
-    let mut sweeper =
-        Sweeper::new(shard.settings.garbage_age, shard.registry.read().formats.contains(&Feature::DataObjects));
+    let may_have_objects = shard.registry.read().formats.contains(&Feature::DataObjects);
+    let mut sweeper = Sweeper::new(shard.settings.garbage_age, may_have_objects);
     let open_shard = OpenShard::new(shard.clone());
     let mut last_warning = None::<Instant>;
 
@@ -97,6 +98,7 @@ struct DamagedRow;
 pub(super) struct OpenShard {
     shard: Arc<ShardContext>,
     opened: Instant,
+    /// Finds out which objects the restore points still need.
     pinned: tokio::sync::Mutex<PinnedObjects>,
 }
 
@@ -111,10 +113,10 @@ impl OpenShard {
         range: RangeInclusive<Bytes>,
         mut visit: impl FnMut(ShardKey, &[u8]) -> Result<(), DamagedRow>,
     ) -> Result<(), StoreError> {
-        let failed = |error: slatedb::Error| rejected(format_args!("reading rows failed: {error}"));
+        let read_error = |error: slatedb::Error| rejected(format_args!("reading rows failed: {error}"));
         let options = ScanOptions::default().with_read_ahead_bytes(READ_AHEAD_BYTES).with_cache_blocks(false);
-        let mut rows = catch_damage(self.shard.db.scan_with_options(range, &options)).await.map_err(failed)?;
-        while let Some(row) = catch_damage(rows.next()).await.map_err(failed)? {
+        let mut rows = catch_damage(self.shard.db.scan_with_options(range, &options)).await.map_err(read_error)?;
+        while let Some(row) = catch_damage(rows.next()).await.map_err(read_error)? {
             let result = ShardKey::parse(&row.key).ok_or(DamagedRow).and_then(|key| visit(key, &row.value));
             result.map_err(|DamagedRow| corrupt(format_args!("the row {:02x?} is damaged", &row.key[..])))?;
         }
@@ -209,6 +211,7 @@ impl SweptShard for OpenShard {
     }
 }
 
+/// The writes that store these rows, and delete the rows given as `None`.
 pub(super) fn row_ops(rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Vec<WriteOp> {
     rows.into_iter()
         .map(|(name, row)| match row {
