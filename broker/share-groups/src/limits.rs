@@ -33,7 +33,8 @@ pub(crate) const DEAD_LETTER_WARNING_INTERVAL: Duration = Duration::from_secs(60
 /// How many pairs of group and reason the limiter of these warnings keeps track of.
 pub(crate) const DEAD_LETTER_WARNINGS: usize = 100;
 
-/// Maximum number of partitions in all share sessions of a broker. Clients can invent topic ids.
+/// Maximum number of partitions in all share sessions of a broker. The existing partitions are no bound, because clients can
+/// add topic ids that do not exist.
 pub const SHARE_SESSION_PARTITIONS: usize = 1_000_000;
 
 /// How long a request waits for the group's coordinator: longer than a failover, and shorter than clients wait.
@@ -53,7 +54,7 @@ pub(crate) const SHARE_LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const SHARE_EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Maximum number of writes of a group's delivery states at a time.
-/// More would shorten the wait, but fewer acknowledgements would share one.
+/// More would shorten the wait, but each write would then store fewer acknowledgements.
 pub(crate) const SHARE_WRITES_IN_FLIGHT: usize = 2;
 
 /// A write takes no more states above this size, so that it fits one record batch.

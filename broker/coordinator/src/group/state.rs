@@ -1,4 +1,4 @@
-//! What groups of all kinds have: offsets, changes in flight and a timer. There is no I/O and no clock here: the caller
+//! The state that groups of all kinds have: offsets, changes in flight and a timer. There is no I/O here: the caller
 //! passes the time, appends records and reports when changes are durable.
 //!
 //! A change is *in flight* from its append until it is durable. Changes are numbered from 1, and take effect in that order.
@@ -44,7 +44,7 @@ pub enum GroupState {
     Reconciling,
     /// A streams group whose topics are missing or do not fit its topology.
     NotReady,
-    /// Deleted or unloaded. Requests that still have it return an error.
+    /// Deleted or unloaded. Requests that still hold a reference to the group return an error.
     Dead,
 }
 
@@ -82,7 +82,8 @@ pub(super) enum GroupChange {
     /// Offsets of a transaction, which are pending until it ends.
     TransactionalOffsets,
     OffsetsRemoved(Vec<TopicPartition>),
-    /// Records of a group that is not classic. They take effect at once, and only responses wait.
+    /// Records of a group that is not classic. They were applied when they were appended, and only the responses wait until
+    /// they are durable.
     AppliedRecords,
     /// The group and all its offsets are deleted.
     GroupDeleted,
@@ -95,6 +96,12 @@ impl GroupChange {
             group.finish_metadata_write(write, Err(code), now);
         }
     }
+}
+
+/// A change that is appended, but not durable yet.
+struct InFlightChange {
+    number: u64,
+    change: GroupChange,
 }
 
 /// The members of a group, and the protocol that assigns their partitions.
@@ -120,9 +127,9 @@ pub struct Group {
     pub(super) offsets: GroupOffsets,
     /// The catalog version for which all offsets are known to be stored under the right topic name: see [`super::restore`].
     pub(super) offsets_placed_at: Option<u64>,
-    /// Changes that are not durable yet, with their numbers, in the order of the log.
-    in_flight: VecDeque<(u64, GroupChange)>,
-    /// The number of the last appended change, or 0. The next change increments it first.
+    /// Changes that are not durable yet, in the order of the log.
+    in_flight: VecDeque<InFlightChange>,
+    /// The counter that numbers the changes. It holds the number of the last appended change, or 0 before the first one.
     next_change: u64,
     /// Number of the last durable change. Replaced when the group is closed, which wakes all waiting requests.
     durable: watch::Sender<u64>,
@@ -130,7 +137,7 @@ pub struct Group {
     pub(super) timer_at: Option<Instant>,
     /// The group's part of the memory of all groups. Set by the coordinator.
     pub(super) memory_share: Option<GroupMemoryShare>,
-    /// The principal that has created it.
+    /// Counts the group towards the limit of the principal that has created it.
     pub(super) holder: Option<EntryHolder>,
     /// When a client last changed it, or when it was loaded.
     pub(super) used_at: Instant,
@@ -211,14 +218,13 @@ impl Group {
     /// Adds a change whose records are appended. Returns its number.
     pub(super) fn add_in_flight(&mut self, change: GroupChange) -> u64 {
         self.next_change += 1;
-        self.in_flight.push_back((self.next_change, change));
+        self.in_flight.push_back(InFlightChange { number: self.next_change, change });
         self.next_change
     }
 
     /// Applies all changes up to this number, which are durable.
     pub(super) fn apply_durable(&mut self, number: u64, now: CurrentTime) {
-        while self.in_flight.front().is_some_and(|(first, _)| *first <= number) {
-            let Some((_, change)) = self.in_flight.pop_front() else { return };
+        while let Some(change) = self.take_change_up_to(number) {
             match change {
                 GroupChange::MetadataWritten(write) => self.finish_metadata_write(write, Ok(()), now),
                 GroupChange::OffsetsCommitted(offsets) => self.offsets.apply(offsets),
@@ -228,6 +234,7 @@ impl Group {
             }
         }
 
+        // Wake the requests that wait for these changes.
         self.durable.send_if_modified(|last_durable_change| {
             let has_advanced = number > *last_durable_change;
             if has_advanced {
@@ -237,14 +244,26 @@ impl Group {
         });
     }
 
+    /// Removes and returns the oldest change in flight, unless its number is above `last_number`.
+    fn take_change_up_to(&mut self, last_number: u64) -> Option<GroupChange> {
+        if self.in_flight.front()?.number > last_number {
+            return None;
+        }
+        self.in_flight.pop_front().map(|oldest| oldest.change)
+    }
+
     /// Answers the requests that wait for a metadata write. The group may have changed its kind since the write.
     fn finish_metadata_write(&mut self, write: MetadataWrite, result: Result<(), ResponseError>, now: CurrentTime) {
         match write {
             MetadataWrite::EmptyGroup => {}
             MetadataWrite::StaticMemberReplaced { reply, response } => {
                 let member = Arc::clone(&response.member);
-                // The client may have disconnected.
-                let _ = reply.send(result.map(|()| response).map_err(|code| JoinError { code, member }));
+                let join_result = match result {
+                    Ok(()) => Ok(response),
+                    Err(code) => Err(JoinError { code, member }),
+                };
+                // Sending fails only if the client no longer waits.
+                let _ = reply.send(join_result);
             }
             MetadataWrite::Assignment { generation, leader, assignments } => match &mut self.kind {
                 GroupKind::Classic(classic) => classic.finish_assignment(generation, &leader, assignments, result, now),
@@ -301,7 +320,8 @@ impl Group {
 
     /// Moves to the consumer or streams protocol. Members whose requests wait have to join again.
     pub(super) fn become_modern_group(&mut self, kind: GroupKind) {
-        match std::mem::replace(&mut self.kind, kind) {
+        let old_kind = std::mem::replace(&mut self.kind, kind);
+        match old_kind {
             GroupKind::Classic(mut classic) => classic.cancel_pending(ResponseError::RebalanceInProgress),
             GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => {}
         }
@@ -338,7 +358,7 @@ impl Group {
     }
 
     pub(super) fn in_flight(&self) -> impl Iterator<Item = &GroupChange> {
-        self.in_flight.iter().map(|(_, change)| change)
+        self.in_flight.iter().map(|in_flight| &in_flight.change)
     }
 
     /// Whether a commit or deletion of offsets is in flight.
@@ -366,7 +386,7 @@ impl Group {
         let has_pending_members = match &self.kind {
             GroupKind::Classic(classic) => !classic.pending_join.is_empty(),
             GroupKind::Consumer(_) | GroupKind::Streams(_) => false,
-            // As in Kafka, only an administrator deletes it.
+            // As in Kafka, a share group stays until an administrator deletes it.
             GroupKind::Share(_) => return false,
         };
         self.is_empty() && !has_pending_members && self.in_flight.is_empty() && self.offsets.is_empty()
@@ -380,7 +400,8 @@ impl Group {
         }
     }
 
-    /// Recomputes what the group counts towards the memory limit. A dead group also stops counting towards its creator's limit.
+    /// Recomputes the bytes that the group counts towards the memory limit. A dead group also stops counting towards its
+    /// creator's limit.
     pub(super) fn update_memory_share(&mut self, total: &GroupMemory) {
         let metadata_bytes = match &self.kind {
             GroupKind::Classic(classic) => classic.bytes(),
@@ -390,8 +411,8 @@ impl Group {
         };
 
         let bytes = MEMBER_BYTES * self.member_count() + metadata_bytes + self.offsets.bytes();
-        let share = self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total));
-        share.set(bytes);
+        let memory_share = self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total));
+        memory_share.set(bytes);
 
         // This cannot wait until the group is dropped, because other references may keep its entry for a while.
         if self.is_dead {
@@ -401,8 +422,8 @@ impl Group {
 
     /// Makes the group's memory count for the client that has just changed it.
     pub(super) fn note_use(&mut self, requester: &Requester) {
-        if let Some(share) = &mut self.memory_share {
-            share.assign(&requester.principal);
+        if let Some(memory_share) = &mut self.memory_share {
+            memory_share.assign(&requester.principal);
         }
         self.used_at = Instant::now();
     }
@@ -416,21 +437,24 @@ impl Group {
         }
     }
 
-    /// The next time for [`Self::expire_deadlines`]. If the group has a timer, later deadlines than that may be
-    /// omitted.
+    /// Returns when [`Self::expire_deadlines`] has to be called next. If the group has a timer, deadlines after that timer may be
+    /// left out, because they are found when it is due.
     pub(super) fn next_deadline(&mut self) -> Option<Instant> {
+        let has_timer = self.timer_at.is_some();
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.next_deadline(),
-            GroupKind::Consumer(consumer) => consumer.next_deadline(self.timer_at.is_some()),
-            GroupKind::Streams(streams) => streams.next_deadline(self.timer_at.is_some()),
-            GroupKind::Share(share) => share.next_deadline(self.timer_at.is_some()),
+            GroupKind::Consumer(consumer) => consumer.next_deadline(has_timer),
+            GroupKind::Streams(streams) => streams.next_deadline(has_timer),
+            GroupKind::Share(share) => share.next_deadline(has_timer),
         }
     }
 }
 
 /// Waits until all changes of a group that were appended so far are durable.
 pub(super) struct DurabilityWait {
+    /// The number of the change to wait for.
     change: u64,
+    /// The number of the group's last durable change.
     durable: watch::Receiver<u64>,
 }
 

@@ -14,7 +14,7 @@ use super::coordinator::GroupEntry;
 #[derive(Default)]
 pub(super) struct GroupTimers {
     queue: Mutex<BinaryHeap<Reverse<GroupTimer>>>,
-    /// Notified when a new timer is the first one.
+    /// Notified when a new timer is due earlier than all others.
     pub(super) next_changed: Notify,
 }
 
@@ -35,11 +35,12 @@ impl GroupTimers {
         }
     }
 
+    /// When the earliest timer is due.
     pub(super) fn next(&self) -> Option<Instant> {
         self.queue.lock().peek().map(|Reverse(first)| first.at)
     }
 
-    /// Removes and returns the timers that are due.
+    /// Removes the timers that are due. Returns the time and the group of each, unless the group has been dropped.
     pub(super) fn due(&self, now: Instant) -> Vec<(Instant, Arc<GroupEntry>)> {
         let mut queue = self.queue.lock();
         let mut due = Vec::new();

@@ -35,7 +35,8 @@ pub(super) struct PendingTransactionalOffsets {
 
 #[derive(Debug, Default)]
 struct TransactionOffsets {
-    /// Number of the last change that added offsets. It is durable when the marker is.
+    /// The number of the group's last change that added offsets. It precedes the marker in the log, so it is durable once the
+    /// marker is.
     last_change: u64,
     offsets: BTreeMap<TopicPartition, OffsetCommitValue>,
 }
@@ -70,6 +71,7 @@ impl PendingTransactionalOffsets {
         self.by_producer.values().flat_map(|transaction| &transaction.offsets)
     }
 
+    /// Adds offsets to a producer's transaction. `change` is the number of the group's change that has appended them.
     pub(super) fn add(&mut self, producer_id: i64, offsets: Vec<(TopicPartition, OffsetCommitValue)>, change: u64) {
         let transaction = self.by_producer.entry(producer_id).or_default();
         transaction.last_change = change;
@@ -105,18 +107,18 @@ impl Group {
         self.check_alive()?;
 
         let is_anonymous = identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none();
-        let classic = match &self.kind {
-            GroupKind::Share(_) => return Err(ResponseError::GroupIdNotFound),
-            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) if is_anonymous => return Ok(()),
-            GroupKind::Classic(classic) => classic,
-            GroupKind::Consumer(consumer) => return consumer.check_commit(identity, offsets),
-            GroupKind::Streams(streams) => return streams.check_commit(identity, offsets),
-        };
-
-        if identity.generation < 0 && classic.state == GroupState::Empty {
-            return Ok(());
+        match &self.kind {
+            GroupKind::Share(_) => Err(ResponseError::GroupIdNotFound),
+            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) if is_anonymous => Ok(()),
+            GroupKind::Classic(classic) => {
+                if identity.generation < 0 && classic.state == GroupState::Empty {
+                    return Ok(());
+                }
+                classic.check_identity(identity)
+            }
+            GroupKind::Consumer(consumer) => consumer.check_commit(identity, offsets),
+            GroupKind::Streams(streams) => streams.check_commit(identity, offsets),
         }
-        classic.check_identity(identity)
     }
 
     /// Applies or drops the producer's offsets once its marker is durable.
@@ -138,8 +140,8 @@ impl GroupCoordinator {
         Ok(self.runtime.partitions.partition_for(group)?.index)
     }
 
-    /// Before a transaction's first commit for a group, the transaction coordinator has to verify it. Returns `None` if
-    /// that is not the first commit.
+    /// Before a transaction's first commit for a group, the transaction coordinator has to confirm that the transaction includes
+    /// the group's partition. Returns the guard that the commit then passes, or `None` if no verification is needed.
     pub fn begin_verification(
         &self,
         group: &str,
@@ -152,6 +154,7 @@ impl GroupCoordinator {
         })
     }
 
+    /// Appends the offsets of a TxnOffsetCommit, and waits until they are durable. They stay pending until the transaction ends.
     pub async fn commit_transactional_offsets(
         self: &Arc<Self>,
         requester: &Requester,
@@ -159,6 +162,7 @@ impl GroupCoordinator {
     ) -> Result<(), ResponseError> {
         let TransactionalOffsetCommit { member: identity, producer, guard, offsets } = commit;
         check_group_id(&identity.group)?;
+        // A negative generation means that the commit is not for a member, so the group need not exist yet.
         let entry = if identity.generation < 0 {
             self.find_or_create(&identity.group, Some(requester))?
         } else {
@@ -193,14 +197,14 @@ impl GroupCoordinator {
     /// Writes a transaction's marker to a partition of the offsets topic, and applies or drops the offsets of all its
     /// groups.
     pub async fn end_transaction(self: &Arc<Self>, partition: i32, marker: EndMarker) -> Result<(), LogError> {
-        let state = self.runtime.partitions.get(partition).ok_or(LogError::NotLeader)?;
+        let loaded_partition = self.runtime.partitions.get(partition).ok_or(LogError::NotLeader)?;
         // Refuse unless the partition is active: a load in progress might miss the marker, and leave the offsets pending.
-        if state.error().is_some() {
+        if loaded_partition.error().is_some() {
             return Err(LogError::NotLeader);
         }
 
         self.runtime.log.append_marker(partition, marker)?.await?;
-        for entry in state.entries() {
+        for entry in loaded_partition.entries() {
             self.with_group(&entry, |group, now| group.end_transaction(marker.producer_id, marker.commit, now));
         }
         Ok(())

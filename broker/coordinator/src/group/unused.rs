@@ -13,6 +13,7 @@ use super::memory::GroupMemoryShare;
 use super::state::{Group, GroupKind};
 use crate::runtime::EntryHolder;
 
+/// Whether a group has no members, has been idle for long enough, and matches the request's filters.
 fn is_unused(group: &Group, request: &FreeRequest) -> bool {
     let creator = group.holder.as_ref().and_then(EntryHolder::principal);
     let last_user = group.memory_share.as_ref().and_then(GroupMemoryShare::holder);
@@ -50,11 +51,14 @@ impl GroupCoordinator {
     /// Deletes a group that [`Self::find_unused`] has returned. Returns false if it is gone, or in use again.
     pub async fn delete_unused(self: &Arc<Self>, id: &str, request: &FreeRequest) -> Result<bool, ResponseError> {
         let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(false) };
-        let deleted = self.with_group(&entry, |group, now| {
-            if is_unused(group, request) { self.delete(&entry, group, now).map(Some) } else { Ok(None) }
+        let pending_deletion = self.with_group(&entry, |group, now| {
+            if !is_unused(group, request) {
+                return Ok(None);
+            }
+            self.delete(&entry, group, now).map(Some)
         })?;
 
-        let Some(receiver) = deleted else { return Ok(false) };
+        let Some(receiver) = pending_deletion else { return Ok(false) };
         wait_until_durable(receiver).await?;
         Ok(true)
     }

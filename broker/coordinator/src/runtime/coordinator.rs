@@ -1,4 +1,4 @@
-//! What all coordinators have in common: they own partitions of their topic, load them, reload them after a failed
+//! The life cycle that all coordinators share: they own partitions of their topic, load them, reload them after a failed
 //! append, and refuse pending requests when a partition is lost.
 //!
 //! *Loading* a partition reads its records into *entries*, one for each group or transactional id. *Unloading* drops them.
@@ -96,7 +96,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Called for each entry of a partition that has just become active.
     fn on_loaded(self: &Arc<Self>, entry: &Arc<CoordinatorEntry<Self::State>>);
 
-    /// Called when all partitions of the start are loaded.
+    /// Called once, when the partitions that this broker had at its start are loaded.
     fn on_start_finished(&self) {}
 
     /// Answers the requests that wait for unloaded entries, so that their clients look for the coordinator again.
@@ -112,13 +112,9 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
         self.runtime().opening.store(is_single_broker, Ordering::Release);
 
         Box::pin(async move {
-            let work = async {
-                open(&*self, ownership).await;
-                tokio::join!(load_all(&self), self.run_timers(), reload_failed(&self));
-            };
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = work => {}
+                () = open_and_serve(&self, ownership) => {}
             }
 
             let runtime = self.runtime();
@@ -150,7 +146,10 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     fn reload_partition_of(&self, entry: &CoordinatorEntry<Self::State>) {
         let runtime = self.runtime();
         let Some(partition) = runtime.partitions.get(entry.partition) else { return };
-        let Some(entries) = partition.unload(Some(entry.load_epoch), CoordinatorState::Loading) else { return };
+        let Some(entries) = partition.unload(entry.load_epoch, CoordinatorState::Loading) else {
+            // The entry belongs to an earlier load, which is unloaded already.
+            return;
+        };
         self.refuse_waiting(entries);
         runtime.add_failed(FailedPartition { index: entry.partition, load_epoch: None });
     }
@@ -192,12 +191,18 @@ pub fn append_error_code(error: &LogError) -> Option<ResponseError> {
     }
 }
 
+/// Opens the topic, and then loads partitions and runs timers. Never returns.
+async fn open_and_serve<C: Coordinator>(coordinator: &Arc<C>, ownership: PartitionOwnership) {
+    open(coordinator.as_ref(), ownership).await;
+    tokio::join!(load_all(coordinator), coordinator.run_timers(), reload_failed(coordinator));
+}
+
 /// Opens the coordinator's topic, retrying until that succeeds, and creates its partitions in memory.
 async fn open<C: Coordinator>(coordinator: &C, ownership: PartitionOwnership) {
     let runtime = coordinator.runtime();
-    let partitions = loop {
+    let partition_count = loop {
         match runtime.log.open().await {
-            Ok(partitions) => break partitions,
+            Ok(count) => break count,
             Err(error) => {
                 // Stop reporting the coordinator as loading, so that the broker becomes ready and serves its other topics.
                 runtime.opening.store(false, Ordering::Release);
@@ -207,7 +212,7 @@ async fn open<C: Coordinator>(coordinator: &C, ownership: PartitionOwnership) {
         }
     };
 
-    runtime.partitions.create(partitions, ownership);
+    runtime.partitions.create(partition_count, ownership);
     runtime.opening.store(false, Ordering::Release);
 }
 
@@ -223,13 +228,14 @@ async fn load<C: Coordinator>(coordinator: Arc<C>, partition: Arc<CoordinatorPar
     let runtime = coordinator.runtime();
     while let Some(load_epoch) = partition.pending_load() {
         match coordinator.read_partition(partition.index).await {
-            Ok(loaded) => {
-                let entries = partition.finish_load(load_epoch, loaded);
+            Ok(states) => {
+                let entries = partition.finish_load(load_epoch, states);
                 for entry in &entries {
                     coordinator.on_loaded(entry);
                 }
                 return;
             }
+            // The coordinator is stopping.
             Err(_) if runtime.tasks.is_closed() => return,
             Err(error) => {
                 if matches!(error, LogError::Offline(_)) {
@@ -252,11 +258,10 @@ async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
     let runtime = coordinator.runtime();
     loop {
         runtime.failure.notified().await;
-        let failed = std::mem::take(&mut *runtime.failed.lock());
-        for FailedPartition { index, load_epoch } in failed {
+        let failed_partitions = std::mem::take(&mut *runtime.failed.lock());
+        for FailedPartition { index, load_epoch } in failed_partitions {
             let Some(partition) = runtime.partitions.get(index) else { continue };
-            let needs_unload = load_epoch.is_some();
-            if needs_unload {
+            if let Some(load_epoch) = load_epoch {
                 // If the failed load is no longer the current one, there is nothing to reload.
                 let Some(entries) = partition.unload(load_epoch, CoordinatorState::Loading) else { continue };
                 coordinator.refuse_waiting(entries);

@@ -23,16 +23,16 @@ use tokio::time::Instant;
 
 use super::{CoordinatorEntry, CoordinatorRuntime};
 
-/// The version in the key of a holder's record, far from Kafka's and from that of share state (10000). The id follows,
-/// and the value is the principal.
+/// The first bytes of the key of a holder record. The number is far from those of Kafka's keys and from that of share state
+/// (10000). The rest of the key is the entry's id, and the value is the principal.
 const KEY_VERSION: [u8; 2] = 11_000_i16.to_be_bytes();
-/// A principal may use the reserve while its number of entries is below the threshold [`SharedLimit::little`]. The holder of a new
-/// entry is stored once the principal's entries reach that threshold divided by this number.
+/// A principal may use the reserve until it has [`SharedLimit::little`] entries. Its new entries get holder records from half
+/// of that number on. So a restart forgets its first entries, but counts the later ones against it again.
 const STORED_FROM_DIVISOR: u64 = 2;
 const TOMBSTONES_PER_BATCH: usize = 500;
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The client for which a coordinator works. What it creates or changes counts for its principal.
+/// The client that has sent a request. The entries that it creates or changes count towards the limits of its principal.
 #[derive(Clone)]
 pub struct Requester {
     pub principal: Arc<str>,
@@ -49,7 +49,7 @@ impl Requester {
     }
 }
 
-/// Entries by the prefix of their namespace.
+/// The number of entries in each namespace, by the namespace's prefix.
 pub type NamespaceCounts = BTreeMap<String, u64>;
 
 /// The limits and counts that decide whether a new entry may be created.
@@ -95,7 +95,7 @@ impl Admission {
         self.counts.lock().own.clone()
     }
 
-    /// Returns the entries of a namespace in the whole cluster.
+    /// Returns the number of a namespace's entries in the whole cluster.
     pub fn count_of(&self, prefix: &str) -> u64 {
         let counts = self.counts.lock();
         counts.own.get(prefix).unwrap_or(&0) + counts.of_peers.get(prefix).unwrap_or(&0)
@@ -151,18 +151,20 @@ impl Admission {
 }
 
 impl<T> CoordinatorRuntime<T> {
-    /// Checks the limits for a new entry. [`Self::store_holder`] has to follow its creation. Mirrors have no requester.
+    /// Checks the limits for a new entry, and counts it for its principal and its namespace. Call [`Self::store_holder`] once the
+    /// entry is created. `requester` is `None` if a mirror creates the entry.
     pub(crate) fn admit(&self, id: &str, requester: Option<&Requester>) -> Result<EntryHolder, ResponseError> {
         let Admission { resource, limit, holdings, .. } = &self.admission;
         let principal = requester.map(|requester| &*requester.principal);
-        let held = principal.map(|principal| holdings.held_by(principal));
+        let held_count = principal.map(|principal| holdings.held_by(principal));
 
-        if !holdings.admits_at(*limit, self.partitions.entry_count() as u64, principal, 1) {
+        let entry_count = self.partitions.entry_count() as u64;
+        if !holdings.admits_at(*limit, entry_count, principal, 1) {
             self.admission.log_rate_limited(|| {
                 if *resource == ResourceType::Group {
-                    tracing::warn!(group = id, principal, held, "too many groups: delete unused ones");
+                    tracing::warn!(group = id, principal, held = held_count, "too many groups: delete unused ones");
                 } else {
-                    tracing::warn!(transactional_id = id, principal, held, "too many transactional ids");
+                    tracing::warn!(transactional_id = id, principal, held = held_count, "too many transactional ids");
                 }
             });
             return Err(ResponseError::CoordinatorNotAvailable);
@@ -171,7 +173,7 @@ impl<T> CoordinatorRuntime<T> {
             self.admission.check_namespace(id, requester)?;
         }
 
-        let is_stored = held.is_some_and(|held| held >= limit.little() / STORED_FROM_DIVISOR);
+        let is_stored = held_count.is_some_and(|count| count >= limit.little() / STORED_FROM_DIVISOR);
         Ok(EntryHolder { holding: holdings.take(principal, 1), is_stored })
     }
 
@@ -202,9 +204,10 @@ impl<T> CoordinatorRuntime<T> {
         });
     }
 
-    /// Takes the holder of a loaded entry out of `stored`, and counts the entry for that principal.
-    pub(crate) fn loaded_holder(&self, stored: &mut StoredHolders, id: &str) -> Option<EntryHolder> {
-        let principal = stored.principals.remove(id)?;
+    /// Takes the holder of a loaded entry out of `holders`, and counts the entry for that principal. Returns `None` if the entry
+    /// has no holder record.
+    pub(crate) fn loaded_holder(&self, holders: &mut StoredHolders, id: &str) -> Option<EntryHolder> {
+        let principal = holders.principals.remove(id)?;
         Some(EntryHolder { holding: self.admission.holdings.take(Some(&principal), 1), is_stored: true })
     }
 
@@ -212,6 +215,7 @@ impl<T> CoordinatorRuntime<T> {
     pub(crate) fn remove_unused_holders(&self, partition: i32, unused: StoredHolders, now_ms: i64) {
         let tombstones: Vec<_> = unused.principals.keys().map(|id| holder_record(id, None, now_ms)).collect();
         for batch in tombstones.chunks(TOMBSTONES_PER_BATCH) {
+            // If this fails, the next load finds the same records and tries again.
             let _ = self.log.append(partition, batch);
         }
     }
@@ -227,7 +231,7 @@ impl<T> CoordinatorRuntime<T> {
         counts.into_iter().map(|(prefix, count)| (prefix.to_owned(), count)).collect()
     }
 
-    /// Counts again, because nothing subtracts an entry when it is deleted.
+    /// Replaces this broker's namespace counts by fresh ones. They drift upwards, because deleting an entry does not lower them.
     pub fn recount(&self, image: &CatalogImage) {
         let own = self.count_by_namespace(image);
         self.admission.counts.lock().own = own;
@@ -249,10 +253,10 @@ impl StoredHolders {
     /// Applies a holder's record. Returns false for any other kind of record.
     pub(crate) fn apply(&mut self, record: &Record) -> bool {
         let Some(id) = record.key.as_ref().and_then(|key| key.strip_prefix(&KEY_VERSION)) else { return false };
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let id = String::from_utf8_lossy(id).into_owned();
         match &record.value {
-            Some(principal) => self.principals.insert(text(id), text(principal)),
-            None => self.principals.remove(&text(id)),
+            Some(principal) => self.principals.insert(id, String::from_utf8_lossy(principal).into_owned()),
+            None => self.principals.remove(&id),
         };
         true
     }

@@ -68,6 +68,15 @@ struct Inner<T> {
     entries: HashMap<Arc<str>, Arc<CoordinatorEntry<T>>>,
 }
 
+impl<T> Inner<T> {
+    /// Ends the current load: raises the load epoch, changes to `state`, and returns the removed entries.
+    fn unload(&mut self, state: CoordinatorState) -> Vec<Arc<CoordinatorEntry<T>>> {
+        self.load_epoch += 1;
+        self.state = state;
+        std::mem::take(&mut self.entries).into_values().collect()
+    }
+}
+
 impl<T> CoordinatorPartition<T> {
     pub(super) fn new(index: i32, state: CoordinatorState) -> Self {
         Self { index, inner: RwLock::new(Inner { load_epoch: 0, state, entries: HashMap::new() }) }
@@ -136,24 +145,21 @@ impl<T> CoordinatorPartition<T> {
         }
     }
 
-    /// Removes and returns all entries, and puts the partition into `state`. If `load_epoch` is given and is not the current one,
-    /// does nothing and returns `None`.
-    pub(super) fn unload(
-        &self,
-        load_epoch: Option<u64>,
-        state: CoordinatorState,
-    ) -> Option<Vec<Arc<CoordinatorEntry<T>>>> {
-        let mut inner = self.inner.write();
-        if load_epoch.is_some_and(|load_epoch| load_epoch != inner.load_epoch) {
-            return None;
-        }
-
-        inner.load_epoch += 1;
-        inner.state = state;
-        Some(std::mem::take(&mut inner.entries).into_values().collect())
+    /// Removes and returns all entries, and puts the partition into `state`.
+    pub(super) fn unload_current(&self, state: CoordinatorState) -> Vec<Arc<CoordinatorEntry<T>>> {
+        self.inner.write().unload(state)
     }
 
-    /// Marks the partition as this broker's. False if it was already.
+    /// Like [`Self::unload_current`], but does nothing and returns `None` unless `load_epoch` is the current one.
+    pub(super) fn unload(&self, load_epoch: u64, state: CoordinatorState) -> Option<Vec<Arc<CoordinatorEntry<T>>>> {
+        let mut inner = self.inner.write();
+        if load_epoch != inner.load_epoch {
+            return None;
+        }
+        Some(inner.unload(state))
+    }
+
+    /// Marks the partition as this broker's, and as loading. Returns false, and changes nothing, if this broker already has it.
     pub(super) fn acquire(&self) -> bool {
         let mut inner = self.inner.write();
         let is_new = inner.state == CoordinatorState::NotOwned;
@@ -169,6 +175,7 @@ impl<T> CoordinatorPartition<T> {
         if inner.state.needs_load() { Some(inner.load_epoch) } else { None }
     }
 
+    /// Notes that a load has found the partition offline. Does nothing if that load is outdated.
     pub(super) fn set_unavailable(&self, load_epoch: u64) {
         let mut inner = self.inner.write();
         if inner.load_epoch == load_epoch && inner.state == CoordinatorState::Loading {
@@ -207,9 +214,9 @@ mod tests {
         assert_eq!(partition.append(&entries[0], || "appended"), Some("appended"));
         assert!(partition.finish_load(load_epoch, vec![("b".into(), 2)]).is_empty(), "another task has loaded it");
 
-        let unloaded = partition.unload(Some(entries[0].load_epoch), CoordinatorState::Loading).expect("entries");
+        let unloaded = partition.unload(entries[0].load_epoch, CoordinatorState::Loading).expect("entries");
         assert!(Arc::ptr_eq(&unloaded[0], &entries[0]));
-        assert!(partition.unload(Some(entries[0].load_epoch), CoordinatorState::Loading).is_none());
+        assert!(partition.unload(entries[0].load_epoch, CoordinatorState::Loading).is_none());
         assert_eq!(partition.append(&entries[0], || "appended"), None);
         assert_eq!(partition.get("a").err(), Some(ResponseError::CoordinatorLoadInProgress));
     }

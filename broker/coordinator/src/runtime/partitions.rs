@@ -51,9 +51,10 @@ impl<T> CoordinatorPartitions<T> {
         self.partitions
             .get_or_init(|| (0..count).map(|index| Arc::new(CoordinatorPartition::new(index, state))).collect());
 
-        let assigned = self.assigned.lock().clone();
+        // Catch up on the assignments that were made before the partitions existed.
+        let assigned_indexes = self.assigned.lock().clone();
         for partition in self.iter() {
-            if assigned.contains(&partition.index) {
+            if assigned_indexes.contains(&partition.index) {
                 partition.acquire();
             }
         }
@@ -94,7 +95,8 @@ impl<T> CoordinatorPartitions<T> {
         self.iter().any(|partition| partition.state() == CoordinatorState::Loading)
     }
 
-    /// Why a list of all entries is incomplete. Partitions of other brokers do not count: those brokers list them.
+    /// Returns the reason why [`Self::entries`] is incomplete, or `None` if it is complete. Partitions of other brokers do not
+    /// count, because those brokers list them.
     pub fn listing_error(&self) -> Option<ResponseError> {
         if self.partitions.get().is_none() {
             return Some(ResponseError::CoordinatorLoadInProgress);
@@ -114,12 +116,15 @@ impl<T> CoordinatorPartitions<T> {
     /// Takes a partition from this broker. Returns its entries.
     pub(super) fn unassign(&self, index: i32) -> Vec<Arc<CoordinatorEntry<T>>> {
         self.assigned.lock().remove(&index);
-        self.get(index).and_then(|partition| partition.unload(None, CoordinatorState::NotOwned)).unwrap_or_default()
+        match self.get(index) {
+            Some(partition) => partition.unload_current(CoordinatorState::NotOwned),
+            None => Vec::new(),
+        }
     }
 
     /// Unloads all partitions when the coordinator stops. Returns their entries.
     pub(super) fn close(&self) -> Vec<Arc<CoordinatorEntry<T>>> {
-        self.iter().filter_map(|partition| partition.unload(None, CoordinatorState::Unavailable)).flatten().collect()
+        self.iter().flat_map(|partition| partition.unload_current(CoordinatorState::Unavailable)).collect()
     }
 }
 

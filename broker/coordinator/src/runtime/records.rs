@@ -37,6 +37,9 @@ pub enum RecordError {
 pub(crate) const FLEXIBLE: bool = true;
 pub(crate) const NOT_FLEXIBLE: bool = false;
 
+/// The length that stands for a null string, array or byte string.
+const NULL_LENGTH: i64 = -1;
+
 /// Reads the fields of a key or value.
 pub struct RecordReader {
     bytes: Bytes,
@@ -49,7 +52,8 @@ impl RecordReader {
         Self { bytes, flexible }
     }
 
-    /// Reads the version, up to `latest`. Versions from `first_flexible` on are flexible.
+    /// Reads the version, and returns it with a reader for the fields after it. Fails for a version above `latest`. Versions from
+    /// `first_flexible` on are flexible.
     pub fn with_version(bytes: Bytes, latest: i16, first_flexible: i16) -> Result<(Self, i16), RecordError> {
         let mut reader = Self::new(bytes, NOT_FLEXIBLE);
         let version = reader.read_i16()?;
@@ -112,15 +116,16 @@ impl RecordReader {
 
     pub fn read_nullable_string(&mut self) -> Result<Option<Arc<str>>, RecordError> {
         let len = match self.read_string_length()? {
-            -1 => return Ok(None),
+            NULL_LENGTH => return Ok(None),
             len => usize::try_from(len).map_err(|_| RecordError::InvalidLength(len))?,
         };
         let bytes = self.take(len)?;
-        std::str::from_utf8(&bytes).map(|text| Some(text.into())).map_err(|_| RecordError::InvalidString)
+        let text = std::str::from_utf8(&bytes).map_err(|_| RecordError::InvalidString)?;
+        Ok(Some(text.into()))
     }
 
     pub fn read_string(&mut self) -> Result<Arc<str>, RecordError> {
-        self.read_nullable_string()?.ok_or(RecordError::InvalidLength(-1))
+        self.read_nullable_string()?.ok_or(RecordError::InvalidLength(NULL_LENGTH))
     }
 
     /// Returns a copy: a slice would keep the whole batch of the record in memory.
@@ -132,10 +137,11 @@ impl RecordReader {
 
     pub fn skip_nullable_bytes(&mut self) -> Result<(), RecordError> {
         let len = match self.read_length()? {
-            -1 => 0,
+            NULL_LENGTH => 0,
             len => usize::try_from(len).map_err(|_| RecordError::InvalidLength(len))?,
         };
-        self.take(len).map(drop)
+        self.take(len)?;
+        Ok(())
     }
 
     pub fn read_array<T>(
@@ -182,7 +188,8 @@ impl RecordReader {
             return Ok(());
         }
 
-        for _ in 0..self.read_varint()? {
+        let field_count = self.read_varint()?;
+        for _ in 0..field_count {
             let tag = self.read_varint()?;
             let len = self.read_varint()?;
             read(tag, self.take(len as usize)?)?;

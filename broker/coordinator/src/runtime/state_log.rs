@@ -1,7 +1,8 @@
 //! The log of a coordinator: the partitions of its topic. Tests have logs in memory.
 //!
 //! In a cluster, an append is acknowledged either by the *bucket*, or earlier by a *journal*: a copy that other brokers keep until
-//! the bucket has it. A broker also needs a *lease* from the controller to answer from what it has loaded.
+//! the bucket has it. A broker also needs a *lease* from the controller to answer from its loaded state. A lease is for one *shard*,
+//! which is a database in the bucket that holds many partitions.
 
 use std::sync::{Arc, OnceLock};
 
@@ -36,7 +37,7 @@ pub trait StateLog: Send + Sync + 'static {
     /// Appends one batch. Batches are in the order of the calls.
     fn append(&self, partition: i32, records: &[NewRecord]) -> Result<AppendFuture, LogError>;
 
-    /// Like [`Self::append`], for records that repeat each other.
+    /// Like [`Self::append`], but may compress the batch. This pays off for many similar records.
     fn append_compressed(&self, partition: i32, records: &[NewRecord]) -> Result<AppendFuture, LogError> {
         self.append(partition, records)
     }
@@ -130,6 +131,7 @@ impl StateTopicLog {
         Self { topic, catalog, logs, lease, partitions, is_journaled: false, id: OnceLock::new() }
     }
 
+    /// Sets whether a journal acknowledges this log's appends.
     pub fn with_journal(self, is_journaled: bool) -> Self {
         Self { is_journaled, ..self }
     }
@@ -137,6 +139,34 @@ impl StateTopicLog {
     fn partition(&self, index: i32) -> Result<Arc<Partition>, LogError> {
         let topic = *self.id.get().ok_or(LogError::NotLeader)?;
         self.logs.get(PartitionId { topic, index })
+    }
+
+    /// See [`StateLog::read`].
+    async fn read_batches(&self, index: i32, visit: &mut (dyn FnMut(DecodedBatch) + Send)) -> Result<(), LogError> {
+        let partition = self.partition(index)?;
+        let status = partition.watch();
+        if status.borrow().failed.is_some() {
+            return Err(LogError::NotLeader);
+        }
+
+        let bounds = partition.bounds();
+        let mut next_offset = bounds.log_start;
+        while next_offset < bounds.log_end {
+            let slice = partition.read_to_log_end(next_offset, READ_BYTES).await?;
+            if slice.is_empty() {
+                break;
+            }
+            next_offset = slice.next_offset;
+            for batch in decode_batches(read_slice(slice).await?)? {
+                visit(batch);
+            }
+        }
+
+        // A partition that has failed during the read may have returned batches that its recovery will truncate.
+        if status.borrow().failed.is_some() {
+            return Err(LogError::NotLeader);
+        }
+        Ok(())
     }
 }
 
@@ -162,7 +192,10 @@ impl StateLog for StateTopicLog {
                 ensure_topic.await?
             } else {
                 // `run_to_completion` finishes even if the broker stops now: otherwise partitions without a topic would remain.
-                self.logs.run_to_completion(ensure_topic).await.ok_or(LogError::NotLeader)??
+                let Some(result) = self.logs.run_to_completion(ensure_topic).await else {
+                    return Err(LogError::NotLeader);
+                };
+                result?
             };
 
             self.id.get_or_init(|| topic.id);
@@ -202,12 +235,16 @@ impl StateLog for StateTopicLog {
     }
 
     fn has_lease(&self, partition: i32) -> bool {
-        let Some(has_lease) = &self.lease else { return true };
+        let Some(has_lease_on_shard) = &self.lease else { return true };
+
         // The state was read from the shard in which the partition is open, so that shard's lease counts, even if the catalog
         // names another shard by now.
         let open_shard = self.partition(partition).ok().and_then(|partition| partition.shard());
         let shard = open_shard.or_else(|| self.catalog.image().topic(self.topic.name)?.shard(partition));
-        shard.is_none_or(|shard| has_lease(shard))
+        match shard {
+            Some(shard) => has_lease_on_shard(shard),
+            None => true,
+        }
     }
 
     fn needs_leases(&self) -> bool {
@@ -244,26 +281,6 @@ impl StateLog for StateTopicLog {
         partition: i32,
         visit: &'a mut (dyn FnMut(DecodedBatch) + Send),
     ) -> BoxFuture<'a, Result<(), LogError>> {
-        Box::pin(async move {
-            let partition = self.partition(partition)?;
-            let watch = partition.watch();
-            let check_open = || if watch.borrow().failed.is_some() { Err(LogError::NotLeader) } else { Ok(()) };
-            check_open()?;
-
-            let bounds = partition.bounds();
-            let mut from = bounds.log_start;
-            while from < bounds.log_end {
-                let slice = partition.read_to_log_end(from, READ_BYTES).await?;
-                if slice.is_empty() {
-                    break;
-                }
-                from = slice.next_offset;
-                for batch in decode_batches(read_slice(slice).await?)? {
-                    visit(batch);
-                }
-            }
-
-            check_open()
-        })
+        Box::pin(self.read_batches(partition, visit))
     }
 }

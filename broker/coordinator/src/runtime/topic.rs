@@ -46,8 +46,9 @@ impl StateTopic {
 
     /// Returns the topic, and creates it if the catalog does not have it.
     ///
-    /// A single broker creates the partitions before the topic. A partition that is in the catalog and not in the store
-    /// is therefore always damage. In a cluster the owners of the shards create the partitions.
+    /// A single broker creates the partitions before it adds the topic to the catalog. So a crash cannot leave a partition that is
+    /// in the catalog but not in the store, and such a partition always means damage. In a cluster the owners of the shards create
+    /// the partitions.
     pub async fn ensure(
         &self,
         catalog: &Catalog,
@@ -67,12 +68,14 @@ impl StateTopic {
         let name = TopicName::parse(self.name).map_err(|error| rejected(&error))?;
         let configs = self.configs().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         let id = Uuid::new_v4();
+        // The shards are assigned below, as part of the catalog change.
         let shards = Vec::new();
         let topic = Topic { id, name, partitions, replication_factor: 1, configs, shards, holder: None, mirror: None };
         if !in_cluster {
             self.create_partitions(logs, &topic).await?;
         }
 
+        // The closure returns the records to add to the catalog, and the topic that is the result of the change.
         let catalog_change = catalog.change(|image| {
             // Another broker may have created the topic in the meantime.
             if let Some(existing) = image.topic(self.name) {
@@ -84,19 +87,19 @@ impl StateTopic {
         catalog_change.await.map_err(|error| rejected(&error))
     }
 
+    /// Creates the topic's partitions on a single broker. If one fails, all are deleted again.
     async fn create_partitions(&self, logs: &LogManager, topic: &Topic) -> Result<(), LogError> {
         let config = Arc::new(self.log_config());
         let ids: Vec<_> = (0..topic.partitions).map(|index| topic.partition_id(index)).collect();
 
-        let may_create = true;
         let mut openings = stream::iter(ids.clone())
-            .map(|id| logs.open(id, Arc::clone(&config), may_create))
+            .map(|id| logs.open(id, Arc::clone(&config), /* may_create */ true))
             .buffer_unordered(PARTITIONS_OPENED_AT_ONCE);
         // All openings run to their end, and the first error is kept.
         let mut result = Ok(());
-        while let Some(opened) = openings.next().await {
+        while let Some(open_result) = openings.next().await {
             if result.is_ok()
-                && let Err(error) = opened
+                && let Err(error) = open_result
             {
                 result = Err(error);
             }

@@ -24,21 +24,22 @@ impl Coordinator for TransactionCoordinator {
 
     fn read_partition(&self, index: i32) -> BoxFuture<'_, Result<LoadedState<TransactionHandle>, LogError>> {
         Box::pin(async move {
-            let epoch = self.runtime.log.leader_epoch(index)?;
+            let coordinator_epoch = self.runtime.log.leader_epoch(index)?;
             let (transactions, mut holders) = read_transactions(&*self.runtime.log, index).await?;
             let now_ms = self.clock.now_ms();
 
-            let mut loaded = Vec::with_capacity(transactions.len());
+            let mut handles = Vec::with_capacity(transactions.len());
             for (id, mut transaction) in transactions {
                 if self.producer_ids.is_from_before_restore(transaction.producer_id) {
                     transaction = transaction.fenced_by_restore(now_ms);
                 }
                 let holder = self.runtime.loaded_holder(&mut holders, &id);
-                loaded.push((id, TransactionHandle::new(transaction, epoch, holder, now_ms)));
+                handles.push((id, TransactionHandle::new(transaction, coordinator_epoch, holder, now_ms)));
             }
 
+            // The loop has taken out the holders of all ids that exist.
             self.runtime.remove_unused_holders(index, holders, now_ms);
-            Ok(loaded)
+            Ok(handles)
         })
     }
 
@@ -66,7 +67,7 @@ impl Coordinator for TransactionCoordinator {
 
 impl TransactionCoordinator {
     async fn run_transaction_timeouts(self: &Arc<Self>) {
-        // A broker without transactional ids does not have to wake up for the checks.
+        // Wait for the first transactional id, so that a broker without any does not wake up for the checks.
         self.id_added.notified().await;
         loop {
             tokio::time::sleep(self.settings.timeout_check).await;
@@ -77,18 +78,21 @@ impl TransactionCoordinator {
     /// Aborts transactions that are open for longer than their timeout or have lost a topic, and fences their producers.
     pub(super) async fn abort_timed_out_transactions(self: &Arc<Self>) {
         for entry in self.runtime.partitions.entries() {
-            // A locked transaction is in use. The next check finds it if it still times out.
-            let is_due = entry
-                .latest
-                .try_lock()
-                .is_ok_and(|latest| latest.has_timed_out() || self.has_lost_topic(&latest.transaction));
-            if is_due {
+            if self.is_due_for_abort(&entry) {
                 let coordinator = Arc::clone(self);
                 self.runtime.tasks.spawn(async move { coordinator.abort_if_still_due(&entry).await });
             }
         }
     }
 
+    fn is_due_for_abort(&self, entry: &TransactionEntry) -> bool {
+        // A locked transaction is in use by a request. It is left to the next check.
+        let Ok(latest) = entry.latest.try_lock() else { return false };
+        latest.has_timed_out() || self.has_lost_topic(&latest.transaction)
+    }
+
+    /// Checks again under the lock, because the producer may have ended the transaction in the meantime. If the abort fails,
+    /// a later check tries again.
     async fn abort_if_still_due(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
         let latest = entry.latest.lock().await;
         if self.has_lost_topic(&latest.transaction) {
@@ -99,12 +103,12 @@ impl TransactionCoordinator {
             return;
         }
 
-        let aborted = latest.transaction.aborted_by_timeout(self.clock.now_ms());
+        let decision = latest.transaction.aborted_by_timeout(self.clock.now_ms());
         tracing::info!(
-            transactional_id = %entry.id, producer_id = aborted.producer_id, timeout_ms = aborted.timeout_ms,
+            transactional_id = %entry.id, producer_id = decision.producer_id, timeout_ms = decision.timeout_ms,
             "transaction timed out"
         );
-        let result = self.decide(entry, latest, aborted).await;
+        let result = self.decide(entry, latest, decision).await;
         if result.is_ok() {
             self.timed_out.fetch_add(1, Ordering::Relaxed);
         }
@@ -161,22 +165,30 @@ impl TransactionCoordinator {
         idle_ms: i64,
     ) -> Result<bool, ResponseError> {
         let coordinator = Arc::clone(self);
-        self.run_detached(async move {
-            let mut latest = entry.latest.lock().await;
-            let now_ms = coordinator.clock.now_ms();
-            if !latest.transaction.is_expired(idle_ms, now_ms) {
-                return Ok(false);
-            }
+        self.run_detached(async move { coordinator.remove_now_if_idle(&entry, idle_ms).await }).await
+    }
 
-            let tombstone = None;
-            coordinator.append_record(&entry, tombstone)?.await?;
-            coordinator.runtime.forget_holder(&entry, entry.holder.as_ref(), now_ms);
-            latest.transaction.status = TransactionStatus::Dead;
-            if let Some(partition) = coordinator.runtime.partitions.get(entry.partition) {
-                partition.remove(&entry);
-            }
-            Ok(true)
-        })
-        .await
+    /// The detached part of [`Self::remove_if_idle`].
+    async fn remove_now_if_idle(
+        self: &Arc<Self>,
+        entry: &Arc<TransactionEntry>,
+        idle_ms: i64,
+    ) -> Result<bool, ResponseError> {
+        let mut latest = entry.latest.lock().await;
+        let now_ms = self.clock.now_ms();
+        if !latest.transaction.is_expired(idle_ms, now_ms) {
+            return Ok(false);
+        }
+
+        let tombstone_write = self.append_record(entry, None)?;
+        tombstone_write.await?;
+        self.runtime.forget_holder(entry, entry.holder.as_ref(), now_ms);
+
+        // Requests that already wait for the lock see this status, and are refused.
+        latest.transaction.status = TransactionStatus::Dead;
+        if let Some(partition) = self.runtime.partitions.get(entry.partition) {
+            partition.remove(entry);
+        }
+        Ok(true)
     }
 }

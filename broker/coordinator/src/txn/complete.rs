@@ -27,7 +27,8 @@ pub trait MarkerWriter: Send + Sync + 'static {
     /// On false the caller retries.
     fn write<'a>(&'a self, topic: &'a str, partition: i32, marker: EndMarker) -> BoxFuture<'a, bool>;
 
-    /// See [`lockgate_catalog::CatalogImage::former_topics`]. [`Self::write`] accepts the aliases of their ids.
+    /// Returns the id and the deletion time (ms) of each topic that was deleted under this name and is still stored. To address
+    /// such a topic, [`Self::write`] takes an *alias*: a name that is made from the topic's id.
     fn former_topics(&self, _name: &str) -> Vec<(Uuid, i64)> {
         Vec::new()
     }
@@ -59,7 +60,8 @@ impl TransactionCoordinator {
                 return;
             }
             if source == DecisionSource::Load {
-                // The loaded decision may be only in a journal. It has to reach the bucket first, so that no marker can outlive it.
+                // The loaded decision may so far be only in a journal on other brokers. It has to reach the bucket first, or the
+                // loss of that journal would leave markers without their decision.
                 latest.durable = self.persist_after(entry, latest.durable.clone());
             }
             (latest.transaction.clone(), latest.durable.clone())
@@ -101,18 +103,18 @@ impl TransactionCoordinator {
         }
     }
 
-    async fn write_markers(&self, entry: &TransactionEntry, decided: &Transaction) {
+    async fn write_markers(&self, entry: &TransactionEntry, transaction: &Transaction) {
         let marker = EndMarker {
-            producer_id: decided.producer_id,
-            producer_epoch: decided.epoch,
+            producer_id: transaction.producer_id,
+            producer_epoch: transaction.epoch,
             coordinator_epoch: entry.coordinator_epoch,
-            commit: decided.status == TransactionStatus::PrepareCommit,
+            commit: transaction.status == TransactionStatus::PrepareCommit,
             attempt: 0,
-            decided_ms: Some(decided.updated_ms),
+            decided_ms: Some(transaction.updated_ms),
         };
 
         let mut partitions = Vec::new();
-        for (topic, indexes) in &decided.partitions {
+        for (topic, indexes) in &transaction.partitions {
             partitions.extend(indexes.iter().map(|index| (Arc::clone(topic), *index)));
         }
 
@@ -121,7 +123,7 @@ impl TransactionCoordinator {
                 self.write_marker(&topic, index, marker).await;
                 // A deleted topic that had this name may be restored, so it needs the marker too, under the alias of its id.
                 // The aliases are looked up after the write, because the topic may have been deleted during it.
-                for alias in self.former_topics_of(decided, &topic) {
+                for alias in self.former_topics_of(transaction, &topic) {
                     self.write_marker(&alias, index, marker).await;
                 }
             })

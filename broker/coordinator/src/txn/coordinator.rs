@@ -6,6 +6,8 @@
 //! The lock guards the *latest* state, which is appended but may not be durable yet. A request releases the lock before it waits,
 //! so that the next state can share the flush. In a cluster, durable can mean that a *journal* on other brokers has the state.
 //! States that must survive the loss of a journal wait until the *bucket* has them.
+//!
+//! The part of a request that changes the state is *detached*: it runs in its own task, and finishes even if the client disconnects.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -57,7 +59,7 @@ pub struct TransactionCoordinator {
     pub(super) producer_ids: Arc<dyn ProducerIdGenerator>,
     /// The number of transactions that were aborted by their timeout.
     pub(super) timed_out: AtomicUsize,
-    /// Starts the check for timeouts, so that a broker without transactions does not wake for it.
+    /// Notified when a transactional id is created or loaded. The periodic check for timeouts starts only then.
     pub(super) id_added: tokio::sync::Notify,
 }
 
@@ -80,7 +82,8 @@ impl TransactionCoordinator {
         })
     }
 
-    /// Handles an InitProducerId request that has a transactional id.
+    /// Handles an InitProducerId request that has a transactional id. `current` is the id and epoch of a producer that wants to
+    /// continue after an error, and `None` for a new producer.
     pub async fn init_producer_id(
         self: &Arc<Self>,
         requester: &Requester,
@@ -112,20 +115,17 @@ impl TransactionCoordinator {
     ) -> Result<ProducerIdAndEpoch, ResponseError> {
         loop {
             let mut latest = self.lock_completed(&entry).await?;
-            let now = self.clock.now_ms();
-            match latest.transaction.init(current, timeout_ms, now)? {
+            let now_ms = self.clock.now_ms();
+            match latest.transaction.init(current, timeout_ms, now_ms)? {
                 InitAction::Unchanged => {}
-                InitAction::Store(next) => {
-                    // The returned future is also in `latest.durable`, which is awaited below.
-                    drop(self.append_state(&entry, &mut latest, next)?);
-                }
+                InitAction::Store(next_state) => self.append_without_waiting(&entry, &mut latest, next_state)?,
                 InitAction::ReplaceProducerId => {
-                    let next =
-                        latest.transaction.with_new_producer_id(self.producer_ids.next().await?, timeout_ms, now);
-                    drop(self.append_state(&entry, &mut latest, next)?);
+                    let producer_id = self.producer_ids.next().await?;
+                    let next_state = latest.transaction.with_new_producer_id(producer_id, timeout_ms, now_ms);
+                    self.append_without_waiting(&entry, &mut latest, next_state)?;
                 }
-                InitAction::Abort(aborted) => {
-                    self.decide(&entry, latest, aborted).await?;
+                InitAction::Abort(decision) => {
+                    self.decide(&entry, latest, decision).await?;
                     continue;
                 }
             }
@@ -146,26 +146,33 @@ impl TransactionCoordinator {
         client_version: i16,
     ) -> Result<(), ResponseError> {
         let entry = self.find(id)?;
-        if let Some(durable) = durable_if_already_added(&entry, producer, &partitions, client_version) {
-            return durable.await;
+        if let Some(state_write) = durable_if_already_added(&entry, producer, &partitions, client_version) {
+            return state_write.await;
         }
 
         let coordinator = Arc::clone(self);
-        self.run_detached(async move {
-            let mut latest = coordinator.lock_completed(&entry).await?;
-            let now_ms = coordinator.clock.now_ms();
-            if let Some(next) = latest.transaction.add(producer, &partitions, client_version, now_ms)? {
-                let partition_count: usize = next.partitions.values().map(|indexes| indexes.len()).sum();
-                if partition_count > MAX_PARTITIONS {
-                    return Err(ResponseError::InvalidRequest);
-                }
-                // The returned future is also in `latest.durable`, which is awaited below.
-                drop(coordinator.append_state(&entry, &mut latest, next)?);
-            }
+        self.run_detached(async move { coordinator.add_now(&entry, producer, &partitions, client_version).await }).await
+    }
 
-            unlock_and_wait_until_durable(latest).await
-        })
-        .await
+    /// The detached part of [`Self::add_partitions`].
+    async fn add_now(
+        self: &Arc<Self>,
+        entry: &Arc<TransactionEntry>,
+        producer: ProducerIdAndEpoch,
+        partitions: &TransactionPartitions,
+        client_version: i16,
+    ) -> Result<(), ResponseError> {
+        let mut latest = self.lock_completed(entry).await?;
+        let now_ms = self.clock.now_ms();
+        if let Some(next_state) = latest.transaction.add(producer, partitions, client_version, now_ms)? {
+            let partition_count: usize = next_state.partitions.values().map(|indexes| indexes.len()).sum();
+            if partition_count > MAX_PARTITIONS {
+                return Err(ResponseError::InvalidRequest);
+            }
+            self.append_without_waiting(entry, &mut latest, next_state)?;
+        }
+
+        unlock_and_wait_until_durable(latest).await
     }
 
     /// Waits for the markers of a decided transaction. A marker that arrives later would otherwise end the producer's
@@ -223,16 +230,16 @@ impl TransactionCoordinator {
             return Err(ResponseError::ProducerFenced);
         }
 
-        let now = self.clock.now_ms();
-        let next = if client_version >= TRANSACTION_VERSION_2 {
+        let now_ms = self.clock.now_ms();
+        let decision = if client_version >= TRANSACTION_VERSION_2 {
             let next_id = if needs_producer_id { Some(self.producer_ids.next().await?) } else { None };
-            transaction.prepared_with_bump(commit, client_version, next_id, now)
+            transaction.prepared_with_bump(commit, client_version, next_id, now_ms)
         } else {
-            transaction.prepared(commit, now)
+            transaction.prepared(commit, now_ms)
         };
 
-        let next_producer = next.next_producer();
-        self.decide(entry, latest, next).await?;
+        let next_producer = decision.next_producer();
+        self.decide(entry, latest, decision).await?;
         Ok(next_producer)
     }
 
@@ -275,23 +282,35 @@ impl TransactionCoordinator {
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
         mut latest: MutexGuard<'_, LatestTransaction>,
-        next: Transaction,
+        decision: Transaction,
     ) -> Result<(), ResponseError> {
-        let durable = self.append_state(entry, &mut latest, next)?;
+        let decision_write = self.append_state(entry, &mut latest, decision)?;
         drop(latest);
-        durable.await?;
+        decision_write.await?;
         self.spawn_completion(entry, DecisionSource::Request);
         Ok(())
     }
 
-    /// Appends a state, which later requests see at once. The caller must not be cancelled before the state is durable.
+    /// Like [`Self::append_state`], for a caller that waits later, with [`unlock_and_wait_until_durable`].
+    fn append_without_waiting(
+        self: &Arc<Self>,
+        entry: &Arc<TransactionEntry>,
+        latest: &mut LatestTransaction,
+        next_state: Transaction,
+    ) -> Result<(), ResponseError> {
+        let _state_write = self.append_state(entry, latest, next_state)?;
+        Ok(())
+    }
+
+    /// Appends a state and puts it into `latest`, where later requests see it at once. Returns a copy of `latest.durable`, which
+    /// resolves when the state is durable. The caller must not be cancelled before that.
     pub(super) fn append_state(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
         latest: &mut LatestTransaction,
         next: Transaction,
     ) -> Result<DurableFuture, ResponseError> {
-        let durable = self.append_record(entry, Some(encode_value(&next)))?;
+        let append = self.append_record(entry, Some(encode_value(&next)))?;
 
         // Once a transaction includes a topic that the bucket acknowledges, its states wait for the bucket until it is
         // complete. Otherwise the loss of a journal could lose the state but keep the transaction's records.
@@ -305,7 +324,7 @@ impl TransactionCoordinator {
         // InitProducerId always waits for the bucket. If its state were lost, a second producer would get the same epoch,
         // and its records would look like duplicates.
         let is_init = next.status == TransactionStatus::Empty;
-        latest.durable = if latest.needs_bucket || is_init { self.persist_after(entry, durable) } else { durable };
+        latest.durable = if latest.needs_bucket || is_init { self.persist_after(entry, append) } else { append };
 
         // The timeout starts when a transaction begins. Adding partitions to an open one does not extend it.
         if latest.transaction.status != TransactionStatus::Ongoing {
@@ -341,7 +360,7 @@ impl TransactionCoordinator {
         both_writes.boxed().shared()
     }
 
-    /// Appends the record of a transactional id, or its tombstone.
+    /// Appends the record of a transactional id, or its tombstone if `value` is `None`.
     pub(super) fn append_record(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
@@ -399,7 +418,8 @@ impl TransactionCoordinator {
         let entry = partition.get_or_insert(id, || {
             let epoch = self.runtime.log.leader_epoch(partition.index).map_err(|_| ResponseError::NotCoordinator)?;
             self.id_added.notify_one();
-            Ok(TransactionHandle::new(Transaction::new(producer_id, timeout_ms, now_ms), epoch, Some(holder), now_ms))
+            let transaction = Transaction::new(producer_id, timeout_ms, now_ms);
+            Ok(TransactionHandle::new(transaction, epoch, Some(holder), now_ms))
         })?;
         self.runtime.store_holder(&entry, entry.holder.as_ref(), now_ms);
         Ok(entry)
@@ -417,8 +437,8 @@ async fn unlock_and_wait_until_durable(latest: MutexGuard<'_, LatestTransaction>
     durability.await
 }
 
-/// The fast path for partitions that the open transaction already has, which needs no task. Returns `None` if any is
-/// new, the request would be refused, or the transaction is locked.
+/// The fast path for partitions that the open transaction already has, which needs no task. Returns the future that resolves when
+/// they are durable. Returns `None` if a partition is new, the request would be refused, or the transaction is locked.
 fn durable_if_already_added(
     entry: &TransactionEntry,
     producer: ProducerIdAndEpoch,
@@ -426,13 +446,10 @@ fn durable_if_already_added(
     client_version: i16,
 ) -> Option<DurableFuture> {
     let latest = entry.latest.try_lock().ok()?;
-    // `add` uses the time only for a new state, which is discarded here.
-    let unused_time_ms = 0;
-    let new_state = latest.transaction.add(producer, partitions, client_version, unused_time_ms).ok()?;
-    match new_state {
-        None => Some(latest.durable.clone()),
-        Some(_) => None,
-    }
+    // The time does not matter, because `add` uses it only for a new state, which is discarded here.
+    let new_state = latest.transaction.add(producer, partitions, client_version, 0).ok()?;
+    let has_all_partitions = new_state.is_none();
+    if has_all_partitions { Some(latest.durable.clone()) } else { None }
 }
 
 fn check_id(id: &str) -> Result<(), ResponseError> {

@@ -1,7 +1,7 @@
 //! Transactions with a topic that was deleted with a grace period, and may be restored.
 //!
-//! A transaction knows only the names of its topics. Its markers also go to the topics that had these names during it,
-//! so a restored topic has a transaction's records if and only if its other topics have them.
+//! A transaction knows only the names of its topics. Its markers also go to the *former* topics: those that had one of these names
+//! while the transaction was open. So if such a topic is restored, the transaction has the same outcome there as in its other topics.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ impl TransactionCoordinator {
             return false;
         }
 
-        // A deletion in the future does not count. After the clock was set back, it would seem to be later than the
-        // transactions of a new topic with the same name.
+        // A deletion time is in the future if the clock was set back. It is ignored, or it would also abort the transactions
+        // of a new topic with the same name, which began after the deletion.
         transaction
             .partitions
             .keys()
@@ -42,13 +42,14 @@ impl TransactionCoordinator {
         entry: &Arc<TransactionEntry>,
         latest: MutexGuard<'_, LatestTransaction>,
     ) -> Result<(), ResponseError> {
-        let aborted = latest.transaction.aborted_by_timeout(self.now_ms());
-        let producer_id = aborted.producer_id;
+        let decision = latest.transaction.aborted_by_timeout(self.now_ms());
+        let producer_id = decision.producer_id;
         tracing::info!(transactional_id = %entry.id, producer_id, "transaction aborted: one of its topics was deleted");
-        self.decide(entry, latest, aborted).await
+        self.decide(entry, latest, decision).await
     }
 
-    /// Aliases of the topics that had this name, and may have records of the transaction.
+    /// Returns the former topics with this name that may have records of the transaction. Each is given by its *alias*, a name
+    /// that is made from its id.
     pub(super) fn former_topics_of(&self, transaction: &Transaction, topic: &str) -> Vec<Arc<str>> {
         let earliest_ms = transaction.started_ms.saturating_sub(DELETION_CLOCK_MARGIN_MS);
         self.markers

@@ -29,12 +29,12 @@ pub struct TransactionHandle {
     pub(super) latest: Mutex<LatestTransaction>,
     /// Notified when a decided transaction is complete, and when the partition is unloaded.
     pub(super) completed: Notify,
-    /// The principal that has created it.
+    /// Counts the transactional id towards the limit of the principal that has created it.
     pub(super) holder: Option<EntryHolder>,
 }
 
-/// The latest state, which may not be durable yet. The next state is appended right behind it, so that both share a
-/// flush. Answers wait for `durable`.
+/// The latest state, which may not be durable yet. The next state can be appended without waiting for this one, so that both
+/// share a flush. Responses wait for `durable`.
 pub(super) struct LatestTransaction {
     pub(super) transaction: Transaction,
     /// Deadline of an open transaction. Monotonic, since the wall clock can be changed.
@@ -76,7 +76,7 @@ impl TransactionHandle {
     }
 }
 
-/// Reads the latest transaction of each id from a partition.
+/// Reads a partition. Returns the latest state of each transactional id, and the stored principals that have created the ids.
 pub(super) async fn read_transactions(
     log: &dyn StateLog,
     partition: i32,

@@ -6,12 +6,15 @@ use std::collections::BTreeSet;
 use lockgate_log::ActiveProducer;
 
 use super::coordinator::TransactionCoordinator;
+use super::handle::TransactionHandle;
 use super::state::{TRANSACTION_VERSION_2, Transaction, TransactionStatus};
+use crate::runtime::CoordinatorPartition;
 
 /// The transactions of some producers, as far as one broker coordinates them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundTransactions {
-    /// The partitions of `__transaction_state` that were searched. A producer is unknown only if all were.
+    /// The partitions of `__transaction_state` that were searched. A producer that is not in `transactions` may still have a
+    /// transaction in another partition.
     pub searched: Vec<i32>,
     pub transactions: Vec<Transaction>,
 }
@@ -26,32 +29,46 @@ pub enum OpenTransactionAction {
 }
 
 impl TransactionCoordinator {
-    /// Searches the loaded partitions. `has_lease` tells whether this broker still leads one of them.
+    /// Searches the loaded partitions for the transactions of these producer ids. `has_lease` tells whether this broker still
+    /// leads a partition.
     pub async fn find_by_producers(&self, ids: &BTreeSet<i64>, has_lease: impl Fn(i32) -> bool) -> FoundTransactions {
         let mut found = FoundTransactions::default();
-        'partitions: for partition in self.runtime.partitions.iter().filter(|partition| partition.error().is_none()) {
-            let entries = partition.entries();
-            // A partition that was unloaded in between has no entries, and must not count as searched.
-            if partition.error().is_some() {
-                continue;
-            }
-
-            let mut transactions = Vec::new();
-            for entry in entries {
-                let is_wanted = entry.latest.lock().await.transaction.producer_ids().any(|id| ids.contains(&id));
-                if is_wanted {
-                    let Ok(transaction) = entry.durable_state().await else { continue 'partitions };
-                    transactions.push(transaction);
-                }
-            }
-
-            if has_lease(partition.index) {
+        for partition in self.runtime.partitions.iter() {
+            // The lease is checked after the search, because another broker may have taken over during it.
+            if let Some(mut transactions) = search_partition(partition, ids).await
+                && has_lease(partition.index)
+            {
                 found.searched.push(partition.index);
                 found.transactions.append(&mut transactions);
             }
         }
         found
     }
+}
+
+/// Returns the durable transactions of these producers, or `None` if the partition cannot be searched completely.
+async fn search_partition(
+    partition: &CoordinatorPartition<TransactionHandle>,
+    producer_ids: &BTreeSet<i64>,
+) -> Option<Vec<Transaction>> {
+    if partition.error().is_some() {
+        return None;
+    }
+    let entries = partition.entries();
+    // Check again: if the partition was unloaded just now, `entries` is empty although it may have transactions.
+    if partition.error().is_some() {
+        return None;
+    }
+
+    let mut transactions = Vec::new();
+    for entry in entries {
+        let is_wanted = entry.latest.lock().await.transaction.producer_ids().any(|id| producer_ids.contains(&id));
+        if is_wanted {
+            let transaction = entry.durable_state().await.ok()?;
+            transactions.push(transaction);
+        }
+    }
+    Some(transactions)
 }
 
 impl Transaction {
@@ -70,14 +87,14 @@ impl Transaction {
         }
 
         let producer = (open.producer_id, open.producer_epoch);
-        let is_last = if self.client_version >= TRANSACTION_VERSION_2 {
+        let is_last_transaction = if self.client_version >= TRANSACTION_VERSION_2 {
             self.is_ended(producer)
         } else {
             // Transactions of older clients share an epoch, so only the time tells them apart.
             self.producer() == producer && (self.started_ms..=self.updated_ms).contains(&open.last_seen)
         };
 
-        if is_last && self.status == TransactionStatus::CompleteCommit {
+        if is_last_transaction && self.status == TransactionStatus::CompleteCommit {
             OpenTransactionAction::Commit
         } else {
             OpenTransactionAction::Abort

@@ -10,6 +10,7 @@ use super::handle::TransactionHandle;
 use super::state::{Transaction, TransactionStatus};
 
 impl TransactionHandle {
+    /// Returns the latest state, after waiting until it is durable.
     pub(super) async fn durable_state(&self) -> Result<Transaction, ResponseError> {
         let latest = self.latest.lock().await;
         let transaction = latest.transaction.clone();

@@ -9,10 +9,13 @@ use super::state::{Transaction, TransactionPartitions, TransactionStatus};
 use crate::runtime::records::{FLEXIBLE, NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
 const KEY_VERSION: i16 = 0;
-/// The first version with compact lengths and tagged fields.
+/// No version of the key is flexible, so this is above all of them.
+const FIRST_FLEXIBLE_KEY_VERSION: i16 = i16::MAX;
+/// The version that is written. It is also the first flexible one, with compact lengths and tagged fields.
 const VALUE_VERSION: i16 = 1;
 const NO_PRODUCER_ID: i64 = -1;
-/// Tags of optional fields.
+
+// The tags of optional fields.
 const PREVIOUS_PRODUCER_ID: u32 = 0;
 const NEXT_PRODUCER_ID: u32 = 1;
 const CLIENT_VERSION: u32 = 2;
@@ -24,9 +27,7 @@ pub(super) fn encode_key(id: &str) -> Bytes {
 }
 
 pub(super) fn decode_key(key: Bytes) -> Result<Arc<str>, RecordError> {
-    // No version of the key is flexible.
-    let first_flexible = i16::MAX;
-    let (mut key, _) = RecordReader::with_version(key, KEY_VERSION, first_flexible)?;
+    let (mut key, _version) = RecordReader::with_version(key, KEY_VERSION, FIRST_FLEXIBLE_KEY_VERSION)?;
     let id = key.read_string()?;
     key.finish()?;
     Ok(id)
@@ -79,8 +80,8 @@ pub fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
     let producer_id = value.read_i64()?;
     let epoch = value.read_i16()?;
     let timeout_ms = value.read_i32()?;
-    let status = value.read_i8()?;
-    let status = TransactionStatus::from_code(status).ok_or(RecordError::UnknownTransactionStatus(status))?;
+    let status_code = value.read_i8()?;
+    let status = TransactionStatus::from_code(status_code).ok_or(RecordError::UnknownTransactionStatus(status_code))?;
     let partitions = read_partitions(&mut value)?;
 
     let mut transaction = Transaction {

@@ -22,10 +22,11 @@ pub type ProducerIdAndEpoch = (i64, i16);
 
 /// The epoch before the first InitProducerId.
 const NO_EPOCH: i16 = -1;
-/// The last epoch for transactions. The largest one is reserved for the marker that fences a producer.
+/// The highest epoch that a producer gets. `i16::MAX` is reserved for the marker that fences a producer.
 const LAST_EPOCH: i16 = i16::MAX - 1;
 /// The transaction version (KIP-890) from which on each transaction has its own epoch.
 pub const TRANSACTION_VERSION_2: i16 = 2;
+/// The `started_ms` of a producer that has not begun a transaction yet.
 pub(super) const NOT_STARTED: i64 = -1;
 
 /// The status of a transactional id, with Kafka's numbers and names.
@@ -90,8 +91,8 @@ pub struct Transaction {
     /// The producer id after this transaction, if the epochs of the current one are exhausted.
     pub next_producer_id: Option<i64>,
     pub epoch: i16,
-    /// The epoch that the producer had before its last InitProducerId, so that a retry gets the same answer. Not
-    /// stored.
+    /// The epoch that the producer had before its own request last bumped it, so that a retry gets the same answer. It is -1 if
+    /// there is no such epoch, and is not stored.
     pub last_epoch: i16,
     pub timeout_ms: i32,
     pub status: TransactionStatus,
@@ -163,6 +164,7 @@ impl Transaction {
         }
     }
 
+    /// Checks that a request comes from the current producer id and epoch.
     fn check(&self, (id, epoch): ProducerIdAndEpoch) -> Result<(), ResponseError> {
         if id != self.producer_id {
             return Err(ResponseError::InvalidProducerIdMapping);
@@ -182,22 +184,30 @@ impl Transaction {
         if is_initialized && let Some(producer) = current {
             match self.classify_init_sender(producer) {
                 InitSender::Current => {}
-                InitSender::Retrying if self.status != TransactionStatus::Ongoing => return Ok(InitAction::Unchanged),
-                InitSender::Retrying | InitSender::Fenced => return Err(ResponseError::ProducerFenced),
+                // A transaction has begun since the first request, so this cannot be a retry of it.
+                InitSender::Retrying if self.status == TransactionStatus::Ongoing => {
+                    return Err(ResponseError::ProducerFenced);
+                }
+                InitSender::Retrying => return Ok(InitAction::Unchanged),
+                InitSender::Fenced => return Err(ResponseError::ProducerFenced),
             }
         }
 
-        let last_epoch = current.map_or(NO_EPOCH, |(_, epoch)| epoch);
-        match self.status {
-            TransactionStatus::Ongoing => {
-                let mut aborted = self.prepared_abort(now_ms);
-                aborted.epoch = self.epoch.saturating_add(1);
-                aborted.last_epoch = last_epoch;
-                Ok(InitAction::Abort(aborted))
-            }
-            _ if self.epoch >= LAST_EPOCH => Ok(InitAction::ReplaceProducerId),
-            _ => Ok(InitAction::Store(self.initialized(self.epoch + 1, last_epoch, timeout_ms, now_ms))),
+        let sender_epoch = current.map_or(NO_EPOCH, |(_, epoch)| epoch);
+        if self.status == TransactionStatus::Ongoing {
+            let mut decision = self.prepared_abort(now_ms);
+            decision.epoch = self.epoch.saturating_add(1);
+            decision.last_epoch = sender_epoch;
+            return Ok(InitAction::Abort(decision));
         }
+        if self.are_epochs_exhausted() {
+            return Ok(InitAction::ReplaceProducerId);
+        }
+        Ok(InitAction::Store(self.initialized(self.epoch + 1, sender_epoch, timeout_ms, now_ms)))
+    }
+
+    fn are_epochs_exhausted(&self) -> bool {
+        self.epoch >= LAST_EPOCH
     }
 
     fn classify_init_sender(&self, (id, epoch): ProducerIdAndEpoch) -> InitSender {
@@ -246,13 +256,14 @@ impl Transaction {
         if self.status.is_prepared() {
             return Err(ResponseError::ConcurrentTransactions);
         }
-        let ongoing = self.status == TransactionStatus::Ongoing;
-        if ongoing && self.missing(partitions).is_empty() {
+        let is_ongoing = self.status == TransactionStatus::Ongoing;
+        if is_ongoing && self.missing(partitions).is_empty() {
             return Ok(None);
         }
 
         let mut next = self.clone();
-        if !ongoing {
+        if !is_ongoing {
+            // These partitions begin a new transaction.
             next.partitions.clear();
             next.started_ms = now_ms;
         }
@@ -280,11 +291,12 @@ impl Transaction {
     fn missing(&self, partitions: &TransactionPartitions) -> TransactionPartitions {
         let mut missing = TransactionPartitions::new();
         for (topic, indexes) in partitions {
-            let known = self.partitions.get(topic);
-            let absent: BTreeSet<i32> =
-                indexes.iter().copied().filter(|index| known.is_none_or(|known| !known.contains(index))).collect();
-            if !absent.is_empty() {
-                missing.insert(Arc::clone(topic), absent);
+            let missing_indexes: BTreeSet<i32> = match self.partitions.get(topic) {
+                Some(own_indexes) => indexes.difference(own_indexes).copied().collect(),
+                None => indexes.clone(),
+            };
+            if !missing_indexes.is_empty() {
+                missing.insert(Arc::clone(topic), missing_indexes);
             }
         }
         missing
@@ -316,11 +328,11 @@ impl Transaction {
         }
 
         self.check(producer)?;
-        // A producer aborts without knowing whether the coordinator has its transaction. It needs a new epoch in
-        // any case.
+        // An abort is accepted even if no transaction is open: the producer may not know whether its transaction has reached the
+        // coordinator, and needs a new epoch in either case.
         let aborts_without_transaction = !commit && self.status.is_idle();
         if self.status == TransactionStatus::Ongoing || aborts_without_transaction {
-            Ok(EndAction::Prepare { needs_producer_id: self.epoch >= LAST_EPOCH })
+            Ok(EndAction::Prepare { needs_producer_id: self.are_epochs_exhausted() })
         } else {
             Err(ResponseError::InvalidTxnState)
         }
@@ -343,6 +355,7 @@ impl Transaction {
     /// Whether this is the id and epoch of the last completed transaction. The status has to be checked too, because
     /// InitProducerId also increases the epoch, but leaves the status `Empty`.
     pub(super) fn is_ended(&self, (id, epoch): ProducerIdAndEpoch) -> bool {
+        // Ending a transaction has either bumped the epoch, or replaced an exhausted producer id by a new one with epoch 0.
         let is_previous_epoch = id == self.producer_id && epoch.checked_add(1) == Some(self.epoch);
         let is_previous_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH && self.epoch == 0;
         matches!(self.status, TransactionStatus::CompleteCommit | TransactionStatus::CompleteAbort)
@@ -356,8 +369,7 @@ impl Transaction {
     }
 
     fn prepared_abort(&self, now_ms: i64) -> Self {
-        let commit = false;
-        self.prepared(commit, now_ms)
+        Self { status: TransactionStatus::PrepareAbort, updated_ms: now_ms, ..self.clone() }
     }
 
     /// Like [`Self::prepared`], from [`TRANSACTION_VERSION_2`] on: with the epoch for the next transaction, or a new
@@ -370,7 +382,7 @@ impl Transaction {
         now_ms: i64,
     ) -> Self {
         let mut next = self.prepared(commit, now_ms);
-        // Partitions of the previous transaction need no marker.
+        // In an abort without an open transaction, any partitions are left from the previous one, and need no marker.
         if self.status != TransactionStatus::Ongoing {
             next.partitions.clear();
         }
@@ -386,12 +398,12 @@ impl Transaction {
             _ => TransactionStatus::CompleteAbort,
         };
         let (producer_id, epoch) = self.next_producer();
-        let with_new_producer_id = producer_id != self.producer_id;
+        let has_new_producer_id = producer_id != self.producer_id;
 
         Self {
             producer_id,
             epoch,
-            previous_producer_id: if with_new_producer_id { Some(self.producer_id) } else { self.previous_producer_id },
+            previous_producer_id: if has_new_producer_id { Some(self.producer_id) } else { self.previous_producer_id },
             next_producer_id: None,
             status,
             partitions: TransactionPartitions::new(),

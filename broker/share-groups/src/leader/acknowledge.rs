@@ -11,6 +11,7 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
+use lockgate_catalog::Topic;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::store::PartitionId;
 use tokio::time::{Instant, timeout_at};
@@ -34,13 +35,13 @@ enum Changed {
     State { live: Arc<LivePartition>, confirmation: Confirmation },
 }
 
-/// Acknowledgements that the live states have, but the coordinator may not.
+/// Acknowledgements that are applied to the live states, but that the coordinator may not have stored yet.
 #[derive(Default)]
 pub struct Applied {
     results: Vec<(PartitionId, Result<Changed, ShareError>)>,
 }
 
-/// Applies the acknowledgements of a request to the live states.
+/// Applies the acknowledgements of a request to the live states. `may_renew` says whether the request may renew record locks.
 pub fn acknowledge(
     broker: &dyn Broker,
     access: &Access,
@@ -78,18 +79,13 @@ fn apply_to_partition(
         return Err(ShareError::new(ResponseError::InvalidRequest, "renewing locks needs version 2 and IsRenewAck"));
     }
 
-    // Without a state no member holds records here. Kafka answers the same for partitions that were never fetched.
-    let no_state_error = || match broker.partition(topic, id.index) {
-        Ok(_) => ShareError::new(ResponseError::UnknownTopicOrPartition, "no records of the partition are acquired"),
-        Err(error) => error.into(),
-    };
-    let live = session.group.partition(id).ok_or_else(no_state_error)?;
+    let live = session.group.partition(id).ok_or_else(|| no_state_error(broker, topic, id.index))?;
     live.log.check(broker, leases)?;
 
     let now = Instant::now().into_std();
     let result = live
         .change(|state, config| state.acknowledge(session.holder(), batches, config, now))
-        .ok_or_else(no_state_error)?;
+        .ok_or_else(|| no_state_error(broker, topic, id.index))?;
     if let Err(error) = result {
         let code =
             if error.is_invalid_request() { ResponseError::InvalidRequest } else { ResponseError::InvalidRecordState };
@@ -101,6 +97,15 @@ fn apply_to_partition(
     Ok(Changed::State { live, confirmation })
 }
 
+/// The error for acknowledgements in a partition without a live state. If this broker leads the partition, no member holds records
+/// in it, and the code is the one that Kafka returns for a partition that was never fetched.
+fn no_state_error(broker: &dyn Broker, topic: &Topic, index: i32) -> ShareError {
+    match broker.partition(topic, index) {
+        Ok(_) => ShareError::new(ResponseError::UnknownTopicOrPartition, "no records of the partition are acquired"),
+        Err(error) => error.into(),
+    }
+}
+
 impl Applied {
     /// Waits until the coordinator has stored the changed states, for at most `SHARE_STATE_TIMEOUT` in total.
     pub async fn wait_for_coordinator(self) -> Written {
@@ -109,6 +114,7 @@ impl Applied {
         let mut writes = Vec::new();
 
         for (id, result) in self.results {
+            // This adds each partition to the response in the order of the request, even if its result is only known later.
             let outcome = outcomes.of(id);
             match result {
                 Ok(Changed::State { live, confirmation }) => {

@@ -51,18 +51,11 @@ async fn attach_once(
     results: &mut Attached,
 ) -> Vec<PartitionId> {
     let partitions = subscribe(broker, access, leases, session, ids, results);
-    for partition in &partitions {
-        partition.request_check();
+    for live in &partitions {
+        live.request_check();
     }
 
-    if partitions.iter().any(|live| live.needs_load()) {
-        let _load_guard = session.group.loading.lock().await;
-        // Another session may have loaded some of the states during the wait for the lock.
-        let partitions_to_load: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();
-        let loads =
-            partitions_to_load.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker.as_ref(), leases, session, chunk));
-        results.extend(join_all(loads).await.into_iter().flatten());
-    }
+    load_missing_states(broker.as_ref(), leases, session, &partitions, results).await;
 
     let mut outdated_ids = Vec::new();
     for live in partitions {
@@ -70,6 +63,7 @@ async fn attach_once(
         // to a later offset, and skip records.
         let is_confirmed = match live.confirmation() {
             Some(confirmation) => confirmation.wait().await,
+            // The state could not be loaded, or is closed.
             None => false,
         };
         if is_confirmed {
@@ -121,6 +115,27 @@ fn subscribe(
     partitions
 }
 
+/// Loads the states of those partitions that have none yet. Errors go to `results`.
+async fn load_missing_states(
+    broker: &dyn Broker,
+    leases: &ConfirmedLeases,
+    session: &ShareSession,
+    partitions: &[Arc<LivePartition>],
+    results: &mut Attached,
+) {
+    if !partitions.iter().any(|live| live.needs_load()) {
+        return;
+    }
+
+    let _load_guard = session.group.loading.lock().await;
+    // Another session may have loaded some of the states during the wait for the lock.
+    let partitions_to_load: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();
+    let loads = partitions_to_load.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker, leases, session, chunk));
+    for errors in join_all(loads).await {
+        results.extend(errors);
+    }
+}
+
 /// Loads the states of these partitions from the coordinator. Returns the partitions that have failed, with their errors.
 async fn load(
     broker: &dyn Broker,
@@ -169,7 +184,11 @@ async fn install(
     let is_stored = loaded_state.snapshot.is_some();
     let snapshot = match loaded_state.snapshot {
         Some(snapshot) => snapshot,
-        None => Snapshot::at(first_offset(broker, &live.log.partition, live.group.rules().offset_reset).await?),
+        None => {
+            let offset_reset = live.group.rules().offset_reset;
+            let start_offset = first_offset(broker, &live.log.partition, offset_reset).await?;
+            Snapshot::at(start_offset)
+        }
     };
 
     // A closed partition reports bounds of 0. Checking afterwards that it is open proves that these bounds are real.

@@ -1,4 +1,4 @@
-//! What the leader needs from its broker, which is a layer above it.
+//! The services that the share leader needs from its broker. They are a trait, because the broker's crates depend on this one.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{ShareLeader, SharePeerRequest, SharePeerResponse};
 
-/// Why a topic takes no dead letters.
+/// The reason why a topic cannot be used as a dead letter topic.
 pub type TopicRefusal = Box<dyn std::error::Error + Send + Sync>;
 
 pub struct BrokerParts<'a> {
@@ -31,9 +31,10 @@ pub trait Broker: Send + Sync + 'static {
 
     fn parts(&self) -> BrokerParts<'_>;
 
-    /// A partition that this broker leads. What is read from it counts only if `check_lease` passes afterwards.
+    /// Returns a partition that this broker leads. Data that is read from it is valid only if `check_lease` passes afterwards.
     fn partition(&self, topic: &Topic, index: i32) -> Result<Arc<Partition>, LogError>;
 
+    /// Fails unless this broker has the lease that allows it to answer reads of the partition.
     fn check_lease(&self, topic: &Topic, index: i32, leases: &ConfirmedLeases) -> Result<(), LogError>;
 
     fn ask_coordinator<'a>(

@@ -1,4 +1,5 @@
-//! What the leader of a partition asks of a share group's coordinator and of the leader of a dead letter topic.
+//! The requests that the leader of a partition sends for a share group. It loads and writes delivery states at the group's
+//! coordinator, and sends dead letters to the leader of the dead letter topic.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ pub struct ShareStateLoad {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedShareState {
-    /// The epoch that the writes after this load have to name. Epochs have no order.
+    /// The epoch that the writes after this load have to name. It is a random number, so epochs are only compared for equality.
     pub state_epoch: u64,
     /// `None` if the leader has to choose the start offset by `share.auto.offset.reset`.
     pub snapshot: Option<Snapshot>,
@@ -59,6 +60,7 @@ pub(super) fn is_refusal(error: ResponseError) -> bool {
     matches!(error, FencedLeaderEpoch | FencedStateEpoch | GroupIdNotFound | InvalidRequest)
 }
 
+/// Loads delivery states from the coordinator. Returns one result for each load, or one error for the whole request.
 pub(super) async fn load_states(
     broker: &dyn Broker,
     leases: &ConfirmedLeases,
@@ -78,6 +80,7 @@ pub(super) async fn load_states(
     }
 }
 
+/// Stores delivery states with the coordinator. Returns one result for each write, or one error for the whole request.
 pub(super) async fn write_states(
     broker: &dyn Broker,
     group: Arc<str>,

@@ -11,6 +11,7 @@
 //! So each round of a fetch attaches new partitions, visits the ready ones, and then either responds or parks.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use indexmap::IndexSet;
@@ -44,8 +45,18 @@ pub struct FetchLimits {
     pub load_deadline: Instant,
 }
 
-/// One ShareFetch in progress. Each partition that it takes from the session's queue either waits for records, is unattached,
-/// or is in `ready`, `deferred` or `served`. The partitions in those lists go back to the queue when the fetch is dropped.
+/// How one read of a partition has ended.
+enum ReadOutcome {
+    /// The partition is served or deferred, so its visit is over.
+    Done,
+    /// The read had nothing for this member, but a further one may have.
+    ReadAgain,
+}
+
+/// One ShareFetch in progress.
+///
+/// No partition that the fetch takes from the session's queue may be forgotten. Those in `ready`, `deferred` and `served` go back
+/// to the queue when the fetch is dropped. The others add themselves again, when they have new records or have been attached.
 pub struct ShareFetch<'a> {
     broker: &'a Arc<dyn Broker>,
     is_throttled: &'a (dyn Fn() -> bool + Sync),
@@ -64,6 +75,7 @@ pub struct ShareFetch<'a> {
     woken_for: Option<PartitionId>,
     /// The cold partitions of this round. The field `at` of each is its index in `cold_logs`.
     cold: Vec<ColdPartition>,
+    /// The live states of the cold partitions, through which their logs are read.
     cold_logs: Vec<Arc<LivePartition>>,
     /// Whether the next round has partitions to attach.
     should_attach: bool,
@@ -73,8 +85,8 @@ pub struct ShareFetch<'a> {
 
 impl Drop for ShareFetch<'_> {
     fn drop(&mut self) {
-        // This fetch may have been the only one that was woken for a partition. So it wakes the next fetch for the partitions
-        // that have woken it, and for those whose records it has left.
+        // A partition wakes only one fetch, so other fetches may still sleep although it has records. The wakeup is passed on
+        // for the partitions that have woken this fetch, and for those whose records it has not taken.
         let pending_wakeup = self.session.queue.unpark();
         let wakeups = pending_wakeup.into_iter().chain(self.woken_for);
         let partitions_to_pass_on: Vec<_> = wakeups.chain(self.deferred.iter().copied()).collect();
@@ -141,6 +153,7 @@ impl<'a> ShareFetch<'a> {
                 return;
             }
             if self.should_attach {
+                // A visit has found a closed state. The next round replaces it, without waiting for records.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -204,6 +217,7 @@ impl<'a> ShareFetch<'a> {
             Ok(()) => {
                 slot.was_attached = true;
                 if had_error {
+                    // This adds the partition to the response, which tells the client that the error has ended.
                     self.outcomes.of(id).error = None;
                 }
             }
@@ -229,7 +243,8 @@ impl<'a> ShareFetch<'a> {
         }
     }
 
-    /// Acquires records from the ready partitions until the response is full. Returns whether any wait for the bucket.
+    /// Acquires records from the ready partitions until the response is full. Returns whether a cold partition waits for its
+    /// records to be loaded from the bucket.
     async fn visit_ready(&mut self) -> bool {
         let rules = self.session.group.refresh_rules(self.broker.as_ref());
         // Going through the queue's set removes duplicates.
@@ -280,19 +295,17 @@ impl<'a> ShareFetch<'a> {
         let mut missing_bytes = self.limits.min_bytes;
         for live in self.ready.iter().filter_map(|id| self.session.attached(*id)) {
             live.wait_for_more(queue);
-            // Only the first offset is needed.
-            let max_records = 1;
-            let from = match live.supply(queue, max_records, rules) {
+            // Asking for one record is enough, because only the first offset is needed.
+            let from = match live.supply(queue, 1, rules) {
                 Supply::Records(offsets) => offsets.start,
                 Supply::Nothing if live.log.check(self.broker.as_ref(), self.leases).is_ok() => continue,
                 Supply::Nothing | Supply::Closed => return true,
             };
 
-            let at_least_one = true;
             let read_result = live
                 .log
                 .partition
-                .fetch_buffered(from, missing_bytes, at_least_one, rules.isolation, &queue.notify)
+                .fetch_buffered(from, missing_bytes, /* at_least_one */ true, rules.isolation, &queue.notify)
                 .await;
             let Ok((log_read, cold_read)) = read_result else { return true };
             if cold_read.is_some() {
@@ -317,7 +330,6 @@ impl<'a> ShareFetch<'a> {
         // The topic may have been deleted, or the client's permission removed, since the partition was attached.
         readable_topic(self.access, id)?;
 
-        // A read is repeated if it brings nothing, because another member was faster or it has only markers and aborted records.
         for attempt in 0..SHARE_READS_PER_VISIT {
             let mut offsets = match live.supply(queue, self.limits.max_records as u64, rules) {
                 Supply::Records(offsets) => offsets,
@@ -334,50 +346,69 @@ impl<'a> ShareFetch<'a> {
                 }
             };
 
-            // Each attempt doubles the least number of offsets to read, to get past long runs without records.
-            offsets.end = offsets.end.max(offsets.start.saturating_add(1 << attempt));
-            let from = offsets.start;
-            // The first batch of a response may exceed the size limit.
-            let at_least_one = self.served.is_empty();
-            let read_result = log
-                .partition
-                .list_batches(offsets, self.limits.max_bytes, at_least_one, rules.isolation, &queue.notify)
-                .await;
-            // This is checked after the read: another broker may have taken over while this one was suspended.
-            log.check(self.broker.as_ref(), self.leases)?;
-            let list = match read_result {
-                Ok(list) => list,
-                // Retention has moved the log start offset. The next attempt reads from the new one.
-                Err(LogError::OffsetOutOfRange { .. }) => continue,
-                Err(error) => return Err(error.into()),
-            };
-
-            let has_records = self.acquire(live, from, &list);
-            let has_passed_offsets = list.next_offset > from;
-            if !has_records && has_passed_offsets {
-                continue;
+            // The minimum length of the read doubles with each attempt, to get past long runs of offsets without records.
+            let min_offset_count = 1 << attempt;
+            offsets.end = offsets.end.max(offsets.start.saturating_add(min_offset_count));
+            match self.read_and_acquire(live, offsets, rules).await? {
+                ReadOutcome::Done => return Ok(()),
+                ReadOutcome::ReadAgain => {}
             }
-
-            if let Some(read) = list.cold {
-                self.cold.push(ColdPartition {
-                    at: self.cold_logs.len(),
-                    next_offset: list.next_offset,
-                    has_records,
-                    read,
-                });
-                self.cold_logs.push(live.clone());
-            }
-            if has_records {
-                self.served.insert(id);
-            } else {
-                self.deferred.push(id);
-            }
-            return Ok(());
         }
 
         // All attempts have found nothing to deliver. The next round continues with this partition.
         queue.push(id);
         Ok(())
+    }
+
+    /// Makes one attempt of a visit: reads the batches at `offsets`, and acquires records from them.
+    async fn read_and_acquire(
+        &mut self,
+        live: &Arc<LivePartition>,
+        offsets: Range<i64>,
+        rules: &GroupRules,
+    ) -> Result<ReadOutcome, ShareError> {
+        let id = live.id();
+        let queue = &self.session.queue;
+        let log = &live.log;
+        let from = offsets.start;
+
+        // The first batch of a response may exceed the size limit.
+        let at_least_one = self.served.is_empty();
+        let read_result = log
+            .partition
+            .list_batches(offsets, self.limits.max_bytes, at_least_one, rules.isolation, &queue.notify)
+            .await;
+        // This is checked after the read: another broker may have taken over while this one was suspended.
+        log.check(self.broker.as_ref(), self.leases)?;
+        let list = match read_result {
+            Ok(list) => list,
+            // Retention has moved the log start offset. The next attempt reads from the new one.
+            Err(LogError::OffsetOutOfRange { .. }) => return Ok(ReadOutcome::ReadAgain),
+            Err(error) => return Err(error.into()),
+        };
+
+        let has_records = self.acquire(live, from, &list);
+        let has_read_advanced = list.next_offset > from;
+        if !has_records && has_read_advanced {
+            // Another member was faster, or these offsets have only transaction markers and aborted records.
+            return Ok(ReadOutcome::ReadAgain);
+        }
+
+        if let Some(read) = list.cold {
+            self.cold.push(ColdPartition {
+                at: self.cold_logs.len(),
+                next_offset: list.next_offset,
+                has_records,
+                read,
+            });
+            self.cold_logs.push(live.clone());
+        }
+        if has_records {
+            self.served.insert(id);
+        } else {
+            self.deferred.push(id);
+        }
+        Ok(ReadOutcome::Done)
     }
 
     /// Locks records of the batches that were read from the offset `from`, and adds them to the response.
@@ -398,19 +429,15 @@ impl<'a> ShareFetch<'a> {
 
         let now = Instant::now().into_std();
         let ranges = live.change(|state, config| state.acquire(&request, &read, config, now)).unwrap_or_default();
-        let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return false };
+        let Some(first_range) = ranges.first() else { return false };
+        let last_range = &ranges[ranges.len() - 1];
 
-        let records = list.slice(first.first_offset, last.last_offset);
+        let records = list.slice(first_range.first_offset, last_range.last_offset);
         let record_count: i64 = ranges.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
         self.limits.max_records = max_records.saturating_sub(record_count.try_into().unwrap_or(i32::MAX));
         self.limits.max_bytes = self.limits.max_bytes.saturating_sub(records.len());
 
-        // A session's first records come from only one partition. Kafka answers as soon as it has loaded the state of one
-        // partition, and librdkafka's tests rely on that.
-        let had_delivered = std::mem::replace(&mut self.session.state.lock().has_delivered, true);
-        if !had_delivered {
-            self.limits.max_records = 0;
-        }
+        self.stop_if_first_delivery();
 
         live.log.partition.count_sent(records.len());
         self.broker.parts().metrics.count_fetched(live.log.topic.name.as_str(), records.len() as u64);
@@ -418,5 +445,17 @@ impl<'a> ShareFetch<'a> {
         outcome.records = records;
         outcome.acquired = ranges;
         true
+    }
+
+    /// Notes that the session has delivered records. If they are its first, the response takes no further records.
+    ///
+    /// So a session's first records come from only one partition. Kafka answers as soon as it has loaded the state of one
+    /// partition, and librdkafka's tests rely on that.
+    fn stop_if_first_delivery(&mut self) {
+        let mut state = self.session.state.lock();
+        if !state.has_delivered {
+            state.has_delivered = true;
+            self.limits.max_records = 0;
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! A share group on this broker: its live partitions, its configs, and what its [task](super::group_task) has to do.
+//! A share group on this broker: its live partitions, its configs, and the work of its [task](super::group_task).
 //!
 //! A partition is *live* while its delivery state is in memory. The *agenda* is the task's work: the partitions that need its
 //! attention, and the next time at which a record lock or a redelivery delay ends.
@@ -138,12 +138,15 @@ impl LiveGroup {
 
         // The sessions are checked again under the lock, where none can join.
         let mut groups = broker.leader().groups.lock();
-        let is_unused =
-            !self.has_sessions() && (broker.parts().stopping.is_cancelled() || self.partitions.lock().is_empty());
-        if is_unused {
+        if self.has_sessions() {
+            return false;
+        }
+
+        let may_remove = broker.parts().stopping.is_cancelled() || self.partitions.lock().is_empty();
+        if may_remove {
             groups.remove(&self.name);
         }
-        is_unused
+        may_remove
     }
 
     /// The group's configs as of the last [`Self::refresh_rules`].
@@ -155,8 +158,9 @@ impl LiveGroup {
     pub fn refresh_rules(&self, broker: &dyn Broker) -> GroupRules {
         let mut rules = self.rules.lock();
         if rules.catalog_version != broker.parts().catalog.image().version {
-            let old_rules = std::mem::replace(&mut *rules, GroupRules::of(broker, &self.name));
-            if old_rules.delivery.backoff != rules.delivery.backoff {
+            let old_backoff = rules.delivery.backoff;
+            *rules = GroupRules::of(broker, &self.name);
+            if rules.delivery.backoff != old_backoff {
                 // With the new backoff, running delays may end earlier, so the task has to look at them now.
                 self.note_timeout(Instant::now());
             }
@@ -239,6 +243,7 @@ impl LiveGroup {
         }
     }
 
+    /// When the group's task has to call [`Self::expire`], or `None` if no lock or delay has been noted.
     pub(super) fn timeout(&self) -> Option<Instant> {
         self.agenda.lock().timeout
     }

@@ -25,12 +25,18 @@ use crate::limits::{
 };
 use crate::state::Snapshot;
 
-/// Roughly what a partition adds to a write besides its snapshot (bytes).
+/// The approximate bytes that a partition adds to a write, besides its snapshot.
 const WRITE_OVERHEAD_BYTES: usize = 100;
 
+/// A partition in a write.
+struct WrittenPartition {
+    live: Arc<LivePartition>,
+    /// The partition's sequence number that the write confirms if it succeeds.
+    sequence: u64,
+}
+
 struct FinishedWrite {
-    /// The partitions of the write, each with its sequence number.
-    partitions: Vec<(Arc<LivePartition>, u64)>,
+    partitions: Vec<WrittenPartition>,
     /// The coordinator's answer: a result for each partition, or one error for all.
     results: Result<Vec<Result<(), ResponseError>>, ResponseError>,
 }
@@ -42,7 +48,7 @@ pub(super) struct GroupTask {
     writes: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
     /// After a failed write, no other starts before this time.
     paused_until: Option<Instant>,
-    /// Since when writes fail, or when that was last logged.
+    /// When the current series of failed writes began, or when it was last logged. `None` while writes succeed.
     failing_since: Option<Instant>,
     /// When all states are checked next.
     next_check: Instant,
@@ -79,12 +85,7 @@ impl GroupTask {
         let mut timer = pin!(sleep_until(self.next_check));
 
         loop {
-            while self.paused_until.is_none() && self.writes.len() < SHARE_WRITES_IN_FLIGHT {
-                let has_started = self.start_write();
-                if !has_started {
-                    break;
-                }
-            }
+            self.start_due_writes();
             if self.writes.is_empty() {
                 let is_removed = group.remove_if_unused(self.broker.as_ref());
                 if is_removed {
@@ -117,6 +118,7 @@ impl GroupTask {
         next
     }
 
+    /// When to search for ended locks and delays: when the first one ends, but not too soon after the last search.
     fn next_expiry(&self) -> Option<Instant> {
         self.group.timeout().map(|at| at.max(self.earliest_expiry))
     }
@@ -141,6 +143,16 @@ impl GroupTask {
         }
     }
 
+    /// Starts writes until none is due or too many are in flight. Starts none during the pause after a failure.
+    fn start_due_writes(&mut self) {
+        while self.paused_until.is_none() && self.writes.len() < SHARE_WRITES_IN_FLIGHT {
+            let has_started = self.start_write();
+            if !has_started {
+                break;
+            }
+        }
+    }
+
     /// Starts one write with the next partitions that the group has scheduled, and removes those among them that are unused.
     /// Returns false if there was nothing to write.
     fn start_write(&mut self) -> bool {
@@ -153,7 +165,7 @@ impl GroupTask {
             match live.take_work(&self.broker) {
                 Some(write) => {
                     bytes += WRITE_OVERHEAD_BYTES + write.snapshot.as_ref().map_or(0, Snapshot::encoded_len);
-                    partitions.push((live, write.sequence));
+                    partitions.push(WrittenPartition { live, sequence: write.sequence });
                     writes.push(write);
                 }
                 None => self.group.remove_partition_if_unused(&live),
@@ -176,7 +188,7 @@ impl GroupTask {
     /// Passes the coordinator's answer on to each partition. A state that it has refused is outdated, and is closed.
     fn finish_write(&mut self, FinishedWrite { partitions, results }: FinishedWrite) {
         let mut failure = None;
-        for (index, (live, sequence)) in partitions.into_iter().enumerate() {
+        for (index, WrittenPartition { live, sequence }) in partitions.into_iter().enumerate() {
             let result = match &results {
                 Ok(results) => results[index],
                 Err(error) => Err(*error),

@@ -1,4 +1,4 @@
-//! The delivery state of one partition in one share group while it is in use, and who waits for it.
+//! The delivery state of one partition in one share group while it is in memory, and the sessions that wait for its records.
 //!
 //! The state is stored with the group's coordinator. A *check* asks the coordinator whether the stored state was reset or
 //! deleted. Each change and each check gets a sequence number. A write carries the whole state, so its success confirms
@@ -44,12 +44,12 @@ struct Inner {
 enum Phase {
     NotLoaded,
     Loaded(Loaded),
-    /// The log was closed, the stored state was changed by others, or the partition is unused. Sessions that still need
+    /// The log was closed, the coordinator has refused a write, or the partition is unused. Sessions that still need
     /// the partition have to subscribe to a new `LivePartition`.
     Closed,
 }
 
-/// The delivery state, and how far the coordinator has it. A write is due while `wanted` is above `sent`.
+/// The delivery state, and the progress of storing it with the coordinator.
 struct Loaded {
     state: SharePartition,
     /// The epoch that the coordinator gave with the load. It refuses writes with an outdated one.
@@ -119,7 +119,7 @@ impl Confirmation {
     }
 }
 
-/// What the partition has for a fetch.
+/// The answer to a fetch that asks the partition for records.
 pub(super) enum Supply {
     /// The offsets to read.
     Records(Range<Offset>),
@@ -146,7 +146,7 @@ impl Inner {
     /// Whether the group's task has a state or dead letters to write.
     fn has_work(&self) -> bool {
         let Phase::Loaded(loaded) = &self.phase else { return false };
-        loaded.wanted > loaded.sent || loaded.has_new_dead_letters()
+        loaded.is_write_due() || loaded.has_new_dead_letters()
     }
 
     /// Whether the partition can be dropped without losing a subscriber, an unstored change, a lock, a delay or a dead letter.
@@ -154,7 +154,7 @@ impl Inner {
         match &self.phase {
             Phase::NotLoaded => self.subscribers.is_empty(),
             Phase::Loaded(loaded) => {
-                self.subscribers.is_empty() && loaded.confirmed >= loaded.changed && loaded.state.is_idle()
+                self.subscribers.is_empty() && !loaded.has_unstored_change() && loaded.state.is_idle()
             }
             Phase::Closed => true,
         }
@@ -162,6 +162,27 @@ impl Inner {
 }
 
 impl Loaded {
+    /// Whether there is a change or check that no write has carried yet, or whose write has failed.
+    fn is_write_due(&self) -> bool {
+        self.wanted > self.sent
+    }
+
+    fn has_unstored_change(&self) -> bool {
+        self.changed > self.confirmed
+    }
+
+    /// Notes that the coordinator has confirmed all sequence numbers up to this one, and tells their waiters.
+    fn confirm_up_to(&mut self, sequence: u64) {
+        self.confirmed = self.confirmed.max(sequence);
+        // The failure of a later write may have set `sent` back below this number.
+        self.sent = self.sent.max(sequence);
+
+        for waiter in self.waiters.extract_if(.., |waiter| waiter.sequence <= sequence) {
+            let _ = waiter.sender.send(());
+        }
+        self.waiters.shrink_to_fit();
+    }
+
     /// Takes the next sequence number if the state has changed since the last call, which makes a write due.
     fn note_change(&mut self) {
         let has_changed = self.state.take_change();
@@ -253,12 +274,13 @@ impl LivePartition {
         }
     }
 
-    /// A confirmation of all changes and checks so far. `None` without a state.
+    /// Returns a confirmation of all changes and checks so far, or `None` if the state is not loaded, or closed.
     pub(super) fn confirmation(&self) -> Option<Confirmation> {
         let Phase::Loaded(loaded) = &mut self.inner.lock().phase else { return None };
         Some(loaded.confirmation())
     }
 
+    /// Calls `inspect` with the state, if that is loaded.
     pub(super) fn inspect(&self, inspect: impl FnOnce(&SharePartition)) {
         if let Phase::Loaded(loaded) = &self.inner.lock().phase {
             inspect(&loaded.state);
@@ -293,7 +315,7 @@ impl LivePartition {
         let mut inner = self.inner.lock();
         let Phase::Loaded(loaded) = &mut inner.phase else { return Supply::Closed };
 
-        // The bounds are read under the lock, so that records which arrive later find the waiter.
+        // The bounds are read under the lock. So records that arrive afterwards find the session marked as waiting, and wake it.
         let bounds = self.log.partition.bounds();
         loaded.state.advance_log_start(bounds.log_start);
         loaded.note_change();
@@ -361,7 +383,7 @@ impl LivePartition {
         self.wake_all();
     }
 
-    /// Returns whether the partition is closed now.
+    /// Closes the partition if it is unused. Returns whether it is closed now.
     pub(super) fn close_if_unused(&self) -> bool {
         let mut inner = self.inner.lock();
         let is_unused = inner.is_unused();
@@ -390,13 +412,13 @@ impl LivePartition {
             let task = tokio::spawn(essential("dead letters", self.clone().archive(broker.clone())));
             loaded.dead_letters = Some(AbortOnDropHandle::new(task));
         }
-        if loaded.wanted <= loaded.sent {
+        if !loaded.is_write_due() {
             return None;
         }
 
         loaded.sent = loaded.wanted;
         // Without a change, the write only checks the state epoch.
-        let snapshot = if loaded.changed > loaded.confirmed { Some(loaded.state.snapshot()) } else { None };
+        let snapshot = if loaded.has_unstored_change() { Some(loaded.state.snapshot()) } else { None };
         Some(ShareStateWrite {
             topic: self.id().topic,
             partition: self.id().index,
@@ -412,15 +434,8 @@ impl LivePartition {
         let Phase::Loaded(loaded) = &mut inner.phase else { return };
 
         match outcome {
-            WriteOutcome::Stored => {
-                loaded.confirmed = loaded.confirmed.max(sequence);
-                loaded.sent = loaded.sent.max(sequence);
-                for waiter in loaded.waiters.extract_if(.., |waiter| waiter.sequence <= sequence) {
-                    let _ = waiter.sender.send(());
-                }
-                loaded.waiters.shrink_to_fit();
-            }
-            // The latest write has failed, so the state has to be sent again.
+            WriteOutcome::Stored => loaded.confirm_up_to(sequence),
+            // The latest write has failed. Setting `sent` back makes another one due.
             WriteOutcome::Failed if sequence == loaded.sent => loaded.sent = loaded.confirmed,
             // Another write has taken the place of this one.
             WriteOutcome::Failed => {}
@@ -448,6 +463,7 @@ impl LivePartition {
             }
         });
 
+        // This task is done, so another one may start for the dead letters that have become due in the meantime.
         let mut inner = self.inner.lock();
         if let Phase::Loaded(loaded) = &mut inner.phase {
             loaded.dead_letters = None;

@@ -1,4 +1,4 @@
-//! Passes the numbers of the live states to the metrics.
+//! Reports the counters and gauges of the delivery states to the broker's metrics.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use super::live::LivePartition;
 use crate::state::{Counters, DeliveryConfig, Gauges, SharePartition};
 
 impl ShareLeader {
-    /// Reports the open records at each scrape from now on.
+    /// From now on, each scrape of the metrics reports the open records: those that were delivered and are not finished.
     pub fn report_to(self: &Arc<Self>, metrics: &Metrics) {
-        let service = Arc::downgrade(self);
+        let weak_leader = Arc::downgrade(self);
         metrics.observe_shares(move |report| {
-            let Some(service) = service.upgrade() else { return };
+            let Some(leader) = weak_leader.upgrade() else { return };
             let now = Instant::now().into_std();
-            service.visit(|group, topic, _, state| {
+            leader.visit(|group, topic, _, state| {
                 let Gauges { in_flight, delayed, awaiting_dead_letter, oldest_open } = state.gauges();
                 let oldest = oldest_open.map(|since| now.saturating_duration_since(since)).unwrap_or_default();
                 report(group, topic, OpenRecords { in_flight, delayed, awaiting_dead_letter, oldest });
@@ -27,7 +27,7 @@ impl ShareLeader {
 }
 
 impl LivePartition {
-    /// Counts what has happened to the state since the last call, and warns of discarded records.
+    /// Moves the state's counters into the metrics, and warns of discarded records.
     pub(super) fn count(&self, state: &mut SharePartition, config: &DeliveryConfig) {
         let group = &*self.group.name;
         let topic = self.log.topic.name.as_str();

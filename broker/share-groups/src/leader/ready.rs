@@ -31,14 +31,16 @@ impl ReadyQueue {
     pub(super) fn push(&self, id: PartitionId) -> bool {
         let mut state = self.state.lock();
         state.ready.insert(id);
-        let was_parked = std::mem::take(&mut state.is_parked);
+        let was_parked = state.is_parked;
         if was_parked {
+            state.is_parked = false;
             state.woken_for = Some(id);
             self.notify.notify_one();
         }
         was_parked
     }
 
+    /// Removes and returns all ready partitions.
     pub(super) fn take(&self) -> IndexSet<PartitionId> {
         std::mem::take(&mut self.state.lock().ready)
     }
@@ -57,15 +59,20 @@ impl ReadyQueue {
         state.woken_for.take()
     }
 
-    /// Puts partitions back at the end of a fetch. Those that were served come last, so that all get their turn.
-    pub(super) fn restore(&self, mut unserved: IndexSet<PartitionId>, served: &IndexSet<PartitionId>) {
+    /// Puts partitions back at the end of a fetch. So that all get their turn, the unserved ones come first, then those that have
+    /// become ready during the fetch, and last those whose records are in the response.
+    pub(super) fn restore(&self, unserved: IndexSet<PartitionId>, served: &IndexSet<PartitionId>) {
         let mut state = self.state.lock();
-        unserved.extend(state.ready.iter().copied());
-        unserved.retain(|id| !served.contains(id));
-        unserved.extend(served);
-        if unserved.is_empty() {
-            unserved.shrink_to_fit();
+        let mut new_queue = unserved;
+        new_queue.extend(state.ready.iter().copied());
+
+        // Inserting does not move a partition that the set already has, so the served ones are removed first.
+        new_queue.retain(|id| !served.contains(id));
+        new_queue.extend(served);
+
+        if new_queue.is_empty() {
+            new_queue.shrink_to_fit();
         }
-        state.ready = unserved;
+        state.ready = new_queue;
     }
 }

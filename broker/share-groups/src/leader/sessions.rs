@@ -39,22 +39,23 @@ pub struct SessionKey {
 
 impl SessionKey {
     pub fn new(principal: &Principal, group: Option<&str>, member: Option<&str>) -> Result<Self, ShareError> {
-        let invalid = |field, limit, unit| {
-            ShareError::new(ResponseError::InvalidRequest, format!("the {field} must have 1 to {limit} {unit}"))
-        };
         let group = group.unwrap_or_default();
         if !(1..=MAX_NAME_BYTES).contains(&group.len()) {
-            return Err(invalid("group id", MAX_NAME_BYTES, "bytes"));
+            return Err(invalid_length("group id", MAX_NAME_BYTES, "bytes"));
         }
         let member = member.unwrap_or_default();
         if !(1..=MAX_SHARE_MEMBER_ID_CHARS).contains(&member.chars().count()) {
-            return Err(invalid("member id", MAX_SHARE_MEMBER_ID_CHARS, "characters"));
+            return Err(invalid_length("member id", MAX_SHARE_MEMBER_ID_CHARS, "characters"));
         }
 
         // The length keeps the text unambiguous, because a member id may contain spaces.
         let holder = format!("{} {member} {}", member.len(), principal.as_str());
         Ok(Self { group: group.into(), holder: holder.into(), principal: principal.shared() })
     }
+}
+
+fn invalid_length(field: &str, limit: usize, unit: &str) -> ShareError {
+    ShareError::new(ResponseError::InvalidRequest, format!("the {field} must have 1 to {limit} {unit}"))
 }
 
 #[derive(Default)]
@@ -104,7 +105,7 @@ impl SessionTable {
     }
 }
 
-/// What a ShareFetch says about the partitions of its session.
+/// The partitions that a ShareFetch adds to its session, and those that it removes.
 #[derive(Default)]
 pub struct SessionChange {
     pub added: Vec<PartitionId>,

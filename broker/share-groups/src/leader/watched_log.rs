@@ -4,12 +4,13 @@
 //! records arrive, and closes them when the partition fails, is closed, or gets another leader epoch. It also ends when no reader
 //! is left.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use lockgate_catalog::Topic;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::tasks::essential;
-use lockgate_log::store::{DurableEnd, Offset};
+use lockgate_log::store::{DurableEnd, Offset, PartitionId};
 use lockgate_log::{LogError, Partition};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -21,13 +22,6 @@ use crate::limits::SHARE_LOG_CHECK_INTERVAL;
 
 /// With this epoch, `check_epoch` checks only that the partition is open.
 const ANY_LEADER_EPOCH: i32 = -1;
-
-/// When a log is removed from the broker's table.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Unregister {
-    Always,
-    WithoutReaders,
-}
 
 /// A partition in one leader epoch.
 pub(super) struct WatchedLog {
@@ -58,6 +52,7 @@ impl WatchedLog {
             Some(log) if Arc::ptr_eq(&log.partition, &new_log.partition) && log.leader_epoch == leader_epoch => {
                 log.clone()
             }
+            // The partition is not watched yet, or it has been reopened or has a new leader epoch.
             _ => {
                 let log = Arc::new(new_log);
                 logs.insert(log.partition.id(), log.clone());
@@ -83,6 +78,7 @@ impl WatchedLog {
         if self.partition.leader_epoch() == self.leader_epoch { Ok(()) } else { Err(LogError::NotLeader) }
     }
 
+    /// The log's task. `changes` reports new records, and a failure of the partition.
     async fn run(self: Arc<Self>, broker: Arc<dyn Broker>, mut changes: watch::Receiver<DurableEnd>) {
         let mut checks = interval_at(Instant::now() + SHARE_LOG_CHECK_INTERVAL, SHARE_LOG_CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -97,53 +93,59 @@ impl WatchedLog {
                     self.for_each_reader(|live| live.wake_next());
                 }
                 _ = checks.tick() => {
-                    let is_unregistered = self.unregister_if(broker.as_ref(), Unregister::WithoutReaders);
+                    let is_unregistered = self.unregister_if_unused(broker.as_ref());
                     if is_unregistered {
                         return;
                     }
-                    self.check_lease_and_log_start(broker.as_ref(), &mut log_start);
+                    self.wake_readers_if_lease_is_lost(broker.as_ref());
+                    log_start = self.pass_on_log_start(log_start);
                 }
             }
         }
 
-        self.unregister_if(broker.as_ref(), Unregister::Always);
+        self.unregister(&mut broker.leader().logs.lock());
         self.for_each_reader(|live| live.close());
     }
 
-    /// Tells the readers if the lease is lost, or if the log start offset is no longer `known_start`, which is then updated.
-    fn check_lease_and_log_start(&self, broker: &dyn Broker, known_start: &mut Offset) {
-        // Without the lease, all fetches are woken to report the error. The readers are not closed, so that members
-        // still hold their records if the lease is renewed.
+    /// Without the lease, all fetches are woken to report the error. The readers are not closed, so that members
+    /// still hold their records if the lease is renewed.
+    fn wake_readers_if_lease_is_lost(&self, broker: &dyn Broker) {
         if self.check(broker, &ConfirmedLeases::NONE).is_err() {
             self.for_each_reader(|live| live.wake_all());
         }
+    }
 
+    /// Tells the readers the log start offset, if it is no longer `previous_start`. Returns the current one.
+    fn pass_on_log_start(&self, previous_start: Offset) -> Offset {
         let log_start = self.partition.bounds().log_start;
-        if log_start != *known_start {
-            *known_start = log_start;
+        if log_start != previous_start {
             self.for_each_reader(|live| {
                 live.change(|state, _| state.advance_log_start(log_start));
             });
         }
+        log_start
     }
 
-    /// Forgets the readers that were dropped, and removes the log from the broker's table if `condition` holds. Returns whether it holds.
-    /// A removed log gets no new readers.
-    fn unregister_if(self: &Arc<Self>, broker: &dyn Broker, condition: Unregister) -> bool {
-        let id = self.partition.id();
+    /// Forgets the readers that were dropped. If none is left, unregisters the log and returns true.
+    fn unregister_if_unused(self: &Arc<Self>, broker: &dyn Broker) -> bool {
         let mut logs = broker.leader().logs.lock();
         let mut readers = self.readers.lock();
         readers.retain(|live| live.strong_count() > 0);
-
-        if condition == Unregister::WithoutReaders && !readers.is_empty() {
+        if !readers.is_empty() {
             return false;
         }
 
+        self.unregister(&mut logs);
+        true
+    }
+
+    /// Removes the log from the broker's table, so that it gets no new readers.
+    fn unregister(self: &Arc<Self>, logs: &mut HashMap<PartitionId, Arc<Self>>) {
+        let id = self.partition.id();
         // The log of a later leader epoch may have replaced this one in the table.
         if logs.get(&id).is_some_and(|log| Arc::ptr_eq(log, self)) {
             logs.remove(&id);
         }
-        true
     }
 
     fn for_each_reader(&self, visit: impl Fn(&Arc<LivePartition>)) {

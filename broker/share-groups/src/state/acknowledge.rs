@@ -77,10 +77,15 @@ impl SharePartition {
         now: Instant,
     ) -> Result<(), AcknowledgeError> {
         check_form(acknowledgements)?;
+
+        let start_offset = self.window.start();
         let mut changes = Vec::new();
-        for acknowledgement in acknowledgements.iter().filter(|each| each.last_offset >= self.window.start()) {
+        for acknowledgement in acknowledgements {
+            if acknowledgement.last_offset < start_offset {
+                continue;
+            }
             self.check_holder(member, acknowledgement)?;
-            changes.extend(runs(acknowledgement).filter(|(offsets, _)| offsets.end > self.window.start()));
+            changes.extend(runs(acknowledgement).filter(|(offsets, _)| offsets.end > start_offset));
         }
         if !config.renewal && changes.iter().any(|(_, kind)| *kind == AcknowledgeType::Renew) {
             return Err(AcknowledgeError::RenewalDisabled);
@@ -106,7 +111,10 @@ impl SharePartition {
         });
 
         // Locks are not stored, so a renewal does not change the snapshot.
-        self.is_changed |= changes.iter().any(|(_, kind)| *kind != AcknowledgeType::Renew);
+        let has_only_renewals = changes.iter().all(|(_, kind)| *kind == AcknowledgeType::Renew);
+        if !has_only_renewals {
+            self.is_changed = true;
+        }
         Ok(())
     }
 
@@ -129,7 +137,7 @@ impl SharePartition {
     }
 }
 
-/// Checks what does not depend on the state: the order of the offsets, and the number and values of the types.
+/// Makes the checks that do not depend on the state: the order of the offsets, and the number and values of the types.
 fn check_form(acknowledgements: &[Acknowledgement<'_>]) -> Result<(), AcknowledgeError> {
     // Starting at -1 also refuses negative offsets.
     let mut previous_last_offset = -1;
@@ -137,7 +145,7 @@ fn check_form(acknowledgements: &[Acknowledgement<'_>]) -> Result<(), Acknowledg
         if first_offset <= previous_last_offset || last_offset < first_offset {
             return Err(AcknowledgeError::Order(first_offset));
         }
-        // Subtracting 1 from the count avoids an overflow when adding 1 to the client's offsets.
+        // The number of offsets is `last_offset - first_offset + 1`. That could overflow, so the 1 is moved to the other side.
         let has_type_for_each_offset = types.len() as i64 - 1 == last_offset - first_offset;
         if types.len() != 1 && !has_type_for_each_offset {
             return Err(AcknowledgeError::TypeCount(first_offset));
@@ -152,11 +160,17 @@ fn check_form(acknowledgements: &[Acknowledgement<'_>]) -> Result<(), Acknowledg
 
 /// Splits an acknowledgement that has been checked into runs of neighboring offsets with the same type.
 fn runs(acknowledgement: &Acknowledgement<'_>) -> impl Iterator<Item = (Range<i64>, AcknowledgeType)> {
-    let Acknowledgement { first_offset: mut start, last_offset, types } = *acknowledgement;
-    types.chunk_by(|a, b| a == b).filter_map(move |run| {
-        let end = if types.len() == 1 { last_offset + 1 } else { start + run.len() as i64 };
-        let offsets = start..end;
-        start = end;
-        Some((offsets, AcknowledgeType::from_id(run[0])?))
+    let Acknowledgement { first_offset, last_offset, types } = *acknowledgement;
+    let has_one_type_for_all = types.len() == 1;
+
+    let mut run_start = first_offset;
+    types.chunk_by(|a, b| a == b).filter_map(move |equal_types| {
+        let run_end = if has_one_type_for_all { last_offset + 1 } else { run_start + equal_types.len() as i64 };
+        let offsets = run_start..run_end;
+        run_start = run_end;
+
+        // `check_form` has refused unknown types, so no run is dropped here.
+        let kind = AcknowledgeType::from_id(equal_types[0])?;
+        Some((offsets, kind))
     })
 }

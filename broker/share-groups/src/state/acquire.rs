@@ -45,7 +45,7 @@ pub struct Batch {
     pub deliverable: bool,
 }
 
-/// What a read of the log has found. Offsets in `offsets` that are in no batch have no record.
+/// The result of a read of the log. Offsets in `offsets` that are in no batch have no record.
 #[derive(Clone, Debug)]
 pub struct LogRead<'a> {
     /// The offsets from the one that was asked for to the one at which the next read would begin.
@@ -101,8 +101,8 @@ impl SharePartition {
         // The steps are valid whether the walk has reached the end of the read or has stopped at a limit.
         let _ = selection.select(&self.window, read);
         let steps = selection.steps;
-        let Some(last) = steps.last() else { return Vec::new() };
-        self.window.extend_to(last.offsets.end);
+        let Some(last_step) = steps.last() else { return Vec::new() };
+        self.window.extend_to(last_step.offsets.end);
 
         let mut acquired_ranges = Vec::new();
         let mut changes = Vec::with_capacity(steps.len());
@@ -163,6 +163,7 @@ fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
         return Some(1);
     }
 
+    // The size of the first delivery is halved once at the threshold, and once more for each further failure.
     let halvings = (failed_deliveries - threshold + 1) as u32;
     let size = len(&first_delivery.offsets).checked_shr(halvings).unwrap_or(0);
     Some(size.max(1))
@@ -186,11 +187,21 @@ struct PlannedStep {
     step: Step,
 }
 
-/// What a range of the log has for consumers.
+/// Whether a range of the log has records for consumers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Content {
     Records,
     Nothing,
+}
+
+/// Available records that lie in one batch and in one span. They are delivered as far as the limits allow.
+struct AvailableRecords<'a> {
+    offsets: Range<i64>,
+    delivery: &'a Delivery,
+    /// Whether the records are after the window, so that the lock limit applies to them.
+    is_new: bool,
+    /// Whether the plan already delivers other records of the same batch.
+    is_batch_begun: bool,
 }
 
 /// The steps of one acquisition, chosen before any of them is applied.
@@ -242,18 +253,23 @@ impl Selection<'_> {
         let new_span = Span { offsets: window.end()..i64::MAX, delivery: Delivery::NEW };
         let spans = window.spans_from(offsets.start).iter().chain([&new_span]);
         for span in spans.take_while(|span| span.offsets.start < offsets.end) {
-            let part = span.offsets.start.max(offsets.start)..span.offsets.end.min(offsets.end);
+            let overlap = span.offsets.start.max(offsets.start)..span.offsets.end.min(offsets.end);
             match span.delivery.state {
                 State::Available if content == Content::Records => {
-                    let is_new = part.start >= window.end();
+                    let is_new = overlap.start >= window.end();
                     let is_batch_begun = self.taken > records_before_batch;
-                    self.deliver(part, &span.delivery, is_new, is_batch_begun)?;
+                    self.deliver(&AvailableRecords {
+                        offsets: overlap,
+                        delivery: &span.delivery,
+                        is_new,
+                        is_batch_begun,
+                    })?;
                 }
                 State::Available => {
-                    self.pass(&part);
-                    self.push(part, Step::Skip);
+                    self.pass(&overlap);
+                    self.push(overlap, Step::Skip);
                 }
-                State::Finished => self.pass(&part),
+                State::Finished => self.pass(&overlap),
                 State::Acquired { .. } | State::Delayed { .. } | State::AwaitingDeadLetter(_) => {}
             }
         }
@@ -267,51 +283,51 @@ impl Selection<'_> {
         }
     }
 
-    /// Plans to deliver as much of `part` as the limits allow, and breaks unless that is all of it.
-    /// `is_batch_begun` says that the plan has records of the same batch already.
-    fn deliver(
-        &mut self,
-        part: Range<i64>,
-        delivery: &Delivery,
-        is_new: bool,
-        is_batch_begun: bool,
-    ) -> ControlFlow<()> {
+    /// Plans to deliver as many of the records as the limits allow. Breaks unless that is all of them.
+    fn deliver(&mut self, records: &AvailableRecords<'_>) -> ControlFlow<()> {
+        let AvailableRecords { offsets, delivery, .. } = records;
         let step = Step::Deliver { earlier: delivery.count, first: delivery.first.clone() };
         let piece = piece_size(delivery, self.config);
+        let involves_piece = piece.is_some() || self.piece.is_some();
         if self.taken == 0 {
             // The first records decide whether this acquisition is a piece.
             self.piece = piece;
-        } else if piece.is_some() || self.piece.is_some() {
+        } else if involves_piece && self.differs_from_last_delivery(&step) {
             // A piece has only records with the same delivery count and the same first delivery.
-            let previous_delivery = self.steps.iter().rev().find(|planned| planned.step != Step::Skip);
-            if previous_delivery.is_some_and(|previous| previous.step != step) {
-                return ControlFlow::Break(());
-            }
+            return ControlFlow::Break(());
         }
 
-        let count = self.room_at(part.start, is_new, is_batch_begun).min(len(&part));
-        if count > 0 {
-            self.taken += count;
-            self.push(part.start..part.start + count, step);
+        let record_count = self.room_at(records).min(len(offsets));
+        if record_count > 0 {
+            self.taken += record_count;
+            self.push(offsets.start..offsets.start + record_count, step);
         }
-        if count == len(&part) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if record_count == len(offsets) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 
-    /// How many more records the limits allow from `offset` on. `is_new` says that they were never delivered.
-    /// The result is negative if a limit is exceeded already.
-    fn room_at(&self, offset: i64, is_new: bool, is_batch_begun: bool) -> i64 {
-        let records_left = i64::from(self.request.max_records) - self.taken;
-        let mut room =
-            if records_left > 0 || is_batch_begun { self.with_overshoot(records_left) } else { records_left };
+    /// Whether the last step that delivers records differs from `step`.
+    fn differs_from_last_delivery(&self, step: &Step) -> bool {
+        let last_delivery = self.steps.iter().rev().find(|planned| planned.step != Step::Skip);
+        last_delivery.is_some_and(|planned| planned.step != *step)
+    }
 
-        if is_new {
-            let free_locks = lock_limit(self.start, self.config) - offset;
+    /// How many more records the three limits allow, from the first of `records` on.
+    /// The result is negative if a limit is exceeded already.
+    fn room_at(&self, records: &AvailableRecords<'_>) -> i64 {
+        // Once `max_records` is reached, a batch that is begun may be completed, but no further batch may begin.
+        let records_left = i64::from(self.request.max_records) - self.taken;
+        let may_overshoot = records_left > 0 || records.is_batch_begun;
+        let mut room = if may_overshoot { self.with_overshoot(records_left) } else { records_left };
+
+        if records.is_new {
+            let free_locks = lock_limit(self.start, self.config) - records.offsets.start;
             // New records need a free lock even if their batch is begun.
             let lock_room = if free_locks > 0 { self.with_overshoot(free_locks) } else { free_locks };
             room = room.min(lock_room);
         }
-        if let Some(piece) = self.piece {
-            room = room.min(piece - self.taken);
+
+        if let Some(piece_size) = self.piece {
+            room = room.min(piece_size - self.taken);
         }
         room
     }
@@ -329,12 +345,15 @@ impl Selection<'_> {
     fn push(&mut self, offsets: Range<i64>, step: Step) {
         let has_size_limit =
             self.request.mode == AcquireMode::BatchOptimized && matches!(step, Step::Deliver { earlier: 0, .. });
-        let max_len = if has_size_limit { i64::from(self.request.batch_size) } else { i64::MAX };
-        match self.steps.last_mut() {
-            Some(last) if last.offsets.end == offsets.start && last.step == step && len(&last.offsets) < max_len => {
+
+        if let Some(last) = self.steps.last_mut() {
+            let continues_last = last.offsets.end == offsets.start && last.step == step;
+            let is_last_full = has_size_limit && len(&last.offsets) >= i64::from(self.request.batch_size);
+            if continues_last && !is_last_full {
                 last.offsets.end = offsets.end;
+                return;
             }
-            _ => self.steps.push(PlannedStep { offsets, step }),
         }
+        self.steps.push(PlannedStep { offsets, step });
     }
 }

@@ -1,8 +1,8 @@
 //! [`SharePartition`]: loading and storing, locks that end without an acknowledgement, dead letters, and counters.
 //!
 //! The state is a *window*: the offsets from the start offset to the last delivered one, kept as *spans* of neighbors in the same
-//! state. A *finished* record is never delivered again. A *released* record is, after a *delay* if the group has a backoff, unless
-//! it has reached the delivery limit. The [parent module](super) has a diagram of the states.
+//! state. A *finished* record is never delivered again. A *released* record is delivered again, unless it has reached the delivery
+//! limit. If the group has a backoff, it first waits for a *delay*. The [parent module](super) has a diagram of the states.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -67,7 +67,7 @@ pub struct SharePartition {
     pub(crate) window: Window,
     /// Whether the snapshot may have changed since the last [`Self::take_change`].
     pub(crate) is_changed: bool,
-    /// The counters are boxed, because idle partitions have none.
+    /// `None` stands for all zeros. The counters are boxed, so that idle partitions need no memory for them.
     pub(crate) counters: Option<Box<Counters>>,
 }
 
@@ -90,7 +90,8 @@ impl SharePartition {
         partition
     }
 
-    /// The state to store. As in Kafka, a delivery that has not ended is not counted in it.
+    /// The state to store. Locks are not stored, so an acquired record is stored as available. As in Kafka, its delivery count
+    /// then leaves out the delivery that is in progress.
     pub fn snapshot(&self) -> Snapshot {
         let ranges = self.window.spans().iter().map(|Span { offsets, delivery }| {
             let (state, delivery_count) = match delivery.state {
@@ -133,7 +134,8 @@ impl SharePartition {
     pub fn next_timeout(&self, config: &DeliveryConfig) -> Option<Instant> {
         let timeouts = self.window.spans().iter().filter_map(|span| match span.delivery.state {
             State::Acquired { until, .. } => Some(until),
-            _ => delay_end(&span.delivery, config),
+            State::Delayed { .. } => delay_end(&span.delivery, config),
+            State::Available | State::AwaitingDeadLetter(_) | State::Finished => None,
         });
         timeouts.min()
     }

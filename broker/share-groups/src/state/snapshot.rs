@@ -9,7 +9,9 @@ use bytes::{Buf, BufMut, TryGetError};
 use thiserror::Error;
 
 const VERSION: u8 = 0;
+/// The encoded version, start offset and number of ranges.
 const HEADER_LEN: usize = 1 + 8 + 4;
+/// The encoded length, state and delivery count of one range.
 const RANGE_LEN: usize = 8 + 1 + 2;
 
 /// Why a record gets a dead letter.
@@ -73,7 +75,8 @@ impl From<TryGetError> for SnapshotError {
     }
 }
 
-/// What survives a failover: the start offset, and the states and delivery counts of the offsets after it.
+/// The part of a delivery state that survives a failover: the start offset, and the states and delivery counts of the offsets
+/// after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     start_offset: i64,
@@ -87,9 +90,9 @@ impl Snapshot {
     }
 
     /// Joins equal neighbors, and leaves out the offsets at the end that were never delivered.
-    pub(crate) fn new(start_offset: i64, all: impl Iterator<Item = StoredRange>) -> Self {
+    pub(crate) fn new(start_offset: i64, unjoined_ranges: impl Iterator<Item = StoredRange>) -> Self {
         let mut ranges: Vec<StoredRange> = Vec::new();
-        for range in all {
+        for range in unjoined_ranges {
             match ranges.last_mut() {
                 Some(last) if last.state == range.state && last.delivery_count == range.delivery_count => {
                     last.offsets.end = range.offsets.end;

@@ -31,7 +31,7 @@ pub(crate) struct FirstDelivery {
     pub at: Instant,
 }
 
-/// What all offsets of a span have in common.
+/// The state and the delivery history that all offsets of a span have in common.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Delivery {
     pub state: State,
@@ -134,7 +134,7 @@ impl Window {
 
     /// Calls `apply` for each part of a span that a change covers. A change is a range of offsets, and a value for `apply`.
     ///
-    /// The changes are in ascending order and do not overlap; what they cover outside the window is ignored. All are applied in
+    /// The changes are in ascending order and do not overlap; their offsets outside the window are ignored. All are applied in
     /// one pass over the spans, because a request can have a change for each offset.
     pub(crate) fn change<T>(&mut self, changes: &[(Range<i64>, T)], mut apply: impl FnMut(&mut Span, &T)) {
         let mut changes = changes.iter().peekable();

@@ -20,6 +20,7 @@ use crate::group::consumer::metadata_hash;
 use crate::group::limits::{MAX_GROUP_BYTES, MAX_NAME_BYTES, MAX_SHARE_MEMBER_ID_CHARS};
 use crate::group::modern::{Assignment, GroupEpoch, unknown_member};
 
+// The member epochs with which a heartbeat asks to join or to leave the group.
 pub(super) const JOIN_EPOCH: i32 = 0;
 pub(super) const LEAVE_EPOCH: i32 = -1;
 
@@ -41,9 +42,9 @@ impl ShareHeartbeatRequest {
         self.epoch == JOIN_EPOCH
     }
 
-    /// Checks the request without the group.
+    /// Makes the checks that do not depend on the group's state.
     pub fn check(&self) -> Result<(), GroupError> {
-        let mut names = [&self.group, &self.client_id, &self.client_host].into_iter().chain(&self.rack);
+        let mut identifiers = [&self.group, &self.client_id, &self.client_host].into_iter().chain(&self.rack);
         let message = if !(1..=MAX_SHARE_MEMBER_ID_CHARS).contains(&self.member.chars().count()) {
             "Invalid member id in the request."
         } else if self.group.is_empty() {
@@ -54,7 +55,7 @@ impl ShareHeartbeatRequest {
             "SubscribedTopicNames must be set in first request."
         } else if self.epoch < LEAVE_EPOCH {
             "MemberEpoch is invalid."
-        } else if names.any(|name| name.len() > MAX_NAME_BYTES) {
+        } else if identifiers.any(|identifier| identifier.len() > MAX_NAME_BYTES) {
             "A name is too long."
         } else {
             return Ok(());
@@ -62,6 +63,7 @@ impl ShareHeartbeatRequest {
         Err(GroupError::new(ResponseError::InvalidRequest, message))
     }
 
+    /// Returns the member's metadata after this heartbeat. Values that the heartbeat omits stay as they were.
     fn updated_metadata(&self, before: &MemberMetadata) -> MemberMetadata {
         MemberMetadata {
             rack: self.rack.clone().or_else(|| before.rack.clone()),
@@ -75,10 +77,12 @@ impl ShareHeartbeatRequest {
     }
 }
 
-/// A member as the next assignment sees it.
+/// A member as the input of the next target assignment.
 struct Subscriber<'a> {
     id: &'a Arc<str>,
+    /// The names of the subscribed topics.
     names: &'a BTreeSet<Arc<str>>,
+    /// The member's partitions in the target assignment so far.
     target: &'a Assignment,
 }
 
@@ -102,18 +106,22 @@ impl ShareGroup {
         let existing_member = self.check_member(request, max_size)?;
         let member = existing_member.unwrap_or(&new_member);
         let metadata = request.updated_metadata(&member.metadata);
-        if self.member_bytes - member.metadata.bytes() + metadata.bytes() > MAX_GROUP_BYTES {
+
+        let new_member_bytes = self.member_bytes - member.metadata.bytes() + metadata.bytes();
+        if new_member_bytes > MAX_GROUP_BYTES {
             let message = format!("The subscriptions of the share group exceed {MAX_GROUP_BYTES} bytes.");
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
         }
 
-        let has_new_names = metadata.names != member.metadata.names;
-        let may_be_outdated =
-            has_new_names || self.checked_image_version != Some(image.version) || self.epoch.epoch > self.target_epoch;
+        let subscription_changed = metadata.names != member.metadata.names;
+        let catalog_changed = self.checked_image_version != Some(image.version);
+        let target_is_behind = self.target_epoch < self.epoch.epoch;
+        let target_may_be_outdated = subscription_changed || catalog_changed || target_is_behind;
+
         let mut records = Vec::new();
-        let PlannedTarget { epoch, new_partitions } = if may_be_outdated {
+        let PlannedTarget { epoch, new_partitions } = if target_may_be_outdated {
             let sender = Subscriber { id, names: &metadata.names, target: &member.target };
-            self.plan_target(sender, has_new_names, image, &mut records)
+            self.plan_target(sender, subscription_changed, image, &mut records)
         } else {
             PlannedTarget { epoch: self.target_epoch, new_partitions: None }
         };
@@ -124,7 +132,8 @@ impl ShareGroup {
             records.push(ShareRecord::Current(Arc::clone(id), Some(current)));
         }
         if metadata != member.metadata {
-            // This record comes last: if a crash cuts the records off, the next heartbeat changes the subscription again.
+            // This record comes last. If a crash loses the end of these records, the member still has its old subscription,
+            // so the next heartbeat that sends the new one plans the whole change again.
             records.push(ShareRecord::Member(Arc::clone(id), Some(metadata)));
         }
         Ok(records)
@@ -134,19 +143,19 @@ impl ShareGroup {
     fn plan_target(
         &self,
         sender: Subscriber<'_>,
-        has_new_names: bool,
+        subscription_changed: bool,
         image: &CatalogImage,
         records: &mut Vec<ShareRecord>,
     ) -> PlannedTarget {
         // The group does not have the sender's new subscription yet, so it is inserted here, in the order of member ids.
         let mut subscribers = self.subscribers(|other| other != sender.id);
-        let position = subscribers.partition_point(|other| other.id < sender.id);
-        subscribers.insert(position, sender);
+        let sender_index = subscribers.partition_point(|other| other.id < sender.id);
+        subscribers.insert(sender_index, sender);
         let topics = existing_topics(&subscribers, image);
 
         let metadata_hash = metadata_hash(&topics);
         let mut epoch = self.epoch.epoch;
-        if has_new_names || metadata_hash != self.epoch.metadata_hash {
+        if subscription_changed || metadata_hash != self.epoch.metadata_hash {
             epoch += 1;
             records.push(ShareRecord::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
         }
@@ -162,10 +171,10 @@ impl ShareGroup {
             }
         }
         records.push(ShareRecord::TargetEpoch(Some(epoch)));
-        PlannedTarget { epoch, new_partitions: Some(targets.swap_remove(position)) }
+        PlannedTarget { epoch, new_partitions: Some(targets.swap_remove(sender_index)) }
     }
 
-    /// Returns the member; `None` if it is new. The previous epoch is accepted: the last response may have been lost.
+    /// Checks the epoch of a known member, or that a new member may join. Returns the member, or `None` if it is new.
     fn check_member(
         &self,
         request: &ShareHeartbeatRequest,
@@ -179,23 +188,12 @@ impl ShareGroup {
             return if request.is_joining() { Ok(None) } else { Err(unknown_member(&request.member, &request.group)) };
         };
 
-        let sent = request.epoch;
-        let MemberAssignment { epoch, previous_epoch, .. } = &member.current;
-        if [JOIN_EPOCH, *epoch, *previous_epoch].contains(&sent) {
-            return Ok(Some(member));
+        // The previous epoch is accepted too, because the last response may have been lost.
+        let accepted_epochs = [JOIN_EPOCH, member.current.epoch, member.current.previous_epoch];
+        if !accepted_epochs.contains(&request.epoch) {
+            return Err(fenced_epoch_error(request.epoch, &member.current));
         }
-
-        let mut comparison = "greater";
-        let mut previous = String::new();
-        if sent < *epoch {
-            comparison = "smaller";
-            previous = format!(", and it does not match the previous member epoch ({previous_epoch})");
-        }
-        let message = format!(
-            "The share group member has a {comparison} member epoch ({sent}) than the one known by the group coordinator \
-             ({epoch}){previous}. The member must abandon all its partitions and rejoin."
-        );
-        Err(GroupError::new(ResponseError::FencedMemberEpoch, message))
+        Ok(Some(member))
     }
 
     /// The records that remove members. The next heartbeat assigns their partitions.
@@ -211,11 +209,13 @@ impl ShareGroup {
             records.push(ShareRecord::Member(Arc::clone(id), None));
         }
         if staying.is_empty() {
+            // No heartbeat will compute a target for an empty group, so its empty target counts as up to date.
             records.push(ShareRecord::TargetEpoch(Some(epoch)));
         }
         records
     }
 
+    /// Returns the members whose ids `keep` accepts, in the order of their ids.
     fn subscribers(&self, keep: impl Fn(&Arc<str>) -> bool) -> Vec<Subscriber<'_>> {
         self.members
             .iter()
@@ -239,12 +239,30 @@ impl ShareGroup {
     }
 }
 
-/// The subscribed topics, in the order of their names.
+/// Kafka's error for a heartbeat whose epoch is neither the member's current nor its previous one.
+fn fenced_epoch_error(sent_epoch: i32, current: &MemberAssignment) -> GroupError {
+    let MemberAssignment { epoch, previous_epoch, .. } = current;
+    let mut comparison = "greater";
+    let mut remark = String::new();
+    if sent_epoch < *epoch {
+        comparison = "smaller";
+        remark = format!(", and it does not match the previous member epoch ({previous_epoch})");
+    }
+
+    let message = format!(
+        "The share group member has a {comparison} member epoch ({sent_epoch}) than the one known by the group coordinator \
+         ({epoch}){remark}. The member must abandon all its partitions and rejoin."
+    );
+    GroupError::new(ResponseError::FencedMemberEpoch, message)
+}
+
+/// The subscribed topics that exist, in the order of their names.
 fn existing_topics<'a>(subscribers: &[Subscriber], image: &'a CatalogImage) -> Vec<&'a Topic> {
     let names: BTreeSet<_> = subscribers.iter().flat_map(|subscriber| subscriber.names).collect();
     names.into_iter().filter_map(|name| image.topic(name).map(Arc::as_ref)).collect()
 }
 
+/// Runs the assignor. Returns the new target of each subscriber, in the order of `subscribers`.
 fn assign(subscribers: &[Subscriber], topics: &[&Topic]) -> Vec<Assignment> {
     let ids: BTreeMap<_, _> = topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
     let members: Vec<_> = subscribers
@@ -254,6 +272,6 @@ fn assign(subscribers: &[Subscriber], topics: &[&Topic]) -> Vec<Assignment> {
             previous: subscriber.target,
         })
         .collect();
-    let partitions = topics.iter().map(|topic| (topic.id, topic.partitions)).collect();
-    assignor::assign(&members, &partitions)
+    let partition_counts = topics.iter().map(|topic| (topic.id, topic.partitions)).collect();
+    assignor::assign(&members, &partition_counts)
 }

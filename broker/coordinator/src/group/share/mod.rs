@@ -38,10 +38,11 @@ type PartitionKey = (Uuid, i32);
 #[derive(Debug, Default)]
 struct ShareMember {
     metadata: MemberMetadata,
-    /// What the member was told last.
+    /// The epoch and the partitions that the member was sent last.
     current: MemberAssignment,
+    /// The partitions that the assignor has chosen for the member. Its next heartbeat makes them current.
     target: Assignment,
-    /// The end of its session.
+    /// When the member's session expires, unless it sends a heartbeat before.
     deadline: Option<Instant>,
 }
 
@@ -63,7 +64,7 @@ pub(super) struct ShareGroup {
     new_deadline: Option<Instant>,
 }
 
-/// What some records would add to a group.
+/// The number of delivery states, and the memory, that planned records would add to a group.
 struct ShareGrowth {
     states: usize,
     bytes: usize,
@@ -77,7 +78,7 @@ impl ShareGroup {
         (Self { epoch, target_epoch: INITIAL_EPOCH, ..Self::default() }, records)
     }
 
-    /// False if a load has found only tombstones, or what remains of a deleted group.
+    /// Whether the group has an epoch. It has none if a load has found only tombstones or leftover records of a deleted group.
     pub(super) fn exists(&self) -> bool {
         self.epoch.epoch > 0
     }
@@ -90,11 +91,12 @@ impl ShareGroup {
         !self.states.is_empty()
     }
 
+    /// The number of members.
     pub(super) fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Approximate memory. Assignments are limited by the number of partitions.
+    /// Approximate memory. Assignments are not counted, because the number of partitions limits their size.
     pub(super) fn bytes(&self) -> usize {
         self.member_bytes + self.state_bytes
     }
@@ -109,9 +111,10 @@ impl ShareGroup {
             ShareRecord::GroupEpoch(epoch) => self.epoch = epoch.unwrap_or_default(),
             ShareRecord::TargetEpoch(epoch) => self.target_epoch = epoch.unwrap_or_default(),
             ShareRecord::Member(id, Some(metadata)) => {
+                let member = self.members.entry(id).or_default();
                 self.member_bytes += metadata.bytes();
-                let before = std::mem::replace(&mut self.members.entry(id).or_default().metadata, metadata);
-                self.member_bytes -= before.bytes();
+                self.member_bytes -= member.metadata.bytes();
+                member.metadata = metadata;
             }
             ShareRecord::Member(id, None) => {
                 if let Some(member) = self.members.remove(&id) {
@@ -122,13 +125,16 @@ impl ShareGroup {
             ShareRecord::Current(id, Some(current)) => self.members.entry(id).or_default().current = current,
             // These are written only before the member's own tombstone, which removes its assignments with it.
             ShareRecord::Target(_, None) | ShareRecord::Current(_, None) => {}
-            ShareRecord::State(partition, state) => {
-                self.state_bytes += state.as_ref().map_or(0, StoredState::bytes);
-                let before = match state {
-                    Some(state) => self.states.insert(partition, state),
-                    None => self.states.remove(&partition),
-                };
-                self.state_bytes -= before.as_ref().map_or(0, StoredState::bytes);
+            ShareRecord::State(partition, Some(state)) => {
+                self.state_bytes += state.bytes();
+                if let Some(old_state) = self.states.insert(partition, state) {
+                    self.state_bytes -= old_state.bytes();
+                }
+            }
+            ShareRecord::State(partition, None) => {
+                if let Some(old_state) = self.states.remove(&partition) {
+                    self.state_bytes -= old_state.bytes();
+                }
             }
         }
     }
@@ -140,16 +146,17 @@ impl ShareGroup {
         for record in records {
             match record {
                 ShareRecord::Member(id, Some(metadata)) => {
-                    let before = self.members.get(id).map_or(0, |member| member.metadata.bytes());
-                    bytes += metadata.bytes().saturating_sub(before);
+                    let old_bytes = self.members.get(id).map_or(0, |member| member.metadata.bytes());
+                    bytes += metadata.bytes().saturating_sub(old_bytes);
                 }
                 ShareRecord::State(partition, Some(state)) => match self.states.get(partition) {
-                    Some(before) => bytes += state.bytes().saturating_sub(before.bytes()),
+                    Some(old_state) => bytes += state.bytes().saturating_sub(old_state.bytes()),
                     None => {
                         states += 1;
                         bytes += state.bytes();
                     }
                 },
+                // Tombstones add nothing, and epochs and assignments are not counted.
                 _ => {}
             }
         }
@@ -188,6 +195,7 @@ impl ShareGroup {
 
     /// Returns the earliest session deadline. If the group has a timer, only the deadlines that were set since the last
     /// call are considered, because the timer already covers the older ones.
+    /// Each call clears `new_deadline`.
     pub(super) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
         let new_deadline = self.new_deadline.take();
         if has_timer { new_deadline } else { self.members.values().filter_map(|member| member.deadline).min() }
@@ -196,8 +204,9 @@ impl ShareGroup {
 
 impl MemberMetadata {
     fn bytes(&self) -> usize {
-        let names = self.names.iter().map(|name| name.len() + size_of::<Arc<str>>());
-        self.rack.as_deref().map_or(0, str::len) + self.client_id.len() + self.client_host.len() + names.sum::<usize>()
+        let name_bytes: usize = self.names.iter().map(|name| name.len() + size_of::<Arc<str>>()).sum();
+        let rack_bytes = self.rack.as_deref().map_or(0, str::len);
+        rack_bytes + self.client_id.len() + self.client_host.len() + name_bytes
     }
 }
 

@@ -3,6 +3,9 @@
 //!
 //! A group has a delivery *state* for each partition. The state's *snapshot* has the start offset, and the delivery progress of
 //! the records after it.
+//!
+//! A *mirror* copies topics, and the start offsets of their groups, from another cluster. It stops overwriting a group's
+//! offsets once the group is used in this cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -78,17 +81,21 @@ impl ShareGroup {
             .filter(|key| !self.states.contains_key(key))
     }
 
-    /// The topics that have states. Each step jumps over all partitions of a topic.
+    /// The ids of the topics that have states, each once.
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
-        let first = self.states.keys().next().map(|(topic, _)| *topic);
-        std::iter::successors(first, |topic| {
-            let (next_key, _) = self.states.range((*topic, i32::MAX)..).next()?;
-            let (next_topic, _) = *next_key;
-            Some(next_topic)
-        })
+        let first_topic = self.states.keys().next().map(|(topic, _)| *topic);
+        std::iter::successors(first_topic, |topic| self.topic_after(*topic))
     }
 
-    /// The start offsets of existing topics, for the series of lag.
+    /// The next higher id of a topic that has states.
+    fn topic_after(&self, topic: Uuid) -> Option<Uuid> {
+        let after_last_partition = (topic, i32::MAX);
+        let (next_key, _) = self.states.range(after_last_partition..).next()?;
+        let (next_topic, _) = *next_key;
+        Some(next_topic)
+    }
+
+    /// The start offsets in existing topics, from which the lag metrics are computed.
     pub(in crate::group) fn committed_offsets(&self, image: &CatalogImage) -> Vec<CommittedOffset> {
         let mut committed = Vec::new();
         for ShareOffset { topic: topic_id, partition, snapshot, .. } in self.offsets(image) {
@@ -107,7 +114,7 @@ impl ShareGroup {
         committed
     }
 
-    /// Whether the group has members, or a state that has changed since then. A mirror's copies do not count.
+    /// Whether the group has members, or a state that has changed since `since_ms`. A mirror's copies do not count.
     pub(in crate::group) fn is_used_since(&self, since_ms: i64) -> bool {
         !self.is_empty()
             || self.states.values().any(|state| state.changed_ms > COPIED_MS && state.changed_ms >= since_ms)
@@ -130,7 +137,8 @@ pub struct StartOffset {
     pub offset: i64,
 }
 
-/// A state that no leader has loaded. A negative offset leaves the choice to `share.auto.offset.reset`.
+/// A fresh state that starts at `offset`. With a negative offset, the partition's leader chooses the start offset by
+/// `share.auto.offset.reset`.
 fn reset_state(offset: i64, changed_ms: i64) -> StoredState {
     let snapshot = if offset >= 0 { Some(Snapshot::at(offset)) } else { None };
     StoredState { snapshot, changed_ms, ..StoredState::default() }
@@ -150,7 +158,8 @@ fn reset_records(offsets: &[StartOffset], now: CurrentTime) -> Vec<ShareRecord> 
 }
 
 fn is_topic_deleted(image: &CatalogImage, topic: Uuid) -> bool {
-    // In a cluster, an unknown topic need not be deleted: this broker may receive it later than its states.
+    // In a cluster, a topic that the catalog lacks need not be deleted: this broker may learn of a new topic only after it has
+    // loaded states of that topic.
     let is_cluster = image.data_shards > 0;
     if is_cluster { image.deleted_topics.contains(&topic) } else { image.stored_topic(topic).is_none() }
 }
@@ -197,7 +206,7 @@ impl GroupCoordinator {
         .await
     }
 
-    /// Deletes the states of topics. Returns those topics that had any. Mirrors have no requester.
+    /// Deletes the states of topics. Returns those topics that had any. `requester` is `None` if a mirror calls this.
     pub async fn delete_share_offsets(
         self: &Arc<Self>,
         requester: Option<&Requester>,
@@ -208,8 +217,7 @@ impl GroupCoordinator {
         let entry = self.find_share_group(id)?;
 
         let mut deleted_topics = BTreeSet::new();
-        let may_create = false;
-        self.change_share_states(requester, &entry, may_create, topics, |share, _| {
+        self.change_share_states(requester, &entry, /* may_create */ false, topics, |share, _| {
             share.check_empty()?;
             deleted_topics.extend(topics.iter().filter(|topic| share.states_of(**topic).next().is_some()));
             let states = deleted_topics.iter().flat_map(|topic| share.states_of(*topic));
@@ -221,6 +229,8 @@ impl GroupCoordinator {
 
     /// Stores the start offsets that differ. Returns false, and stores nothing, if the group is of another kind, has
     /// members, or has been used here since `mirror_created_ms`.
+    ///
+    /// Fails with `InvalidCommitOffsetSize` if a limit on the number or size of groups is reached.
     pub async fn store_mirrored_share_offsets(
         self: &Arc<Self>,
         id: &Arc<str>,
@@ -235,17 +245,18 @@ impl GroupCoordinator {
         }
 
         let entry = self.find_or_create(id, None)?;
-        let may_create = true;
-        let topics_to_persist = &[];
         let result = self
-            .change_share_states(None, &entry, may_create, topics_to_persist, |share, _| {
+            .change_share_states(None, &entry, /* may_create */ true, &[], |share, _| {
                 self.plan_mirrored_states(share, mirror_created_ms, offsets)
             })
             .await;
 
         match result.map_err(|error| error.code) {
             Ok(()) => Ok(true),
-            Err(ResponseError::NonEmptyGroup | ResponseError::GroupIdNotFound) => Ok(false),
+            // The group is in use here.
+            Err(ResponseError::NonEmptyGroup) => Ok(false),
+            // The group is of another kind.
+            Err(ResponseError::GroupIdNotFound) => Ok(false),
             Err(ResponseError::GroupMaxSizeReached) => Err(ResponseError::InvalidCommitOffsetSize),
             Err(code) => Err(code),
         }
@@ -265,11 +276,14 @@ impl GroupCoordinator {
         let image = self.catalog.image();
         let mut records = Vec::new();
         for MirroredOffset { topic, partition, offset, .. } in offsets {
+            let catalog_topic = image.topic_by_id(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
             // The mirroring of the topic may have ended while the offsets were on their way.
-            let is_mirrored =
-                image.topic_by_id(topic).ok_or(ResponseError::UnknownTopicOrPartition)?.active_mirror().is_some();
+            if catalog_topic.active_mirror().is_none() {
+                continue;
+            }
+
             let state = reset_state(offset, COPIED_MS);
-            if is_mirrored && share.states.get(&(topic, partition)) != Some(&state) {
+            if share.states.get(&(topic, partition)) != Some(&state) {
                 records.push(ShareRecord::State((topic, partition), Some(state)));
             }
         }
@@ -291,10 +305,9 @@ impl GroupCoordinator {
         }
 
         let image = self.catalog.image();
-        let may_create = false;
-        let result = self.change_share_group(None, entry, group, may_create, now, |share| {
-            let deleted = share.states.keys().filter(|(topic, _)| is_topic_deleted(&image, *topic));
-            Ok(deleted.map(|key| ShareRecord::State(*key, None)).collect())
+        let result = self.change_share_group(None, entry, group, /* may_create */ false, now, |share| {
+            let deleted_partitions = share.states.keys().filter(|(topic, _)| is_topic_deleted(&image, *topic));
+            Ok(deleted_partitions.map(|key| ShareRecord::State(*key, None)).collect())
         });
 
         if let Err(GroupError { code, .. }) = result {

@@ -31,10 +31,10 @@ const TARGET: i16 = 13;
 const CURRENT: i16 = 14;
 /// Lockgate's own key, with a number far from Kafka's. Kafka's tools skip keys that they do not know.
 const STATE: i16 = 10_000;
-/// The only state of a member, in Kafka's numbers.
+/// Kafka's number for the member state "stable". The members of share groups have no other state.
 const STABLE: i8 = 0;
 
-/// A record of a share group. `None` is a tombstone.
+/// A record of a share group. The strings are member ids, and a value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::group) enum ShareRecord {
     Member(Arc<str>, Option<MemberMetadata>),
@@ -50,6 +50,7 @@ pub(in crate::group) struct MemberMetadata {
     pub(super) rack: Option<Arc<str>>,
     pub(super) client_id: Arc<str>,
     pub(super) client_host: Arc<str>,
+    /// The names of the subscribed topics.
     pub(super) names: BTreeSet<Arc<str>>,
 }
 
@@ -60,7 +61,7 @@ pub(in crate::group) struct MemberAssignment {
     pub(super) partitions: Assignment,
 }
 
-/// The delivery state of a partition, and what fences its writers.
+/// The delivery state of a partition. The epochs and the sequence number serve to refuse outdated writes of its leaders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct StoredState {
     /// A random number, chosen each time a partition's leader loads the state. 0 if none has since it was created or reset.

@@ -17,13 +17,14 @@ use lockgate_messages::streams::TaskOffset;
 use super::member::{Role, TaskKey, Tasks};
 
 pub(super) const NAME: &str = "sticky";
-/// The bits behind the point in [`Process::load`].
+/// The number of fractional bits in the fixed-point result of [`Process::load`].
 const LOAD_FRACTION_BITS: u32 = 20;
 
 pub(super) struct MemberSpec<'a> {
     pub(super) process: &'a str,
     /// Its values of the tags in `streams.rack.aware.assignment.tags`.
     pub(super) rack: Vec<Option<&'a str>>,
+    /// Its tasks in the previous target assignment.
     pub(super) previous: &'a Tasks,
     /// The offsets of the task state that it has on disk. All members of its process can use that state.
     pub(super) offsets: &'a [TaskOffset],
@@ -31,7 +32,9 @@ pub(super) struct MemberSpec<'a> {
 
 pub(super) struct SubtopologySpec {
     pub(super) id: Arc<str>,
+    /// The number of its tasks.
     pub(super) tasks: i32,
+    /// The number of standbys that each task should have.
     pub(super) standbys: usize,
 }
 
@@ -46,21 +49,34 @@ struct Task<'a> {
     copies: Vec<usize>,
 }
 
+impl Task<'_> {
+    fn is_unassigned(&self) -> bool {
+        self.copies.is_empty()
+    }
+
+    /// The number of copies that the task should have: the active one and the standbys, but at most one in each process.
+    fn wanted_copies(&self, process_count: usize) -> usize {
+        process_count.min(1 + self.subtopology.standbys)
+    }
+}
+
 struct PreviousCopy {
     role: Role,
     member: usize,
 }
 
+/// The state of a task on a member's disk.
 struct StoredCopy {
+    /// The changelog offset that the state has reached. Higher is newer.
     offset: i64,
     member: usize,
 }
 
 /// Returns the tasks of each member.
 pub(super) fn assign(members: &[MemberSpec], subtopologies: &[SubtopologySpec]) -> Vec<Tasks> {
-    let mut assigned = vec![Tasks::default(); members.len()];
+    let mut assignments = vec![Tasks::default(); members.len()];
     if members.is_empty() {
-        return assigned;
+        return assignments;
     }
 
     let mut tasks = tasks(members, subtopologies);
@@ -69,27 +85,29 @@ pub(super) fn assign(members: &[MemberSpec], subtopologies: &[SubtopologySpec]) 
     assign_standbys(&mut tasks, &mut loads);
 
     for task in tasks {
-        for (copy, member) in task.copies.into_iter().enumerate() {
-            let role = if copy == 0 { Role::Active } else { Role::Standby };
-            assigned[member].insert(TaskKey { role, subtopology: Arc::clone(&task.subtopology.id) }, task.partition);
+        for (position, member) in task.copies.into_iter().enumerate() {
+            let role = if position == 0 { Role::Active } else { Role::Standby };
+            assignments[member].insert(TaskKey { role, subtopology: Arc::clone(&task.subtopology.id) }, task.partition);
         }
     }
-    assigned
+    assignments
 }
 
-/// Lists all tasks, sorted by partition, so that a member with too many gives up some of each subtopology.
+/// Lists all tasks, sorted by partition. A member above its quota loses its last tasks in this order, so it gives up some of
+/// each subtopology, and not all of one.
 fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Vec<Task<'a>> {
-    let mut previous: BTreeMap<_, Vec<PreviousCopy>> = BTreeMap::new();
-    let mut stored: BTreeMap<_, Vec<StoredCopy>> = BTreeMap::new();
+    // The keys of both maps are a subtopology id and a partition.
+    let mut previous_by_task: BTreeMap<_, Vec<PreviousCopy>> = BTreeMap::new();
+    let mut stored_by_task: BTreeMap<_, Vec<StoredCopy>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
         for task in member.offsets {
-            stored
+            stored_by_task
                 .entry((task.subtopology_id.as_str(), task.partition))
                 .or_default()
                 .push(StoredCopy { offset: task.offset, member: index });
         }
         for (key, partition) in member.previous.partitions() {
-            previous
+            previous_by_task
                 .entry((key.subtopology, partition))
                 .or_default()
                 .push(PreviousCopy { role: key.role, member: index });
@@ -99,9 +117,9 @@ fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Ve
     let mut tasks = Vec::new();
     for subtopology in subtopologies {
         for partition in 0..subtopology.tasks {
-            let mut previous = previous.remove(&(Arc::clone(&subtopology.id), partition)).unwrap_or_default();
+            let mut previous = previous_by_task.remove(&(Arc::clone(&subtopology.id), partition)).unwrap_or_default();
             previous.sort_by_key(|copy| (copy.role, copy.member));
-            let mut stored = stored.remove(&(&*subtopology.id, partition)).unwrap_or_default();
+            let mut stored = stored_by_task.remove(&(&*subtopology.id, partition)).unwrap_or_default();
             stored.sort_by_key(|copy| (Reverse(copy.offset), copy.member));
             tasks.push(Task { subtopology, partition, previous, stored, copies: Vec::new() });
         }
@@ -121,30 +139,28 @@ fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
 /// Leaves each task with the member that runs it, or else gives it to one that has its standby.
 fn assign_to_previous_members(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
     for role in [Role::Active, Role::Standby] {
-        for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
+        for task in tasks.iter_mut().filter(|task| task.is_unassigned()) {
             let candidates = task.previous.iter().filter(|copy| copy.role == role).map(|copy| copy.member);
-            let Some(member) = candidates.min_by_key(|member| loads.of_members[*member]) else { continue };
-            quota.assign_if_allowed(task, member, loads);
+            if let Some(member) = candidates.min_by_key(|member| loads.of_members[*member]) {
+                quota.assign_if_allowed(task, member, loads);
+            }
         }
     }
+}
+
+/// Which of a task's states on disk make their processes candidates for the task.
+#[derive(Clone, Copy)]
+enum AcceptedState {
+    Newest,
+    Any,
 }
 
 /// Gives unassigned tasks to processes that have their state on disk.
 fn assign_to_stored_state(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
     // The first round considers only the newest copies, so that an outdated one does not take their place.
-    for takes_outdated in [false, true] {
-        for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
-            let Some(newest) = task.stored.first() else { continue };
-            let mut candidates: Vec<_> = task
-                .stored
-                .iter()
-                .filter(|copy| takes_outdated || copy.offset == newest.offset)
-                .map(|copy| StoredCopy { offset: copy.offset, member: loads.least_loaded_beside(copy.member) })
-                .collect();
-            // The newest state comes first, and among equals the least loaded member.
-            candidates.sort_by_key(|copy| (Reverse(copy.offset), loads.of_members[copy.member]));
-
-            for StoredCopy { member, .. } in candidates {
+    for accepted_state in [AcceptedState::Newest, AcceptedState::Any] {
+        for task in tasks.iter_mut().filter(|task| task.is_unassigned()) {
+            for StoredCopy { member, .. } in candidates_with_state(task, accepted_state, loads) {
                 let is_assigned = quota.assign_if_allowed(task, member, loads);
                 if is_assigned {
                     break;
@@ -152,6 +168,24 @@ fn assign_to_stored_state(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quo
             }
         }
     }
+}
+
+/// Returns the least loaded member of each process that has the task's state on disk. The newest state comes first, and among
+/// equally new states the least loaded member.
+fn candidates_with_state(task: &Task, accepted_state: AcceptedState, loads: &Loads) -> Vec<StoredCopy> {
+    let Some(newest) = task.stored.first() else { return Vec::new() };
+    let mut candidates: Vec<_> = task
+        .stored
+        .iter()
+        .filter(|copy| match accepted_state {
+            AcceptedState::Newest => copy.offset == newest.offset,
+            AcceptedState::Any => true,
+        })
+        .map(|copy| StoredCopy { offset: copy.offset, member: loads.least_loaded_beside(copy.member) })
+        .collect();
+
+    candidates.sort_by_key(|copy| (Reverse(copy.offset), loads.of_members[copy.member]));
+    candidates
 }
 
 /// A member in the queue for the next task. The fields are in the order of their priority.
@@ -165,8 +199,8 @@ struct Candidate {
 
 /// Assigns the remaining tasks, one subtopology after the other, so that each subtopology is spread over the members.
 fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
-    let mut rest: Vec<_> = tasks.iter_mut().filter(|task| task.copies.is_empty()).collect();
-    rest.sort_by_key(|task| &task.subtopology.id);
+    let mut unassigned_tasks: Vec<_> = tasks.iter_mut().filter(|task| task.is_unassigned()).collect();
+    unassigned_tasks.sort_by_key(|task| &task.subtopology.id);
 
     let mut by_load = BinaryHeap::new();
     for process in &loads.processes {
@@ -175,7 +209,7 @@ fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
         }
     }
 
-    for task in rest {
+    for task in unassigned_tasks {
         let Some(Reverse(mut next)) = by_load.pop() else { return };
         loads.add(task, next.member);
         next.load += 1;
@@ -184,17 +218,21 @@ fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
 }
 
 fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
-    // A task has its active copy and its standbys, but at most one copy in each process.
-    let process_count = loads.processes.len();
-    let wanted_copies = |task: &Task| process_count.min(1 + task.subtopology.standbys);
-    let mut quota = Quota::new(tasks.iter().map(wanted_copies).sum(), &loads.of_members);
+    assign_standbys_to_members_with_state(tasks, loads);
+    assign_missing_standbys(tasks, loads);
+}
 
-    // Members that already have a task's state come first, unless another process would spread the copies better.
-    for task in tasks.iter_mut() {
+/// Gives standbys to the members that already have a task's state, unless another process would spread the copies better.
+fn assign_standbys_to_members_with_state(tasks: &mut [Task], loads: &mut Loads) {
+    let process_count = loads.processes.len();
+    let copy_count = tasks.iter().map(|task| task.wanted_copies(process_count)).sum();
+    let mut quota = Quota::new(copy_count, &loads.of_members);
+
+    for task in tasks {
         let members_with_state = task.stored.iter().map(|copy| loads.least_loaded_beside(copy.member));
         let candidates: Vec<_> = task.previous.iter().map(|copy| copy.member).chain(members_with_state).collect();
         for member in candidates {
-            if task.copies.len() >= wanted_copies(task) {
+            if task.copies.len() >= task.wanted_copies(process_count) {
                 break;
             }
             let process = loads.process_of[member];
@@ -203,10 +241,13 @@ fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
             }
         }
     }
+}
 
-    // The copies that are still missing go to the least loaded member of the best process.
+/// Gives each copy that is still missing to the least loaded member of the best process.
+fn assign_missing_standbys(tasks: &mut [Task], loads: &mut Loads) {
+    let process_count = loads.processes.len();
     for task in tasks {
-        for _ in task.copies.len()..wanted_copies(task) {
+        for _ in task.copies.len()..task.wanted_copies(process_count) {
             if let Some(process) = loads.best_process(task)
                 && let Some(&MemberLoad { member, .. }) = loads.processes[process].members.first()
             {
@@ -216,36 +257,39 @@ fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
     }
 }
 
-/// An even share of tasks for each member, and one more for some.
+/// Limits the members' loads, so that they stay even. With 10 copies and 4 members, each member may have a share of 2, and
+/// the remainder lets 2 members have a third copy.
 struct Quota {
+    /// The load that every member may have.
     share: usize,
     /// How many more members may exceed the share by one task.
     remainder: usize,
 }
 
 impl Quota {
-    fn new(tasks: usize, loads: &[usize]) -> Self {
-        let share = tasks / loads.len();
-        let above_share = loads.iter().filter(|load| **load > share).count();
-        Self { share, remainder: (tasks % loads.len()).saturating_sub(above_share) }
+    /// Divides `copy_count` copies, which include those that the members already have.
+    fn new(copy_count: usize, member_loads: &[usize]) -> Self {
+        let member_count = member_loads.len();
+        let share = copy_count / member_count;
+        let remainder = copy_count % member_count;
+
+        // Members that are already above the share have used up their part of the remainder.
+        let members_above_share = member_loads.iter().filter(|load| **load > share).count();
+        Self { share, remainder: remainder.saturating_sub(members_above_share) }
     }
 
     /// Gives a member a copy of the task, unless it has reached its quota. Returns whether the member got the copy.
     fn assign_if_allowed(&mut self, task: &mut Task, member: usize, loads: &mut Loads) -> bool {
-        let is_allowed = self.take(loads.of_members[member]);
-        if is_allowed {
-            loads.add(task, member);
-        }
-        is_allowed
-    }
-
-    /// Returns whether a member with this load may have another task. A task above the share uses up one of the remainder.
-    fn take(&mut self, load: usize) -> bool {
-        if load == self.share && self.remainder > 0 {
+        let load = loads.of_members[member];
+        let uses_remainder = load == self.share && self.remainder > 0;
+        if uses_remainder {
             self.remainder -= 1;
-            return true;
+        } else if load >= self.share {
+            return false;
         }
-        load < self.share
+
+        loads.add(task, member);
+        true
     }
 }
 
@@ -267,6 +311,7 @@ struct ProcessLoad {
 struct Process<'a> {
     /// Its members, the least loaded one first.
     members: BTreeSet<MemberLoad>,
+    /// The sum of its members' loads.
     tasks: usize,
     rack: &'a [Option<&'a str>],
 }
@@ -291,17 +336,20 @@ struct Loads<'a> {
 
 impl<'a> Loads<'a> {
     fn new(members: &'a [MemberSpec<'a>]) -> Self {
-        let mut indexes = BTreeMap::new();
+        let mut process_indexes = BTreeMap::new();
         let mut processes = Vec::new();
         let mut process_of = Vec::new();
         let mut racks: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
 
         for (index, member) in members.iter().enumerate() {
-            let process = *indexes.entry(member.process).or_insert_with(|| {
-                racks.entry(&member.rack[..]).or_default().insert(ProcessLoad { load: 0, process: processes.len() });
+            if !process_indexes.contains_key(member.process) {
+                let process = processes.len();
+                process_indexes.insert(member.process, process);
                 processes.push(Process { rack: &member.rack, ..Process::default() });
-                processes.len() - 1
-            });
+                racks.entry(&member.rack[..]).or_default().insert(ProcessLoad { load: 0, process });
+            }
+
+            let process = process_indexes[member.process];
             processes[process].members.insert(MemberLoad { load: 0, member: index });
             process_of.push(process);
         }
@@ -336,15 +384,15 @@ impl<'a> Loads<'a> {
         task.copies.iter().any(|member| self.process_of[*member] == process)
     }
 
-    /// The number of tags in which a process differs from all that have the task.
+    /// The number of rack tags in which a process differs from all processes that have a copy of the task.
     fn diversity(&self, task: &Task, process: usize) -> usize {
-        let mut different = 0;
-        for (tag, value) in self.processes[process].rack.iter().enumerate() {
-            if task.copies.iter().all(|member| self.rack_of(*member).get(tag) != Some(value)) {
-                different += 1;
+        let mut different_tags = 0;
+        for (tag_index, value) in self.processes[process].rack.iter().enumerate() {
+            if task.copies.iter().all(|member| self.rack_of(*member).get(tag_index) != Some(value)) {
+                different_tags += 1;
             }
         }
-        different
+        different_tags
     }
 
     fn rack_of(&self, member: usize) -> &'a [Option<&'a str>] {
@@ -358,6 +406,7 @@ impl<'a> Loads<'a> {
 
     /// Chooses the process for a task's next copy among those without one: by highest diversity, and then by lowest load.
     fn best_process(&self, task: &Task) -> Option<usize> {
+        // The processes of a rack are equally diverse, so only the least loaded one without a copy is a candidate.
         self.racks
             .values()
             .filter_map(|rack| rack.iter().find(|candidate| !self.has_copy(task, candidate.process)))

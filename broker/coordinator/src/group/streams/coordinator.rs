@@ -34,6 +34,7 @@ impl GroupCoordinator {
         Ok(result)
     }
 
+    /// Applies a heartbeat to the locked group, and appends the resulting records.
     fn handle_streams_heartbeat(
         self: &Arc<Self>,
         requester: &Requester,
@@ -73,7 +74,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Whether a member could join a streams group with this id.
+    /// Checks that the id is that of a streams group, or is free for one.
     pub fn check_streams_group_id(&self, id: &str) -> Result<(), GroupError> {
         let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(()) };
         let group = entry.lock();

@@ -31,17 +31,20 @@ use crate::group::modern::{
 };
 use crate::group::state::CurrentTime;
 
-/// The epoch of a new group and its empty assignment. Members have it while they wait; 0 would mean that they join.
+/// The epoch of a new group and of its empty assignment. Members have this epoch while they wait for their first tasks. It is
+/// not 0, because a heartbeat with epoch 0 asks to join.
 const FIRST_EPOCH: i32 = 1;
-/// First version whose clients know the status of missing tags.
+/// The first request version whose clients know [`StreamsStatus::MissingClientTags`].
 const MISSING_TAGS: i16 = 1;
+/// The `rebalance_timeout_ms` of a heartbeat that omits the timeout.
+const OMITTED_TIMEOUT: i32 = -1;
 
 /// A checked heartbeat.
 #[derive(Debug)]
 pub struct StreamsHeartbeat<'a> {
     pub(super) request: &'a StreamsGroupHeartbeatRequest,
     version: i16,
-    /// What the request says about the member.
+    /// The member's metadata according to this request alone. [`Self::updated_metadata`] fills in the omitted values.
     reported: MemberMetadata,
     topology: Option<Arc<StoredTopology>>,
     /// The tasks that the member says it has, or `None` if the request omits them.
@@ -56,39 +59,21 @@ pub struct StreamsHeartbeatResult {
 }
 
 impl<'a> StreamsHeartbeat<'a> {
-    /// Checks the request without the group.
+    /// Makes the checks that do not depend on the group's state, and copies the values that the group stores.
     pub fn new(
         request: &'a StreamsGroupHeartbeatRequest,
         version: i16,
         client_id: Arc<str>,
         client_host: Arc<str>,
     ) -> Result<Self, GroupError> {
-        let invalid = |message| GroupError::new(ResponseError::InvalidRequest, message);
-        check(request).map_err(invalid)?;
+        check(request).map_err(invalid_request)?;
 
-        let text = |text: &StrBytes| Arc::from(text.as_str());
-        let reported = MemberMetadata {
-            instance: request.instance_id.as_ref().map(text),
-            rack: request.rack_id.as_ref().map(text),
-            client_id,
-            client_host,
-            rebalance_timeout_ms: request.rebalance_timeout_ms,
-            topology_epoch: request.topology.as_ref().map_or(0, |topology| topology.epoch),
-            process: text(request.process_id.as_ref().unwrap_or(&request.member_id)),
-            endpoint: request.user_endpoint.as_ref().map(|endpoint| (text(&endpoint.host), endpoint.port)),
-            tags: request
-                .client_tags
-                .as_deref()
-                .unwrap_or_default()
-                .iter()
-                .map(|tag| (text(&tag.key), text(&tag.value)))
-                .collect(),
-        };
+        let reported = reported_metadata(request, client_id, client_host);
         if request.group_id.len() > MAX_NAME_BYTES
             || request.member_id.len() > MAX_NAME_BYTES
             || reported.texts().any(|text| text.len() > MAX_NAME_BYTES)
         {
-            return Err(invalid("A name is too long."));
+            return Err(invalid_request("A name is too long."));
         }
 
         let topology = match &request.topology {
@@ -119,7 +104,7 @@ impl<'a> StreamsHeartbeat<'a> {
         metadata.topology_epoch = before.topology_epoch;
         metadata.rack = metadata.rack.or(before.rack);
         metadata.endpoint = metadata.endpoint.or(before.endpoint);
-        if request.rebalance_timeout_ms == -1 {
+        if request.rebalance_timeout_ms == OMITTED_TIMEOUT {
             metadata.rebalance_timeout_ms = before.rebalance_timeout_ms;
         }
         if request.process_id.is_none() {
@@ -132,36 +117,89 @@ impl<'a> StreamsHeartbeat<'a> {
     }
 }
 
+fn reported_metadata(
+    request: &StreamsGroupHeartbeatRequest,
+    client_id: Arc<str>,
+    client_host: Arc<str>,
+) -> MemberMetadata {
+    let tags = request.client_tags.as_deref().unwrap_or_default();
+    MemberMetadata {
+        instance: request.instance_id.as_ref().map(copy_text),
+        rack: request.rack_id.as_ref().map(copy_text),
+        client_id,
+        client_host,
+        rebalance_timeout_ms: request.rebalance_timeout_ms,
+        topology_epoch: request.topology.as_ref().map_or(0, |topology| topology.epoch),
+        process: copy_text(request.process_id.as_ref().unwrap_or(&request.member_id)),
+        endpoint: request.user_endpoint.as_ref().map(|endpoint| (copy_text(&endpoint.host), endpoint.port)),
+        tags: tags.iter().map(|tag| (copy_text(&tag.key), copy_text(&tag.value))).collect(),
+    }
+}
+
+fn copy_text(text: &StrBytes) -> Arc<str> {
+    Arc::from(text.as_str())
+}
+
+fn invalid_request(message: &'static str) -> GroupError {
+    GroupError::new(ResponseError::InvalidRequest, message)
+}
+
 /// Returns the first fault of a request. The order of the checks and their messages are Kafka's.
 fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
-    let is_empty = |text: &Option<StrBytes>| text.as_ref().is_some_and(|text| text.is_empty());
+    if request.member_id.is_empty() {
+        return Err("MemberId can't be empty.");
+    }
+    if request.group_id.is_empty() {
+        return Err("GroupId can't be empty.");
+    }
+    if request.instance_id.as_ref().is_some_and(|id| id.is_empty()) {
+        return Err("InstanceId can't be empty.");
+    }
+    if request.rack_id.as_ref().is_some_and(|id| id.is_empty()) {
+        return Err("RackId can't be empty.");
+    }
+
     let epoch = request.member_epoch;
     let is_joining = epoch == JOIN_GROUP_EPOCH;
-    let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
-    let [active_is_empty, standby_is_empty, warmup_is_empty] =
-        tasks.map(|list| list.as_ref().is_some_and(Vec::is_empty));
-    let is_partly_null = tasks.iter().any(|list| list.is_some() != request.active_tasks.is_some());
+    if is_joining {
+        check_join(request)?;
+    }
+    if epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && request.instance_id.is_none() {
+        return Err("InstanceId can't be null.");
+    }
+    if epoch < LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+        return Err("MemberEpoch is invalid.");
+    }
 
-    let faults = [
-        (request.member_id.is_empty(), "MemberId can't be empty."),
-        (request.group_id.is_empty(), "GroupId can't be empty."),
-        (is_empty(&request.instance_id), "InstanceId can't be empty."),
-        (is_empty(&request.rack_id), "RackId can't be empty."),
-        (is_joining && request.rebalance_timeout_ms == -1, "RebalanceTimeoutMs must be provided in first request."),
-        (is_joining && !active_is_empty, "ActiveTasks must be empty when (re-)joining."),
-        (is_joining && !standby_is_empty, "StandbyTasks must be empty when (re-)joining."),
-        (is_joining && !warmup_is_empty, "WarmupTasks must be empty when (re-)joining."),
-        (is_joining && request.topology.is_none(), "Topology must be non-null when (re-)joining."),
-        (epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && request.instance_id.is_none(), "InstanceId can't be null."),
-        (epoch < LEAVE_GROUP_STATIC_MEMBER_EPOCH, "MemberEpoch is invalid."),
-        (is_partly_null, "If one task-type is non-null, all must be non-null."),
-        (!is_joining && request.topology.is_some(), "Topology can only be provided when (re-)joining."),
-        (request.warmup_tasks.is_some() && !warmup_is_empty, "WarmupTasks are not supported."),
-    ];
-    for (is_found, message) in faults {
-        if is_found {
-            return Err(message);
-        }
+    let task_lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    if task_lists.iter().any(|list| list.is_some()) && task_lists.iter().any(|list| list.is_none()) {
+        return Err("If one task-type is non-null, all must be non-null.");
+    }
+    if !is_joining && request.topology.is_some() {
+        return Err("Topology can only be provided when (re-)joining.");
+    }
+    if request.warmup_tasks.as_ref().is_some_and(|tasks| !tasks.is_empty()) {
+        return Err("WarmupTasks are not supported.");
+    }
+    Ok(())
+}
+
+/// The part of [`check`] for a member that joins. Its task lists have to be present and empty.
+fn check_join(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
+    if request.rebalance_timeout_ms == OMITTED_TIMEOUT {
+        return Err("RebalanceTimeoutMs must be provided in first request.");
+    }
+    if !matches!(request.active_tasks.as_deref(), Some([])) {
+        return Err("ActiveTasks must be empty when (re-)joining.");
+    }
+    if !matches!(request.standby_tasks.as_deref(), Some([])) {
+        return Err("StandbyTasks must be empty when (re-)joining.");
+    }
+    if !matches!(request.warmup_tasks.as_deref(), Some([])) {
+        return Err("WarmupTasks must be empty when (re-)joining.");
+    }
+    if request.topology.is_none() {
+        return Err("Topology must be non-null when (re-)joining.");
     }
     Ok(())
 }
@@ -188,6 +226,7 @@ impl StreamsGroup {
         };
 
         if request.shutdown_application && !self.is_empty() {
+            // Only the first member that asks for the shutdown is remembered.
             self.protocol.shutdown_by.get_or_insert(id);
         }
         Ok(result)
@@ -214,6 +253,7 @@ impl StreamsGroup {
             self.put(StreamsRecord::TargetAssignmentEpoch(Some(FIRST_EPOCH)));
         }
 
+        // Step 1: the topology and the metadata.
         let old_member = self.find_or_replace_member(id, instance, request.member_epoch, owned_tasks.as_ref())?;
         if let Some(topology) = &heartbeat.topology {
             self.set_topology(topology)?;
@@ -224,12 +264,15 @@ impl StreamsGroup {
         let needs_rebalance = self.store_metadata(id, heartbeat, old_member.as_ref().map(|member| &member.metadata))?;
         self.note_task_offsets(id, heartbeat, room);
 
+        // Steps 2 and 3: the group epoch and the target assignment.
         self.update_epoch(needs_rebalance, image);
         let initial_delay_left = self.initial_delay_left(now);
-        let has_interval_passed = self.next_assignment_at.is_none_or(|at| at <= now.at);
-        if initial_delay_left.is_none() && has_interval_passed {
+        let is_assignment_due = self.next_assignment_at.is_none_or(|at| at <= now.at);
+        if initial_delay_left.is_none() && is_assignment_due {
             self.update_target_assignment(&config, now);
         }
+
+        // Step 4: the member's own tasks.
         let current = self.keep_member(id, owned_tasks.as_ref(), image, now)?;
 
         // The tasks are sent if they have changed. They are also sent if the member reports another epoch or other tasks,
@@ -281,17 +324,18 @@ impl StreamsGroup {
         Ok(!keeps_tasks)
     }
 
-    /// `delay` is the time that is left of the initial rebalance delay.
+    /// Builds a response whose task lists are null, which tells the member that its tasks have not changed.
     fn response_without_tasks(
         &self,
         id: &Arc<str>,
         heartbeat: &StreamsHeartbeat,
         member_epoch: i32,
         config: &StreamsConfig,
-        delay: Option<Duration>,
+        initial_delay_left: Option<Duration>,
     ) -> StreamsGroupHeartbeatResponse {
         let request = heartbeat.request;
-        let interval = match delay {
+        let interval = match initial_delay_left {
+            // The member should come back as soon as the delay ends.
             Some(delay) => delay.max(MIN_HEARTBEAT_INTERVAL).min(config.times.heartbeat_interval),
             None => config.times.heartbeat_interval,
         };
@@ -304,7 +348,7 @@ impl StreamsGroup {
             heartbeat_interval_ms: duration_to_ms(interval),
             task_offset_interval_ms: duration_to_ms(config.task_offset_interval),
             acceptable_recovery_lag: config.acceptable_recovery_lag,
-            status: Some(self.statuses(id, heartbeat, config, delay.is_some())),
+            status: Some(self.statuses(id, heartbeat, config, initial_delay_left.is_some())),
             active_tasks: None,
             standby_tasks: None,
             warmup_tasks: None,
@@ -349,25 +393,17 @@ impl StreamsGroup {
 
     /// Stores a joining member's topology. It may differ from the group's only while the group has no members.
     fn set_topology(&mut self, topology: &Arc<StoredTopology>) -> Result<(), GroupError> {
-        match &self.protocol.topology {
-            Some(current) if current.encoded == topology.encoded => Ok(()),
-            Some(current) if !self.is_empty() && current.epoch() > topology.epoch() => {
-                let own = topology.epoch();
-                let epoch = current.epoch();
-                let message =
-                    format!("The member's topology epoch {own} is behind the group's topology epoch {epoch}.");
-                Err(GroupError::new(ResponseError::StreamsTopologyFenced, message))
+        if let Some(group_topology) = &self.protocol.topology {
+            if group_topology.encoded == topology.encoded {
+                return Ok(());
             }
-            Some(_) if !self.is_empty() => Err(GroupError::new(
-                ResponseError::InvalidRequest,
-                "The topology differs from that of the group's members. Stop all instances of the application, and \
-                 start the new ones when the group is empty.",
-            )),
-            _ => {
-                self.put(StreamsRecord::Protocol(Some(Arc::clone(topology))));
-                Ok(())
+            if !self.is_empty() {
+                return Err(different_topology_error(topology.epoch(), group_topology.epoch()));
             }
         }
+
+        self.put(StreamsRecord::Protocol(Some(Arc::clone(topology))));
+        Ok(())
     }
 
     /// Computes the target assignment for the current group epoch. It is empty while the group is not ready.
@@ -384,6 +420,7 @@ impl StreamsGroup {
             subtopologies.extend(topology.subtopologies().map(|subtopology| SubtopologySpec {
                 id: subtopology.subtopology_id.as_str().into(),
                 tasks: topics.tasks_of(subtopology),
+                // A subtopology without changelogs has no state that a standby could keep.
                 standbys: if subtopology.state_changelog_topics.is_empty() { 0 } else { config.standby_replicas },
             }));
         }
@@ -402,6 +439,7 @@ impl StreamsGroup {
         self.set_target_assignment(targets, task_count, now);
     }
 
+    /// Lists the conditions that the response reports to the member.
     fn statuses(
         &self,
         id: &Arc<str>,
@@ -439,4 +477,17 @@ impl StreamsGroup {
         }
         statuses
     }
+}
+
+/// The error for a member whose topology differs from that of the other members. The arguments are topology epochs.
+fn different_topology_error(member_epoch: i32, group_epoch: i32) -> GroupError {
+    if member_epoch < group_epoch {
+        let message =
+            format!("The member's topology epoch {member_epoch} is behind the group's topology epoch {group_epoch}.");
+        return GroupError::new(ResponseError::StreamsTopologyFenced, message);
+    }
+    invalid_request(
+        "The topology differs from that of the group's members. Stop all instances of the application, and \
+         start the new ones when the group is empty.",
+    )
 }

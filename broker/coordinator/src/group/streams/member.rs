@@ -28,6 +28,7 @@ pub(in crate::group) struct TaskKey {
     pub(super) subtopology: Arc<str>,
 }
 
+/// A set of task copies. It has the shape of a set of partitions, with a [`TaskKey`] in the place of each topic.
 pub(super) type Tasks = Partitions<TaskKey>;
 
 impl Tasks {
@@ -42,6 +43,7 @@ impl Tasks {
         tasks
     }
 
+    /// Lists the tasks with this role in the form of Kafka's messages.
     pub(super) fn ids(&self, role: Role) -> Vec<TaskIds> {
         self.topics()
             .filter(|(key, _)| key.role == role)
@@ -61,6 +63,7 @@ pub(super) fn wire(text: &str) -> StrBytes {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct MemberMetadata {
+    /// The instance id of a static member.
     pub(super) instance: Option<Arc<str>>,
     pub(super) rack: Option<Arc<str>>,
     pub(super) client_id: Arc<str>,

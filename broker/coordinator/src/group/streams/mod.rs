@@ -16,7 +16,6 @@ mod tests;
 mod topics;
 mod topology;
 
-use std::collections::hash_map;
 use std::sync::Arc;
 
 use lockgate_catalog::CatalogImage;
@@ -55,7 +54,9 @@ pub(super) struct StreamsProtocol {
     /// The base of [`StreamsGroup::endpoint_epoch`]. It is taken from the clock, so that after each load the members see a new
     /// epoch and are sent the endpoints again.
     first_endpoint_epoch: u32,
+    /// The changelog offsets that the members' task states have reached.
     task_offsets: TaskOffsets,
+    /// The end offsets of those changelogs, as the members report them.
     task_end_offsets: TaskOffsets,
 }
 
@@ -100,10 +101,16 @@ impl Protocol for StreamsProtocol {
     }
 
     fn claims(member: &MemberMetadata, key: TaskKey, partition: i32) -> impl Iterator<Item = TaskClaim> {
-        let claim = |process| TaskClaim { process, subtopology: Arc::clone(&key.subtopology), partition };
-        let in_process = claim(Some(Arc::clone(&member.process)));
-        let in_group = if key.role == Role::Active { Some(claim(None)) } else { None };
-        std::iter::once(in_process).chain(in_group)
+        let process_claim = TaskClaim {
+            process: Some(Arc::clone(&member.process)),
+            subtopology: Arc::clone(&key.subtopology),
+            partition,
+        };
+        let group_claim = match key.role {
+            Role::Active => Some(TaskClaim { process: None, subtopology: key.subtopology, partition }),
+            Role::Standby => None,
+        };
+        std::iter::once(process_claim).chain(group_claim)
     }
 
     fn standby_of(key: &TaskKey) -> Option<TaskKey> {
@@ -113,16 +120,19 @@ impl Protocol for StreamsProtocol {
         }
     }
 
+    /// Returns the key of the active tasks that read a topic.
     fn key_of(&self, topic: &str, _: &OffsetCommitValue) -> Option<TaskKey> {
         let subtopology = Arc::clone(self.topology.as_ref()?.readers.get(topic)?);
         Some(TaskKey { role: Role::Active, subtopology })
     }
 
+    /// Replaces the topology, and returns the previous one.
     fn apply(&mut self, topology: Self::Record) -> Self::Record {
         self.topics = None;
         std::mem::replace(&mut self.topology, topology)
     }
 
+    /// Returns the topology's tombstone.
     fn tombstones(&self) -> Vec<Self::Record> {
         vec![None]
     }
@@ -145,13 +155,12 @@ impl Protocol for StreamsProtocol {
             group.protocol.shutdown_by = None;
         }
         group.forget_task_offsets();
-        let members_changed = true;
-        group.update_epoch(members_changed, image);
+        group.update_epoch(/* members_changed */ true, image);
     }
 }
 
 impl StreamsGroup {
-    /// The partitions that the members' active tasks read.
+    /// Returns each partition that an active task reads, as topic name and index, with the client that runs the task.
     pub(super) fn assigned_inputs(&self) -> Vec<((Arc<str>, i32), PartitionOwner)> {
         let mut inputs = Vec::new();
         for member in self.members.values() {
@@ -171,7 +180,7 @@ impl StreamsGroup {
         inputs
     }
 
-    /// Completes a new or loaded group.
+    /// Sets up the state that is not stored, for a new or loaded group.
     pub(super) fn start(&mut self, image: &CatalogImage, now: CurrentTime) {
         self.protocol.first_endpoint_epoch = now.wall_ms as u32;
         self.protocol.topics = self.protocol.topology.as_ref().map(|topology| ConfiguredTopics::new(topology, image));
@@ -182,8 +191,8 @@ impl StreamsGroup {
     /// topics again if they may be outdated.
     fn update_epoch(&mut self, members_changed: bool, image: &CatalogImage) {
         let mut hash = self.epoch.metadata_hash;
-        let is_current = self.hashed_image_version == Some(image.version) && self.protocol.topics.is_some();
-        if !is_current && let Some(topology) = &self.protocol.topology {
+        let may_be_outdated = self.hashed_image_version != Some(image.version) || self.protocol.topics.is_none();
+        if may_be_outdated && let Some(topology) = &self.protocol.topology {
             let names = topology.subtopologies().flat_map(|subtopology| subtopology.topics());
             let topics: Vec<_> = names.filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
             hash = metadata_hash(&topics) ^ assignor_config_hash(&StreamsConfig::of(&self.id, image));
@@ -193,6 +202,7 @@ impl StreamsGroup {
         self.set_metadata_hash(members_changed, hash, image);
     }
 
+    /// Whether all topics of the topology exist with the right partition counts, so that tasks can be assigned.
     fn is_ready(&self) -> bool {
         self.protocol.topics.as_ref().is_some_and(|topics| topics.problem.is_none())
     }
@@ -201,13 +211,10 @@ impl StreamsGroup {
         if self.is_empty() || self.is_ready() { self.state() } else { GroupState::NotReady }
     }
 
-    /// The topics that members read.
+    /// The topics that members read. A group without members reads none, although it keeps its topology.
     pub(super) fn subscribed_topics(&self) -> impl Iterator<Item = Arc<str>> {
-        let topics = match &self.protocol.topology {
-            Some(topology) if !self.is_empty() => topology.readers.keys(),
-            _ => hash_map::Keys::default(),
-        };
-        topics.cloned()
+        let running_topology = if self.is_empty() { None } else { self.protocol.topology.as_ref() };
+        running_topology.into_iter().flat_map(|topology| topology.readers.keys()).cloned()
     }
 
     /// Drops the offsets of members that have left or were replaced.
@@ -220,9 +227,12 @@ impl StreamsGroup {
 
 /// A polynomial hash of the configs that the assignor uses. It is part of the stored metadata hash.
 fn assignor_config_hash(config: &StreamsConfig) -> i64 {
+    /// The multiplier of Java's `String.hashCode`. Changing it would rebalance the groups that have rack tags.
+    const MULTIPLIER: i64 = 31;
+
     let mut hash = config.standby_replicas as i64;
     for byte in config.rack_tags.bytes() {
-        hash = hash.wrapping_mul(31).wrapping_add(byte.into());
+        hash = hash.wrapping_mul(MULTIPLIER).wrapping_add(byte.into());
     }
     hash
 }

@@ -1,4 +1,5 @@
-//! What members and tools learn about a streams group: its description, and the endpoints for interactive queries.
+//! Describes a streams group to tools, and tells its members the endpoints for interactive queries. An *endpoint* is the host
+//! and port at which an instance of the application answers queries about the state of its tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,22 +19,22 @@ impl StreamsGroup {
         if self.protocol.endpoints == 0 {
             return 0;
         }
-        let changes = self.protocol.first_endpoint_epoch.wrapping_add(self.member_changes);
+        let counter = self.protocol.first_endpoint_epoch.wrapping_add(self.member_changes);
         // Map the counter to `1..=i32::MAX`.
-        (changes % i32::MAX as u32) as i32 + 1
+        (counter % i32::MAX as u32) as i32 + 1
     }
 
     /// Returns the partitions behind each endpoint. All threads of an instance share one entry, because clients keep only
     /// the last entry for an endpoint.
     pub(super) fn partitions_by_endpoint(&self) -> Vec<EndpointToPartitions> {
-        let mut tasks: BTreeMap<_, Tasks> = BTreeMap::new();
+        let mut tasks_by_endpoint: BTreeMap<_, Tasks> = BTreeMap::new();
         for member in self.members.values() {
             if let Some(endpoint) = &member.metadata.endpoint {
-                tasks.entry(endpoint).or_default().extend(member.current.assigned.partitions());
+                tasks_by_endpoint.entry(endpoint).or_default().extend(member.current.assigned.partitions());
             }
         }
 
-        tasks
+        tasks_by_endpoint
             .into_iter()
             .map(|(address, tasks)| EndpointToPartitions {
                 user_endpoint: endpoint(address),
@@ -46,17 +47,16 @@ impl StreamsGroup {
 
     /// Returns the partitions that the tasks with this role read.
     fn input_partitions(&self, tasks: &Tasks, role: Role) -> Vec<TopicPartitions> {
-        let (Some(topology), Some(topics)) = (&self.protocol.topology, &self.protocol.topics) else {
-            return Vec::new();
-        };
+        let Some(topology) = &self.protocol.topology else { return Vec::new() };
+        let Some(topics) = &self.protocol.topics else { return Vec::new() };
 
         let mut inputs = Vec::new();
-        for (key, partitions) in tasks.topics().filter(|(key, _)| key.role == role) {
+        for (key, task_partitions) in tasks.topics().filter(|(key, _)| key.role == role) {
             let Some(subtopology) = topology.subtopology(&key.subtopology) else { continue };
             for topic in subtopology.inputs() {
                 // A topic may have fewer partitions than its subtopology has tasks.
-                let count = topics.partitions_of(topic).unwrap_or(0);
-                let partitions = partitions.range(..count).copied().collect();
+                let partition_count = topics.partitions_of(topic).unwrap_or(0);
+                let partitions = task_partitions.range(..partition_count).copied().collect();
                 inputs.push(TopicPartitions { topic: topic.clone(), partitions, ..Default::default() });
             }
         }
@@ -114,19 +114,25 @@ impl StreamsGroup {
     }
 
     fn describe_subtopology(&self, subtopology: &Subtopology) -> DescribedSubtopology {
-        let configured = |topic: &TopicInfo| {
-            let partitions = self.protocol.topics.as_ref().and_then(|topics| topics.partitions_of(&topic.name));
-            TopicInfo { partitions: partitions.unwrap_or(topic.partitions), ..topic.clone() }
-        };
-
         DescribedSubtopology {
             subtopology_id: subtopology.subtopology_id.clone(),
             source_topics: subtopology.source_topics.clone(),
             repartition_sink_topics: subtopology.repartition_sink_topics.clone(),
-            state_changelog_topics: subtopology.state_changelog_topics.iter().map(configured).collect(),
-            repartition_source_topics: subtopology.repartition_source_topics.iter().map(configured).collect(),
+            state_changelog_topics: self.describe_internal_topics(&subtopology.state_changelog_topics),
+            repartition_source_topics: self.describe_internal_topics(&subtopology.repartition_source_topics),
             ..Default::default()
         }
+    }
+
+    /// Returns the topics with their derived partition counts, where those are known.
+    fn describe_internal_topics(&self, internal_topics: &[TopicInfo]) -> Vec<TopicInfo> {
+        internal_topics
+            .iter()
+            .map(|topic| {
+                let derived_count = self.protocol.topics.as_ref().and_then(|topics| topics.partitions_of(&topic.name));
+                TopicInfo { partitions: derived_count.unwrap_or(topic.partitions), ..topic.clone() }
+            })
+            .collect()
     }
 }
 

@@ -31,6 +31,7 @@ const TARGET: i16 = 21;
 const CURRENT: i16 = 22;
 const TOPOLOGY: i16 = 23;
 
+/// Version 0 as an encoded `i16`, with which the value of a topology begins.
 const VALUE_VERSION: [u8; 2] = [0, 0];
 
 pub(in crate::group) type StreamsRecord = GroupRecord<TaskKey, MemberMetadata, Option<Arc<StoredTopology>>>;
@@ -150,6 +151,7 @@ fn read_tag(reader: &mut RecordReader) -> Result<(Arc<str>, Arc<str>), RecordErr
 }
 
 /// Writes three lists: the active tasks, the standbys, and the warm-up tasks, of which there are none.
+/// `current` supplies the epochs in which the member got the tasks. A target assignment has no such epochs.
 fn put_tasks(value: &mut RecordWriter, tasks: &Tasks, current: Option<&CurrentAssignment<TaskKey>>) {
     for role in [Role::Active, Role::Standby] {
         let subtopologies: Vec<_> = tasks.topics().filter(|(key, _)| key.role == role).collect();

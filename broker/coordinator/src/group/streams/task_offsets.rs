@@ -30,7 +30,8 @@ impl TaskOffsets {
         }
 
         let bytes_after = self.bytes + bytes_of(offsets);
-        if bytes_after > MAX_GROUP_BYTES || !room.fits(bytes_after.saturating_sub(bytes_before)) {
+        let added_bytes = bytes_after.saturating_sub(bytes_before);
+        if bytes_after > MAX_GROUP_BYTES || !room.fits(added_bytes) {
             return;
         }
 

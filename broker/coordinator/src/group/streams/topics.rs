@@ -1,5 +1,5 @@
 //! Derives the partitions of a topology's internal topics from its source topics, as Kafka Streams does with the classic
-//! protocol, and finds what keeps it from running.
+//! protocol, and finds the problems that keep the topology from running.
 //!
 //! *Source* topics are the application's input, and have to exist. There are two kinds of *internal* topics: a *repartition* topic
 //! carries records from one subtopology (as its *sink*) to another, and a *changelog* backs up a subtopology's state.
@@ -21,7 +21,7 @@ const UNSPECIFIED_COUNT: i32 = 0;
 /// A status names at most this many topics, and counts the others.
 const NAMED_TOPICS: usize = 3;
 
-/// What a heartbeat response tells a member, with Kafka's numbers.
+/// A condition that a heartbeat response reports to a member. The numbers are Kafka's status codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamsStatus {
     MissingSourceTopics = 1,
@@ -38,9 +38,10 @@ impl StreamsStatus {
     }
 }
 
+/// The result of comparing a topology with the topics that exist.
 #[derive(Debug, Default)]
 pub(super) struct ConfiguredTopics {
-    /// Partitions of source and internal topics. Empty if they cannot be derived.
+    /// The partition counts of source and internal topics. Empty if they cannot be derived.
     pub(super) partitions: HashMap<String, i32>,
     /// The internal topics to create.
     pub(super) missing: Vec<TopicInfo>,
@@ -53,26 +54,32 @@ type Counts<'a> = HashMap<&'a str, i32>;
 
 impl ConfiguredTopics {
     pub(super) fn new(topology: &StoredTopology, image: &CatalogImage) -> Self {
-        let existing = |name: &str| image.topic(name).map(|topic| topic.partitions);
-        Self::derive(topology, &existing).unwrap_or_else(|problem| Self { problem: Some(problem), ..Self::default() })
+        match Self::derive(topology, image) {
+            Ok(topics) => topics,
+            Err(problem) => Self { problem: Some(problem), ..Self::default() },
+        }
     }
 
-    /// `existing` returns the number of partitions of a topic that exists.
-    fn derive(topology: &StoredTopology, existing: &dyn Fn(&str) -> Option<i32>) -> Result<Self, Status> {
-        let sources =
-            || topology.subtopologies().flat_map(|subtopology| &subtopology.source_topics).map(|name| name.as_str());
-        if let Some(missing) = summary(sources().filter(|name| existing(name).is_none())) {
-            return Err(StreamsStatus::MissingSourceTopics.with(format!("Source topics {missing} are missing.")));
+    /// Takes the three steps of the module's comment. Fails if a source topic is missing, or if partition counts conflict.
+    fn derive(topology: &StoredTopology, image: &CatalogImage) -> Result<Self, Status> {
+        let missing_sources = source_topics(topology).filter(|name| image.topic(name).is_none());
+        if let Some(names) = summary(missing_sources) {
+            return Err(StreamsStatus::MissingSourceTopics.with(format!("Source topics {names} are missing.")));
         }
 
-        let mut counts = repartition_counts(topology.subtopologies(), |name| existing(name).unwrap_or(0));
-        counts.extend(sources().filter_map(|name| Some((name, existing(name)?))));
-        for subtopology in topology.subtopologies() {
-            for group in &subtopology.copartition_groups {
-                copartition(subtopology, group, &mut counts, existing)?;
+        let mut counts = repartition_counts(topology.subtopologies(), |name| existing_count(image, name).unwrap_or(0));
+        for name in source_topics(topology) {
+            if let Some(count) = existing_count(image, name) {
+                counts.insert(name, count);
             }
         }
-        let missing = missing_internal_topics(topology, &mut counts, existing)?;
+
+        for subtopology in topology.subtopologies() {
+            for group in &subtopology.copartition_groups {
+                copartition(subtopology, group, &mut counts, image)?;
+            }
+        }
+        let missing = missing_internal_topics(topology, &mut counts, image)?;
 
         let problem = summary(missing.keys().copied())
             .map(|names| StreamsStatus::MissingInternalTopics.with(format!("Internal topics are missing: {names}")));
@@ -84,9 +91,19 @@ impl ConfiguredTopics {
         self.partitions.get(topic).copied()
     }
 
+    /// The number of a subtopology's tasks, which is the partition count of its largest input.
     pub(super) fn tasks_of(&self, subtopology: &Subtopology) -> i32 {
         subtopology.inputs().filter_map(|name| self.partitions_of(name)).max().unwrap_or(0)
     }
+}
+
+fn source_topics(topology: &StoredTopology) -> impl Iterator<Item = &str> {
+    topology.subtopologies().flat_map(|subtopology| &subtopology.source_topics).map(|name| name.as_str())
+}
+
+/// The partition count of a topic, or `None` if the topic does not exist.
+fn existing_count(image: &CatalogImage, name: &str) -> Option<i32> {
+    image.topic(name).map(|topic| topic.partitions)
 }
 
 /// Returns the internal topics that have to be created, and adds the changelogs to `counts`. Fails if an internal topic
@@ -94,17 +111,18 @@ impl ConfiguredTopics {
 fn missing_internal_topics<'a>(
     topology: &'a StoredTopology,
     counts: &mut Counts<'a>,
-    existing: &dyn Fn(&str) -> Option<i32>,
+    image: &CatalogImage,
 ) -> Result<BTreeMap<&'a str, TopicInfo>, Status> {
     let mut missing = BTreeMap::new();
     for subtopology in topology.subtopologies() {
-        let tasks = subtopology.inputs().filter_map(|name| counts.get(name.as_str())).max().map_or(0, |max| *max);
+        let task_count = subtopology.inputs().filter_map(|name| counts.get(name.as_str())).copied().max().unwrap_or(0);
         for topic in internal_topics(subtopology) {
-            // A changelog has a partition for each task, unless it is a source topic.
+            // Repartition topics have their counts already, and so has a source topic that also serves as a changelog. Any
+            // other changelog gets one partition for each task.
             let name = &topic.name;
-            let partitions = *counts.entry(&topic.name).or_insert(tasks);
+            let partitions = *counts.entry(&topic.name).or_insert(task_count);
 
-            let Some(found) = existing(name) else {
+            let Some(found) = existing_count(image, name) else {
                 missing.insert(name.as_str(), TopicInfo { partitions, ..topic.clone() });
                 continue;
             };
@@ -134,20 +152,17 @@ pub(super) fn repartition_counts<'a>(
 ) -> Counts<'a> {
     let subtopologies = subtopologies.as_slice();
     let mut counts = Counts::new();
-    // The subtopology that reads each topic whose count is still open.
-    let mut readers = HashMap::new();
+    // For each topic whose count is not derived yet, the index of the subtopology that reads it.
+    let mut waiting_readers = HashMap::new();
     let mut inputs = BinaryHeap::new();
 
     for (index, subtopology) in subtopologies.iter().enumerate() {
-        inputs.extend(
-            subtopology
-                .source_topics
-                .iter()
-                .map(|name| KnownInput { count: source_partition_count(name), reader: index }),
-        );
+        for name in &subtopology.source_topics {
+            inputs.push(KnownInput { count: source_partition_count(name), reader: index });
+        }
         for topic in &subtopology.repartition_source_topics {
             if topic.partitions == UNSPECIFIED_COUNT {
-                readers.insert(topic.name.as_str(), index);
+                waiting_readers.insert(topic.name.as_str(), index);
             } else {
                 counts.insert(&topic.name, topic.partitions);
                 inputs.push(KnownInput { count: topic.partitions, reader: index });
@@ -165,7 +180,10 @@ pub(super) fn repartition_counts<'a>(
         is_done[reader] = true;
 
         for sink in &subtopologies[reader].repartition_sink_topics {
-            let Some(next_reader) = readers.remove(sink.as_str()) else { continue };
+            let Some(next_reader) = waiting_readers.remove(sink.as_str()) else {
+                // The topic has its count already, or no subtopology reads it.
+                continue;
+            };
             counts.insert(sink, count);
             inputs.push(KnownInput { count, reader: next_reader });
         }
@@ -179,37 +197,48 @@ fn copartition<'a>(
     subtopology: &'a Subtopology,
     group: &CopartitionGroup,
     counts: &mut Counts<'a>,
-    existing: &dyn Fn(&str) -> Option<i32>,
+    image: &CatalogImage,
 ) -> Result<(), Status> {
+    // The group names its topics by their indexes in the subtopology's lists.
     let mut fixed_names: Vec<_> = group
         .source_topics
         .iter()
         .filter_map(|index| subtopology.source_topics.get(*index as usize))
         .map(|name| name.as_str())
         .collect();
-    let mut flexible = Vec::new();
+    let mut flexible_names = Vec::new();
     for index in &group.repartition_source_topics {
         match subtopology.repartition_source_topics.get(*index as usize) {
-            Some(topic) if topic.partitions == UNSPECIFIED_COUNT => flexible.push(topic.name.as_str()),
+            Some(topic) if topic.partitions == UNSPECIFIED_COUNT => flexible_names.push(topic.name.as_str()),
             Some(topic) => fixed_names.push(topic.name.as_str()),
             None => {}
         }
     }
 
-    let fixed: BTreeMap<_, _> = fixed_names.into_iter().filter_map(|name| Some((name, *counts.get(name)?))).collect();
-    if fixed.values().min() != fixed.values().max() {
-        let topics: Vec<_> = fixed.iter().map(|(name, count)| format!("{name}={count}")).collect();
-        let topics = topics.join(", ");
+    let mut fixed_counts = BTreeMap::new();
+    for name in fixed_names {
+        if let Some(count) = counts.get(name) {
+            fixed_counts.insert(name, *count);
+        }
+    }
+
+    let are_all_equal = fixed_counts.values().min() == fixed_counts.values().max();
+    if !are_all_equal {
+        let entries: Vec<_> = fixed_counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
+        let topics = entries.join(", ");
         return Err(incorrect(format!("Following topics do not have the same number of partitions: [{{{topics}}}]")));
     }
 
     // If no topic has a fixed count, the largest of the flexible ones decides.
-    let count = match fixed.values().next() {
+    let common_count = match fixed_counts.values().next() {
         Some(count) => Some(*count),
-        None => flexible.iter().filter_map(|name| existing(name).or_else(|| counts.get(name).copied())).max(),
+        None => flexible_names
+            .iter()
+            .filter_map(|name| existing_count(image, name).or_else(|| counts.get(name).copied()))
+            .max(),
     };
-    if let Some(count) = count {
-        counts.extend(flexible.into_iter().map(|name| (name, count)));
+    if let Some(count) = common_count {
+        counts.extend(flexible_names.into_iter().map(|name| (name, count)));
     }
     Ok(())
 }

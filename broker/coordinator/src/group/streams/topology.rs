@@ -23,8 +23,9 @@ const VERSION: i16 = 0;
 pub(in crate::group) struct StoredTopology {
     /// Its subtopologies are sorted by id.
     topology: Topology,
+    /// The bytes in which `topology` is stored. Topologies are compared by these.
     pub(super) encoded: Bytes,
-    /// Subtopology ids by input topic.
+    /// For each input topic, the id of the subtopology that reads it.
     pub(super) readers: HashMap<Arc<str>, Arc<str>>,
     /// Approximate memory.
     pub(super) bytes: usize,
@@ -122,10 +123,16 @@ fn check(topology: &Topology) -> Result<(), GroupError> {
         }
     }
 
+    check_repartition_topics_are_reachable(topology)
+}
+
+/// Checks that a partition count can be derived for each repartition topic.
+fn check_repartition_topics_are_reachable(topology: &Topology) -> Result<(), GroupError> {
     // Any count will do for the source topics: this only finds out which repartition topics they lead to.
     let counts = repartition_counts(topology.subtopologies.iter(), |_| 1);
-    let mut repartition = topology.subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
-    match repartition.find(|topic| !counts.contains_key(topic.name.as_str())) {
+    let mut repartition_topics =
+        topology.subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
+    match repartition_topics.find(|topic| !counts.contains_key(topic.name.as_str())) {
         None => Ok(()),
         Some(topic) => Err(invalid(format!(
             "The number of partitions of repartition topic {} cannot be derived: no source topic leads to it.",
@@ -174,12 +181,12 @@ fn check_partition_counts(subtopology: &Subtopology) -> Result<(), GroupError> {
     Ok(())
 }
 
+/// A copartition group names the topics of a join by their indexes in the subtopology's lists. Checks those indexes.
 fn check_copartition_groups(subtopology: &Subtopology) -> Result<(), GroupError> {
     let id = &subtopology.subtopology_id;
-    let within = |indexes: &[i16], len: usize| indexes.iter().all(|at| usize::try_from(*at).is_ok_and(|at| at < len));
     let are_valid = subtopology.copartition_groups.iter().all(|group| {
-        within(&group.source_topics, subtopology.source_topics.len())
-            && within(&group.repartition_source_topics, subtopology.repartition_source_topics.len())
+        are_in_range(&group.source_topics, subtopology.source_topics.len())
+            && are_in_range(&group.repartition_source_topics, subtopology.repartition_source_topics.len())
             && group.source_topic_regex.is_empty()
     });
 
@@ -188,6 +195,10 @@ fn check_copartition_groups(subtopology: &Subtopology) -> Result<(), GroupError>
     } else {
         Err(invalid(format!("A copartition group of subtopology {id} has an index out of range.")))
     }
+}
+
+fn are_in_range(indexes: &[i16], list_len: usize) -> bool {
+    indexes.iter().all(|index| usize::try_from(*index).is_ok_and(|index| index < list_len))
 }
 
 fn invalid(message: String) -> GroupError {

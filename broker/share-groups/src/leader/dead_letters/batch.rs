@@ -55,6 +55,7 @@ pub(super) fn build(
 
         let mut record = letter(settings, range, original.as_ref().map(|original| original.record.view()));
         if HEADER_LEN + record.as_bytes().len() > settings.max_bytes {
+            // With its copy, this letter would not even fit into an empty batch.
             record = letter(settings, range, None);
         }
 
@@ -73,12 +74,17 @@ pub(super) fn build(
         }
     }
 
+    Letters { batch: with_header(&body, count, settings.timestamp), count: count as u64, rest: due_ranges }
+}
+
+/// Turns `count` encoded records into a record batch.
+fn with_header(body: &[u8], count: i32, timestamp: i64) -> Bytes {
     // A batch with one empty record supplies a header with the right timestamps.
-    let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp: settings.timestamp }]);
+    let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp }]);
     header.count = count;
     header.last_offset_delta = count - 1;
-    header.seal(&body);
-    Letters { batch: [&header.encode()[..], &body].concat().into(), count: count as u64, rest: due_ranges }
+    header.seal(body);
+    [&header.encode()[..], body].concat().into()
 }
 
 /// The readable records that may fit into a letter, with their offsets, decompressed one by one.

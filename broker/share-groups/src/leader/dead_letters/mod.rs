@@ -58,13 +58,14 @@ pub(super) async fn write(
     let mut writer = Writer { broker, group, topic, partition, due: due_ranges.iter().cloned().collect(), halvings: 0 };
     let mut backoff = DeadLetterBackoff::default();
     while !writer.due.is_empty() {
-        let is_retry = backoff.failures > 0;
-        let is_stored = writer.is_state_stored(is_retry).await;
+        let check = if backoff.failures > 0 { StateCheck::Always } else { StateCheck::IfChanged };
+        let is_stored = writer.is_state_stored(check).await;
         if !is_stored {
             // The live state is closed, so this task is about to be cancelled. It must not return, which would archive the records.
             return std::future::pending().await;
         }
 
+        // The watch begins before the config is read, so that no later change of the config is missed.
         let mut catalog_changes = broker.parts().catalog.watch();
         let group_config = broker.parts().settings.of(group, &broker.parts().catalog.image());
         let Some(config) = group_config.dead_letters else { break };
@@ -105,6 +106,15 @@ pub(super) fn may_warn(group: &str, reason: String) -> bool {
     WARNINGS.admit((group.to_owned(), reason), Instant::now()).is_some()
 }
 
+/// When the coordinator is asked whether the delivery state is still valid.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StateCheck {
+    /// Only as part of storing a changed state.
+    IfChanged,
+    /// Even without a change. Retries need this, because the state may have been reset during their pause.
+    Always,
+}
+
 /// The failed records that a batch of dead letters can copy.
 struct SourceRecords {
     batches: Bytes,
@@ -126,12 +136,11 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     /// Waits until the coordinator has stored the delivery state, so that no dead letter is written for a state that was
-    /// reset, deleted or taken over by another leader. With `force_check`, the coordinator is asked even if the state has
-    /// not changed. Returns false if the live state is closed.
-    async fn is_state_stored(&self, force_check: bool) -> bool {
+    /// reset, deleted or taken over by another leader. Returns false if the live state is closed.
+    async fn is_state_stored(&self, check: StateCheck) -> bool {
         let group = self.broker.leader().groups.lock().get(self.group).cloned();
         let Some(live) = group.and_then(|group| group.partition(self.partition.id())) else { return false };
-        if force_check {
+        if check == StateCheck::Always {
             live.request_check();
         }
         let Some(confirmation) = live.confirmation() else { return false };
@@ -166,16 +175,7 @@ impl Writer<'_> {
         let (target, allowed_bytes) = broker.clone().dead_letter_target(&config.topic).await?;
         let _permit = WRITES.acquire().await;
 
-        let source_topic = self.topic.name.as_str();
-        let index = self.partition.id().index;
-        let full_batch_bytes = allowed_bytes.min(DEAD_LETTER_BATCH_BYTES);
-        let settings = BatchSettings {
-            group: self.group.to_owned(),
-            topic: source_topic.to_owned(),
-            partition: index,
-            timestamp: broker.parts().clock.now_ms(),
-            max_bytes: full_batch_bytes.checked_shr(self.halvings).unwrap_or(0),
-        };
+        let settings = self.batch_settings(allowed_bytes);
         let SourceRecords { batches, end_offset } = if config.copies_records && self.may_copy() {
             self.read(self.due[0].offsets.start).await?
         } else {
@@ -187,7 +187,7 @@ impl Writer<'_> {
         let build_task = tokio::task::spawn_blocking(move || batch::build(&settings, due_ranges, &batches, end_offset));
         let Letters { batch, count, rest } = build_task.await.map_err(|_| ResponseError::UnknownServerError)?;
 
-        let target_index = index % target.partitions;
+        let target_index = self.partition.id().index % target.partitions;
         match tokio::time::timeout(DEAD_LETTER_TIMEOUT, broker.append(&target, target_index, batch)).await {
             Ok(Ok(())) => {}
             Ok(Err(ResponseError::InvalidRecord)) => return Err(WriteError::Invalid),
@@ -198,16 +198,28 @@ impl Writer<'_> {
         self.due = rest;
         broker.parts().metrics.count_share(
             self.group,
-            source_topic,
+            self.topic.name.as_str(),
             ShareCounts { dead_letters: count, ..Default::default() },
         );
         Ok(())
     }
 
+    /// The settings of the next batch. `allowed_bytes` is the size of the largest batch that the dead letter topic takes.
+    fn batch_settings(&self, allowed_bytes: usize) -> BatchSettings {
+        let full_batch_bytes = allowed_bytes.min(DEAD_LETTER_BATCH_BYTES);
+        BatchSettings {
+            group: self.group.to_owned(),
+            topic: self.topic.name.as_str().to_owned(),
+            partition: self.partition.id().index,
+            timestamp: self.broker.parts().clock.now_ms(),
+            max_bytes: full_batch_bytes.checked_shr(self.halvings).unwrap_or(0),
+        }
+    }
+
     /// Reads the partition's log from the offset `from` on.
     async fn read(&self, from: i64) -> Result<SourceRecords, LogError> {
-        let at_least_one = true;
-        match self.partition.fetch(from, DEAD_LETTER_READ_BYTES, at_least_one, IsolationLevel::ReadUncommitted).await {
+        let isolation = IsolationLevel::ReadUncommitted;
+        match self.partition.fetch(from, DEAD_LETTER_READ_BYTES, /* at_least_one */ true, isolation).await {
             Ok(log_read) => {
                 // Even an empty read covers one offset, so that each batch has at least one letter.
                 let end_offset = log_read.slice.next_offset.max(from + 1);
