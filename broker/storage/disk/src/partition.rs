@@ -58,6 +58,9 @@ pub(super) struct LocalPartition {
     /// Where both are needed, this lock is taken before `view`.
     pub(super) writer: AppendLock<LogWriter>,
     pub(super) view: RwLock<LogView>,
+    /// Held exclusively while a replacement changes files, until `view` matches them again. A read that may open the
+    /// files of a closed segment holds it shared. It is taken before `view`.
+    pub(super) segment_files: RwLock<()>,
     /// The synced end.
     pub(super) synced: watch::Sender<LogPosition>,
     /// The durable end, and the reason if the handle has failed.
@@ -279,6 +282,7 @@ impl LocalPartition {
             folder,
             writer: AppendLock::new(writer),
             view: RwLock::new(LogView { log_start, end, closed, active }),
+            segment_files: RwLock::default(),
             synced: watch::Sender::new(synced_end),
             durable: watch::Sender::new(DurableEnd { end, failed: None }),
             stored: Mutex::new(stored),
@@ -605,7 +609,7 @@ impl PartitionStore for LocalPartition {
         match self.try_read(&read, ReadMode::CacheOnly) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let partition = self.to_arc();
-                run_blocking(move || partition.try_read(&read, ReadMode::Blocking).map_err(read_error)).boxed()
+                run_blocking(move || partition.read_blocking(&read).map_err(read_error)).boxed()
             }
             result => ready(result.map_err(read_error)).boxed(),
         }

@@ -74,6 +74,12 @@ fn search_active(
 }
 
 impl LocalPartition {
+    /// Finds the batches for a read that may wait for the disk, and for a replacement of segments.
+    pub(super) fn read_blocking(&self, read: &ReadRange) -> io::Result<BatchSlice> {
+        let _files = self.segment_files.read();
+        self.try_read(read, ReadMode::Blocking)
+    }
+
     /// Finds the batches for a read. They all come from one segment.
     pub(super) fn try_read(&self, read: &ReadRange, mode: ReadMode) -> io::Result<BatchSlice> {
         let mut from = read.from;
@@ -126,6 +132,7 @@ impl LocalPartition {
 
     /// The offset at which a search for the first record at or after `timestamp` starts, if there is such a record.
     pub(super) fn seek_blocking(&self, timestamp: i64) -> io::Result<Option<Offset>> {
+        let _files = self.segment_files.read();
         let view = self.view.read();
         let index = &view.active.index;
         let offset_in_active =

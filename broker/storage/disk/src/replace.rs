@@ -61,6 +61,7 @@ impl LocalPartition {
             remove: old_segments.iter().map(|segment| segment.base).collect(),
             put: new_segments.iter().map(|segment| segment.base).collect(),
         };
+        let _files = self.segment_files.write();
         if let Err(error) = self.commit_swap(&swap) {
             // The `swap` file may or may not be durable. The next opening finds out.
             let text = format!("replacing segments in {}: {error}", self.folder().display());

@@ -599,3 +599,24 @@ fn file_name_with_negative_offset_is_not_a_segment() {
     assert_eq!(super::segment::base_of("00000000000000000007.log", "log"), Some(7));
     assert_eq!(super::segment::base_of("-9223372036854775808.log", "log"), None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn read_during_a_replacement_finds_its_records() {
+    let folder = temp();
+    let store = open(settings(&folder));
+    let (id, (handle, _)) = created(&store, 100).await;
+    let batches = fill(&*handle, 0, 40).await;
+    handle.roll().expect("rolled");
+    let second_segment = files(&folder.path().join("data/partitions").join(folder_name(id)), "log").remove(1);
+
+    let kept_batch = batches[39].clone();
+    let compacted = handle.clone();
+    let replacement =
+        tokio::spawn(async move { compacted.replace(0..40, Box::new([Ok(kept_batch)].into_iter())).await });
+    while second_segment.exists() && !replacement.is_finished() {
+        std::thread::yield_now();
+    }
+
+    assert!(read_all(&*handle, 1, 40, 1 << 20).await == batches[39]);
+    replacement.await.expect("no panic").expect("replaced");
+}

@@ -462,7 +462,9 @@ impl WriteAheadLog {
         let mut state = self.state.lock();
         while !state.stopped {
             let wants_segment = std::mem::take(&mut state.wants_segment);
-            if wants_segment && !state.disabled {
+            // The request may have come while the last segment was being allocated.
+            let may_grow = state.segments.len() < MAX_SEGMENTS && !state.disabled;
+            if wants_segment && may_grow {
                 self.add_segment(shared, &mut state);
                 continue;
             }
