@@ -8,6 +8,9 @@
 //! 4. Write it to the store, update the producer's state, and unlock the tail.
 //!
 //! The batch need not be durable at that point. The caller waits for that with the returned [`LogAppendInfo`].
+//!
+//! An *opening* is the lifetime of one [`PartitionHandle`]: a partition that is reopened gets a new handle. A *mirror*
+//! copies a topic from another cluster, and producers may not write the topic meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,12 +20,12 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
 use super::codec::{self, Codec};
-use super::config::{TimestampType, WriteMode};
+use super::config::{LogConfig, TimestampType, WriteMode};
 use super::handle::{LogTail, PartitionHandle};
 use super::header::{BatchHeader, NO_TIMESTAMP};
 use super::marker::EndMarker;
 use super::partition::Partition;
-use super::producer_state::{SequenceCheck, has_gap_before};
+use super::producer_state::{ProducerAppendInfo, SequenceCheck, has_gap_before};
 use super::{Acks, LogAppendInfo, LogError, PendingFlush, records, refusal, validate};
 use crate::store::{FlushTiming, NewBatch, StateEntry};
 
@@ -35,16 +38,16 @@ const BROKER_ZSTD_LEVEL: i32 = 1;
 /// What the broker knows about the batches that a producer has sent to the partition before this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierBatches {
-    /// Nothing is known, so the partition decides by how long it has been open whether one may still arrive.
+    /// Nothing is known. The partition expects earlier batches only within [`RETRY_WINDOW`] after it was opened.
     Unknown,
-    /// One was refused, and will arrive again.
+    /// An earlier batch was refused, and the client will send it again.
     Pending,
-    /// None is outstanding: the client has begun its retries with this batch.
+    /// No earlier batch is outstanding: the client has begun its retries with this batch.
     Completed,
 }
 
-/// Proof that no transaction of the producer ended in this partition since its coordinator was asked about it. Without
-/// it, a late batch could begin a transaction that is never ended.
+/// Proof that no transaction of the producer has ended in this partition since the coordinator was asked to verify the
+/// transaction. Without the proof, a batch that arrives after its marker would begin a transaction that never ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard {
     producer_id: i64,
@@ -57,8 +60,22 @@ pub struct VerificationGuard {
 /// What is known about the producer of a batch, apart from its state in the log.
 #[derive(Clone, Copy)]
 struct ProducerContext {
+    /// Only a batch that begins a transaction needs a guard.
     guard: Option<VerificationGuard>,
     earlier: EarlierBatches,
+}
+
+impl ProducerContext {
+    /// The context of the broker's own batches outside of transactions.
+    const BROKER: Self = Self { guard: None, earlier: EarlierBatches::Completed };
+}
+
+/// How a batch is flushed and acknowledged.
+#[derive(Clone, Copy)]
+struct AppendOptions {
+    flush: FlushTiming,
+    /// The time to report to the producer (ms), if the topic uses LogAppendTime.
+    log_append_time: Option<i64>,
 }
 
 impl Partition {
@@ -73,8 +90,7 @@ impl Partition {
 
     /// Validates and appends exactly one batch from a client.
     pub fn append(&self, batch: Bytes, acks: Acks) -> Result<LogAppendInfo, LogError> {
-        let guard = None;
-        self.append_verified(batch, acks, guard, EarlierBatches::Unknown)
+        self.append_verified(batch, acks, None, EarlierBatches::Unknown)
     }
 
     /// Appends like [`Self::append`]. With a guard, the batch may begin a transaction that its coordinator has verified.
@@ -101,12 +117,11 @@ impl Partition {
 
         let flush = if acks == Acks::All { FlushTiming::Now } else { FlushTiming::Soon };
         let log_append_time = (config.timestamp_type == TimestampType::LogAppendTime).then_some(now);
+        let options = AppendOptions { flush, log_append_time };
         let context = ProducerContext { guard, earlier };
-        let has_time_retention = config.cleanup.delete && config.retention_ms >= 0;
-        let is_expired = has_time_retention && (0..now - config.retention_ms).contains(&validated.header.max_timestamp);
+        let is_expired = is_older_than_retention(&validated.header, &config, now);
 
-        let mut info =
-            self.append_batch(&handle, validated.header, &validated.records, flush, log_append_time, context)?;
+        let mut info = self.append_batch(&handle, validated.header, &validated.records, options, context)?;
         info.is_expired = is_expired && !info.duplicate;
         Ok(info)
     }
@@ -115,8 +130,7 @@ impl Partition {
     pub fn append_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (header, body) = validate::build_broker_batch(records, &self.config.load())?;
-        let guard = None;
-        self.append_broker_batch(&handle, header, &body, guard)
+        self.append_broker_batch(&handle, header, &body, ProducerContext::BROKER)
     }
 
     /// Appends like [`Self::append_records`], and compresses the records with zstd if that makes them smaller.
@@ -132,8 +146,7 @@ impl Partition {
             header.seal(&body);
         }
 
-        let guard = None;
-        self.append_broker_batch(&handle, header, &body, guard)
+        self.append_broker_batch(&handle, header, &body, ProducerContext::BROKER)
     }
 
     /// Appends like [`Self::append_records`] if the log ends at `offset`. Returns `None` if it does not.
@@ -156,7 +169,8 @@ impl Partition {
         Ok(Some(append_info(&handle, &header, FlushTiming::Now)))
     }
 
-    /// Waits until the records below the high watermark would also survive the loss of a journal.
+    /// Waits until the bucket has the records below the high watermark. Until then, some may be only in the journal,
+    /// which other brokers keep.
     pub async fn persist(&self) -> Result<(), LogError> {
         Ok(self.handle()?.bytes.persist().await?)
     }
@@ -165,29 +179,30 @@ impl Partition {
     pub fn append_transactional(
         &self,
         records: &[records::NewRecord],
-        producer: (i64, i16),
+        (producer_id, producer_epoch): (i64, i16),
         guard: Option<VerificationGuard>,
     ) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (mut header, body) = validate::build_broker_batch(records, &self.config.load())?;
-        (header.producer_id, header.producer_epoch) = producer;
+        header.producer_id = producer_id;
+        header.producer_epoch = producer_epoch;
         header.attributes = header.attributes.with_transactional();
         header.seal(&body);
 
-        self.append_broker_batch(&handle, header, &body, guard)
+        let context = ProducerContext { guard, earlier: EarlierBatches::Completed };
+        self.append_broker_batch(&handle, header, &body, context)
     }
 
-    /// Appends a batch that the broker has built. Only a batch that begins a transaction needs a `guard`.
+    /// Appends a batch that the broker has built.
     fn append_broker_batch(
         &self,
         handle: &Arc<PartitionHandle>,
         header: BatchHeader,
         body: &[u8],
-        guard: Option<VerificationGuard>,
+        context: ProducerContext,
     ) -> Result<LogAppendInfo, LogError> {
-        let log_append_time = None;
-        let context = ProducerContext { guard, earlier: EarlierBatches::Completed };
-        self.append_batch(handle, header, body, FlushTiming::Now, log_append_time, context)
+        let options = AppendOptions { flush: FlushTiming::Now, log_append_time: None };
+        self.append_batch(handle, header, body, options, context)
     }
 
     /// Appends the marker that ends a producer's transaction in this partition.
@@ -210,6 +225,22 @@ impl Partition {
         }
 
         let update = tail.producers.check_marker(&marker, now)?;
+        self.write_marker(&handle, &mut tail, &marker, &mut header, &body, update)?;
+        drop(tail);
+        Ok(append_info(&handle, &header, FlushTiming::Now))
+    }
+
+    /// Writes a marker's batch, ends the producer's open transaction, and applies `update` to the producer's state.
+    /// If the write fails, the transaction stays open.
+    fn write_marker(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        tail: &mut LogTail,
+        marker: &EndMarker,
+        header: &mut BatchHeader,
+        body: &[u8],
+        update: ProducerAppendInfo,
+    ) -> Result<(), LogError> {
         header.base_offset = tail.next_offset;
         let marker_offset = header.base_offset;
         let aborted_transaction = match update.ended_transaction {
@@ -223,7 +254,7 @@ impl Partition {
             Some(transaction) => vec![update.entry(), transaction.entry()],
             None => vec![update.entry()],
         };
-        if let Err(error) = self.write_batch(&handle, &mut tail, &mut header, &body, FlushTiming::Now, &state_changes) {
+        if let Err(error) = self.write_batch(handle, tail, header, body, FlushTiming::Now, &state_changes) {
             if let Some(first_offset) = update.ended_transaction {
                 handle.transactions.lock().undo_end(marker.producer_id, first_offset, marker_offset);
             }
@@ -231,8 +262,7 @@ impl Partition {
         }
 
         tail.producers.update(update);
-        drop(tail);
-        Ok(append_info(&handle, &header, FlushTiming::Now))
+        Ok(())
     }
 
     /// Checks a batch against its producer's state and writes it, unless it is a duplicate.
@@ -241,8 +271,7 @@ impl Partition {
         handle: &Arc<PartitionHandle>,
         mut header: BatchHeader,
         records: &[u8],
-        flush: FlushTiming,
-        log_append_time: Option<i64>,
+        AppendOptions { flush, log_append_time }: AppendOptions,
         ProducerContext { guard, earlier }: ProducerContext,
     ) -> Result<LogAppendInfo, LogError> {
         let now = self.clock.now_ms();
@@ -258,24 +287,36 @@ impl Partition {
             self.check_writable(&tail)?;
         }
 
-        if has_gap_before(&sequence_check) {
-            // A gap passes the sequence check only if the partition does not know the producer.
-            let is_unknown_producer = sequence_check.is_ok();
-            if handle.may_miss_batches(earlier, is_unknown_producer) {
-                // The missing batches may still arrive, so answer with an error that clients simply retry.
-                // OUT_OF_ORDER_SEQUENCE_NUMBER is fatal for librdkafka. Other clients would begin a new producer epoch, in
-                // which duplicates of their earlier batches are not detected.
-                return Err(LogError::NotLeader);
+        check_missing_batches(handle, &sequence_check, earlier)?;
+
+        match sequence_check? {
+            SequenceCheck::New(update) => {
+                self.write_new_batch(handle, &mut tail, &mut header, records, flush, update)?;
+                drop(tail);
+
+                let mut info = append_info(handle, &header, flush);
+                info.log_append_time = log_append_time.unwrap_or(NO_TIMESTAMP);
+                Ok(info)
             }
+            SequenceCheck::Duplicate { base_offset, last_offset, timestamp } => {
+                let original_append_time = if log_append_time.is_some() { timestamp } else { NO_TIMESTAMP };
+                Ok(duplicate_append_info(handle, base_offset, last_offset, original_append_time))
+            }
+            SequenceCheck::OldDuplicate { below } => Err(refuse_old_duplicate(handle, below)),
         }
+    }
 
-        let update = match sequence_check? {
-            SequenceCheck::New(update) => update,
-            duplicate @ (SequenceCheck::Duplicate { .. } | SequenceCheck::OldDuplicate { .. }) => {
-                return self.duplicate_append_info(handle, duplicate, log_append_time.is_some());
-            }
-        };
-
+    /// Writes a batch that has passed the sequence check, and applies `update` to its producer's state.
+    /// A batch without a producer id has no `update`.
+    fn write_new_batch(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        tail: &mut LogTail,
+        header: &mut BatchHeader,
+        records: &[u8],
+        flush: FlushTiming,
+        update: Option<ProducerAppendInfo>,
+    ) -> Result<(), LogError> {
         // The transaction begins before its records are written, or consumers with `read_committed` could see them.
         let transaction_start = update.as_ref().and_then(|update| update.begun_transaction);
         if let Some(first_offset) = transaction_start {
@@ -288,7 +329,7 @@ impl Partition {
             Some(update) => vec![update.entry()],
             None => Vec::new(),
         };
-        if let Err(error) = self.write_batch(handle, &mut tail, &mut header, records, flush, &state_changes) {
+        if let Err(error) = self.write_batch(handle, tail, header, records, flush, &state_changes) {
             if let Some(first_offset) = transaction_start {
                 handle.transactions.lock().undo_begin(first_offset);
             }
@@ -298,11 +339,7 @@ impl Partition {
         if let Some(update) = update {
             tail.producers.update(update);
         }
-        drop(tail);
-
-        let mut info = append_info(handle, &header, flush);
-        info.log_append_time = log_append_time.unwrap_or(NO_TIMESTAMP);
-        Ok(info)
+        Ok(())
     }
 
     /// Gives a batch its offset and leader epoch, and writes it at the log end.
@@ -319,7 +356,7 @@ impl Partition {
         debug_assert!(handle.durable.borrow().end <= tail.next_offset, "the high watermark is not above the log end");
         header.base_offset = tail.next_offset + header.skipped_offsets();
         header.leader_epoch = handle.leader_epoch;
-        let head = header.encode();
+        let header_bytes = header.encode();
 
         let epochs = &tail.epochs;
         let now = self.clock.now_ms();
@@ -329,49 +366,83 @@ impl Partition {
             base_offset: tail.next_offset,
             last_offset: header.last_offset(),
             max_timestamp: if lacks_timestamp { now } else { header.max_timestamp },
-            parts: [&head, records],
+            parts: [&header_bytes, records],
+            // The current leader epoch is stored with every batch, in addition to the caller's entries.
             delta: &|| epochs.last_entry().into_iter().chain(state_changes()).collect(),
         };
         handle.bytes.append(batch, flush).map_err(|error| self.store_error(handle, error))?;
 
-        self.traffic.count_write(head.len() + records.len());
+        self.traffic.count_write(header_bytes.len() + records.len());
         tail.next_offset = header.last_offset() + 1;
         handle.log_end.store(tail.next_offset, Ordering::Release);
         Ok(())
     }
+}
 
-    /// The result for a batch that is already in the log. A duplicate is acknowledged only when the original is
-    /// durable. Otherwise a retry would acknowledge records that a crash then loses.
-    fn duplicate_append_info(
-        &self,
-        handle: &Arc<PartitionHandle>,
-        sequence_check: SequenceCheck,
-        uses_log_append_time: bool,
-    ) -> Result<LogAppendInfo, LogError> {
-        let durable_end = handle.durable.borrow().end;
-        match sequence_check {
-            SequenceCheck::Duplicate { base_offset, last_offset, timestamp } => {
-                let needs_flush = durable_end <= last_offset;
-                Ok(LogAppendInfo {
-                    base_offset,
-                    last_offset,
-                    log_append_time: if uses_log_append_time { timestamp } else { NO_TIMESTAMP },
-                    log_start: handle.log_start.load(Ordering::Acquire),
-                    duplicate: true,
-                    is_expired: false,
-                    durable: handle.durable.clone(),
-                    flush: PendingFlush(needs_flush.then(|| Arc::clone(&handle.bytes))),
-                })
-            }
-            // The original may not be durable yet, so the client has to retry after the flush.
-            SequenceCheck::OldDuplicate { below } if durable_end < below => {
-                handle.bytes.flush();
-                Err(LogError::NotLeader)
-            }
-            // The original is durable, but too old for its offsets to be known.
-            _ => Err(refusal(ResponseError::DuplicateSequenceNumber, "duplicate batch: it is already in the log")),
-        }
+/// Whether the topic's `retention.ms` has passed for all records of a batch. False for a batch without timestamps.
+fn is_older_than_retention(header: &BatchHeader, config: &LogConfig, now_ms: i64) -> bool {
+    let has_time_retention = config.cleanup.delete && config.retention_ms >= 0;
+    if !has_time_retention {
+        return false;
     }
+
+    let cutoff_ms = now_ms - config.retention_ms;
+    let has_timestamp = header.max_timestamp >= 0;
+    has_timestamp && header.max_timestamp < cutoff_ms
+}
+
+/// Fails with `NotLeader` if earlier batches of the producer are missing in the log, and may still arrive.
+///
+/// Clients simply retry after that error, unlike after OUT_OF_ORDER_SEQUENCE_NUMBER. The latter is fatal for
+/// librdkafka, and makes other clients begin a new producer epoch, in which duplicates of earlier batches go undetected.
+fn check_missing_batches(
+    handle: &PartitionHandle,
+    sequence_check: &Result<SequenceCheck, LogError>,
+    earlier: EarlierBatches,
+) -> Result<(), LogError> {
+    if !has_gap_before(sequence_check) {
+        return Ok(());
+    }
+
+    // A gap passes the sequence check only if the partition does not know the producer.
+    let is_unknown_producer = sequence_check.is_ok();
+    if handle.may_miss_batches(earlier, is_unknown_producer) {
+        return Err(LogError::NotLeader);
+    }
+    Ok(())
+}
+
+/// The result for a duplicate, given the offsets and time of the original batch. It makes the caller wait until the
+/// original is durable. Otherwise a retry would acknowledge records that a crash then loses.
+fn duplicate_append_info(
+    handle: &PartitionHandle,
+    base_offset: i64,
+    last_offset: i64,
+    log_append_time: i64,
+) -> LogAppendInfo {
+    let durable_end = handle.durable.borrow().end;
+    let needs_flush = durable_end <= last_offset;
+    LogAppendInfo {
+        base_offset,
+        last_offset,
+        log_append_time,
+        log_start: handle.log_start.load(Ordering::Acquire),
+        duplicate: true,
+        is_expired: false,
+        durable: handle.durable.clone(),
+        flush: PendingFlush(needs_flush.then(|| Arc::clone(&handle.bytes))),
+    }
+}
+
+/// Returns the error for a duplicate whose original is so old that only an upper bound of its offsets is known.
+/// If the original may not be durable yet, this requests a flush, and the error makes the client retry.
+fn refuse_old_duplicate(handle: &PartitionHandle, offset_after_original: i64) -> LogError {
+    let durable_end = handle.durable.borrow().end;
+    if durable_end < offset_after_original {
+        handle.bytes.flush();
+        return LogError::NotLeader;
+    }
+    refusal(ResponseError::DuplicateSequenceNumber, "duplicate batch: it is already in the log")
 }
 
 impl VerificationGuard {

@@ -1,6 +1,7 @@
-//! Reads batches together with their offsets, for share groups, which choose among them. Only the headers are read from files.
+//! Lists batches with their offsets, so that a share group can choose which of them it sends to a consumer.
 //!
-//! The bytes of the batches are in *pieces*: buffers in memory or ranges of files, each with whole batches.
+//! The bytes of the batches are in *pieces*: buffers in memory or ranges of files, each with whole batches. Only the
+//! batch headers are read from files. In a cluster, batches that have to be loaded from the bucket are *cold*.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -9,25 +10,29 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
+use super::fetch::ColdBatches;
 use super::header::{BatchHeader, HEADER_LEN};
 use super::partition::Partition;
 use super::slices::run_blocking;
 use super::{FetchDataInfo, IsolationLevel, LogError};
 use crate::linux::read_cached;
-use crate::store::{BatchSlice, ByteSource, ColdRead, FileRange, Offset, StoreError};
+use crate::store::{BatchSlice, ByteSource, ColdRead, FileRange, Offset, ReadRange, StoreError};
 
 /// After a batch smaller than this, more small ones are likely. Reading [`HEADER_BUFFER_BYTES`] at once then costs less than a
 /// system call for each header.
 const SMALL_BATCH_BYTES: usize = 2 << 10;
 const HEADER_BUFFER_BYTES: usize = 16 << 10;
 
+/// One batch of a [`BatchList`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedBatch {
+    /// The batch's base offset.
     pub first: Offset,
+    /// The batch's last offset.
     pub last: Offset,
     /// Whether consumers get its records. That excludes markers, empty batches and, with `ReadCommitted`, aborted transactions.
     pub is_for_consumers: bool,
-    /// The batch's place in the list's bytes.
+    /// The batch's byte positions, counted through all pieces of the list.
     bytes: Range<usize>,
 }
 
@@ -35,9 +40,9 @@ pub struct ListedBatch {
 #[derive(Debug, Default)]
 pub struct BatchList {
     pub batches: Vec<ListedBatch>,
-    /// The log has no other batch from the start of the read up to here.
+    /// Where the next read starts. The list has all batches from the start of the read up to this offset.
     pub next_offset: Offset,
-    /// What is known of the batches that follow, if they are in a bucket.
+    /// How far the batches after the list are loaded, if they are cold.
     pub cold: Option<ColdRead>,
     pieces: Vec<ByteSource>,
 }
@@ -53,24 +58,26 @@ impl Partition {
         isolation: IsolationLevel,
         loaded: &Arc<Notify>,
     ) -> Result<BatchList, LogError> {
-        let (fetched, cold) =
-            self.fetch_with(offsets.clone(), max_bytes, at_least_one, isolation, Some(loaded)).await?;
+        let read = ReadRange { from: offsets.start, until: offsets.end, max_bytes, at_least_one };
+        let (fetched, cold) = self.fetch_with(read, isolation, ColdBatches::Notify(loaded)).await?;
         let FetchDataInfo { slice, bounds, mut aborted } = fetched;
         let fetched_bytes = slice.len();
         let visible_end = bounds.visible_end(isolation);
         let mut list = BatchList { next_offset: slice.next_offset, cold, pieces: slice.pieces, batches: Vec::new() };
 
+        // Stores return no batch that ends after the range, so the batch with the last offsets may need a read of its
+        // own. That read is left out if the first one has stopped at cold batches.
         let ends_early = list.next_offset < offsets.end.min(visible_end);
         if ends_early && cold.is_none() {
-            // Stores return no batch that ends after the range, so the batch with the last offsets needs a read of its own.
             let (extra_fetch, extra_cold) =
                 self.fetch_one_batch(list.next_offset..visible_end, isolation, loaded).await?;
             list.cold = extra_cold;
 
             let fits = fetched_bytes + extra_fetch.slice.len() <= max_bytes;
             let is_required = at_least_one && fetched_bytes == 0;
-            if extra_fetch.slice.is_empty() && extra_cold.is_none() {
-                // Compaction has removed the rest.
+            let has_no_more_batches = extra_fetch.slice.is_empty() && extra_cold.is_none();
+            if has_no_more_batches {
+                // Compaction has removed all batches up to `visible_end`.
                 list.next_offset = visible_end;
             } else if fits || is_required {
                 list.next_offset = extra_fetch.slice.next_offset;
@@ -82,34 +89,35 @@ impl Partition {
         }
 
         list.next_offset = list.next_offset.min(visible_end).max(offsets.start);
-        list.batches = describe(&read_headers(&list.pieces).await?, aborted);
+        let headers = read_headers(&list.pieces).await?;
+        list.batches = describe(&headers, aborted);
         Ok(list)
     }
 
-    /// Reads only the first batch of `offsets`, whatever its size.
+    /// Reads only the first batch of `offsets`, however large it is.
     async fn fetch_one_batch(
         &self,
         offsets: Range<Offset>,
         isolation: IsolationLevel,
         loaded: &Arc<Notify>,
     ) -> Result<(FetchDataInfo, Option<ColdRead>), LogError> {
-        let max_bytes = 0;
-        let at_least_one = true;
-        self.fetch_with(offsets, max_bytes, at_least_one, isolation, Some(loaded)).await
+        let read = ReadRange { from: offsets.start, until: offsets.end, max_bytes: 0, at_least_one: true };
+        self.fetch_with(read, isolation, ColdBatches::Notify(loaded)).await
     }
 }
 
 impl BatchList {
     /// Returns the bytes of all batches that contain offsets from `first` to `last`.
     pub fn slice(&self, first: Offset, last: Offset) -> BatchSlice {
-        let from = self.batches.partition_point(|batch| batch.last < first);
-        let until = self.batches.partition_point(|batch| batch.first <= last);
-        let chosen = self.batches.get(from..until).unwrap_or_default();
-        let (Some(first_batch), Some(last_batch)) = (chosen.first(), chosen.last()) else {
+        let start_index = self.batches.partition_point(|batch| batch.last < first);
+        let end_index = self.batches.partition_point(|batch| batch.first <= last);
+        if start_index >= end_index {
             return BatchSlice::default();
-        };
+        }
+        let first_batch = &self.batches[start_index];
+        let last_batch = &self.batches[end_index - 1];
 
-        // Byte positions count through all pieces. Take from each piece what overlaps the chosen batches.
+        // Byte positions count through all pieces. Take from each piece the part that overlaps these batches.
         let mut pieces = Vec::new();
         let mut piece_start = 0;
         for piece in &self.pieces {
@@ -124,6 +132,7 @@ impl BatchList {
     }
 }
 
+/// A byte range of a piece, counted from the piece's start. No bytes are copied.
 pub(super) fn part_of(piece: &ByteSource, part: Range<usize>) -> ByteSource {
     match piece {
         ByteSource::Memory(bytes) => ByteSource::Memory(bytes.slice(part)),
@@ -145,20 +154,25 @@ fn push_joined(pieces: &mut Vec<ByteSource>, piece: ByteSource) {
     }
 }
 
-/// Finds the offsets and the place of each batch. `aborted` has producer id and first offset of each aborted transaction
-/// that ends in these batches or later.
-fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<ListedBatch> {
-    aborted.sort_unstable_by_key(|(_, first)| *first);
-    let mut aborted = aborted.into_iter().peekable();
+/// Builds the list entry for each header. `aborted_transactions` has the producer id and first offset of each aborted
+/// transaction that ends in these batches or later.
+fn describe(headers: &[BatchHeader], mut aborted_transactions: Vec<(i64, Offset)>) -> Vec<ListedBatch> {
+    aborted_transactions.sort_unstable_by_key(|(_, first_offset)| *first_offset);
+    let mut upcoming_transactions = aborted_transactions.into_iter().peekable();
     // The producers that are within an aborted transaction at the current batch.
     let mut aborting_producers = HashSet::new();
     let mut position = 0;
 
     let mut batches = Vec::with_capacity(headers.len());
     for header in headers {
-        while let Some((producer, _)) = aborted.next_if(|(_, first)| *first <= header.last_offset()) {
-            aborting_producers.insert(producer);
+        // An aborted transaction lasts from its first offset to its producer's next marker.
+        while let Some(&(producer_id, first_offset)) = upcoming_transactions.peek()
+            && first_offset <= header.last_offset()
+        {
+            aborting_producers.insert(producer_id);
+            upcoming_transactions.next();
         }
+
         let is_marker = header.attributes.control();
         let is_aborted = header.attributes.transactional() && aborting_producers.contains(&header.producer_id);
         if is_marker && is_aborted {
@@ -173,6 +187,7 @@ fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<Lis
     batches
 }
 
+/// Reads the headers of all batches in `pieces`, without blocking the async worker.
 pub(super) async fn read_headers(pieces: &[ByteSource]) -> Result<Vec<BatchHeader>, StoreError> {
     // Headers in the page cache are read at once. Only if that fails, a blocking thread reads them again.
     if let Ok(headers) = scan(pieces, read_exact_cached) {
@@ -192,9 +207,10 @@ fn read_exact_cached(range: &FileRange, position: u64, buffer: &mut [u8]) -> std
 }
 
 /// Reads the headers of all batches. Each piece has to consist of whole batches.
+/// `read_file` fills a buffer from a position in a range's file.
 fn scan(
     pieces: &[ByteSource],
-    read: impl Fn(&FileRange, u64, &mut [u8]) -> std::io::Result<()>,
+    read_file: impl Fn(&FileRange, u64, &mut [u8]) -> std::io::Result<()>,
 ) -> Result<Vec<BatchHeader>, StoreError> {
     let mut headers = Vec::<BatchHeader>::new();
     let mut buffer = Vec::new();
@@ -207,7 +223,7 @@ fn scan(
                     let expects_small_batches = headers.last().is_some_and(|last| last.total_len() < SMALL_BATCH_BYTES);
                     let read_len = if expects_small_batches { HEADER_BUFFER_BYTES } else { HEADER_LEN };
                     buffer.resize((range.len - position).min(read_len), 0);
-                    read(range, range.position + position as u64, &mut buffer).map_err(|error| {
+                    read_file(range, range.position + position as u64, &mut buffer).map_err(|error| {
                         StoreError::Rejected(format!("cannot read a batch header from a segment: {error}").into())
                     })?;
                     &buffer[..]

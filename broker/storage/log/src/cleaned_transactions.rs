@@ -1,7 +1,8 @@
 //! Tells a cleaning pass which batches belong to aborted transactions, and which markers are not needed any more.
 //!
-//! Follows Kafka's class of the same name: compaction removes records of aborted transactions, and a marker once its
-//! transaction has no batches left.
+//! A *pass* is one run of compaction over a log. A *marker* is the control batch that commits or aborts a transaction.
+//! As in Kafka's `CleanedTransactionMetadata`, compaction removes the records of aborted transactions, and removes a
+//! marker once its transaction has no batches left.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -36,11 +37,12 @@ struct Aborting {
 /// What a marker is still needed for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MarkerUse {
-    /// Its transaction has batches.
+    /// Its transaction still has batches in the log.
     Batches,
     /// Its transaction has no batches left, but is still in the partition's index of aborted transactions, which consumers get.
-    /// Without the marker, they would take the producer's later batches for aborted.
+    /// Without the marker, consumers would treat the producer's later batches as aborted, too.
     Index,
+    /// Neither batches nor the index refer to the marker.
     Unused,
 }
 
@@ -58,8 +60,8 @@ impl CleanedTransactionMetadata {
 
         self.start_aborted_transactions(header);
         match self.aborting.get_mut(&header.producer_id) {
-            // A batch after the marker's offset is not aborted. The pass may not have met the marker, because earlier releases
-            // could remove it too soon.
+            // The offsets are compared because the abort marker may be missing: earlier releases could remove it too
+            // soon. The entry then outlives its transaction, and must not apply to the producer's later batches.
             Some(aborting) if header.base_offset < aborting.marker => {
                 aborting.has_batches = true;
                 true
@@ -83,12 +85,12 @@ impl CleanedTransactionMetadata {
         }
         match self.aborting.remove(&header.producer_id) {
             Some(Aborting { has_batches: true, .. }) => MarkerUse::Batches,
-            Some(_) => MarkerUse::Index,
+            Some(Aborting { has_batches: false, .. }) => MarkerUse::Index,
             None => MarkerUse::Unused,
         }
     }
 
-    /// Starts the aborted transactions that begin up to the end of this batch.
+    /// Adds to `aborting` the aborted transactions that begin at or before the last offset of this batch.
     fn start_aborted_transactions(&mut self, header: &BatchHeader) {
         while let Some(transaction) = self.aborted.get(self.next)
             && transaction.first <= header.last_offset()

@@ -27,7 +27,7 @@ use crate::store::{BatchSlice, LogSegment, Offset, ReadRange, StoreError};
 
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 4 << 20;
-/// While the search for a timestamp finds only a mirror's empty gap batches, each read grows by this factor.
+/// A search for a timestamp may have to skip many empty batches, so each of its reads is this many times larger.
 const READ_GROWTH: usize = 256;
 /// Maximum offset range of a segment: indexes have 32-bit relative offsets.
 const MAX_OFFSET_SPAN: i64 = i32::MAX as i64;
@@ -85,15 +85,20 @@ impl Partition {
 
     /// Closes the active segment when `max.compaction.lag.ms` requires its compaction.
     async fn roll_overdue_segment(&self, handle: &Arc<PartitionHandle>, config: &LogConfig) -> Result<(), LogError> {
-        let cutoff = self.clock.expiry_now_ms().saturating_sub(config.max_compaction_lag_ms);
-        let Some(active) = handle.bytes.segments().pop() else { return Ok(()) };
-        if cutoff <= 0 || active.bytes == 0 {
+        let now_ms = self.clock.expiry_now_ms();
+        let Some(active_segment) = handle.bytes.segments().pop() else { return Ok(()) };
+        let Some(cutoff_ms) = overdue_before_ms(config, now_ms) else { return Ok(()) };
+        if active_segment.bytes == 0 {
             return Ok(());
         }
 
-        // The largest timestamp is known without a read, so it is checked first.
-        let is_overdue = (0..cutoff).contains(&active.max_timestamp)
-            || self.first_timestamp(handle, active.offsets).await?.is_some_and(|timestamp| timestamp < cutoff);
+        // The largest timestamp is known without a read, so it is checked first. It is negative if there is none.
+        let is_overdue = if (0..cutoff_ms).contains(&active_segment.max_timestamp) {
+            true
+        } else {
+            let first_timestamp = self.first_timestamp(handle, active_segment.offsets).await?;
+            first_timestamp.is_some_and(|timestamp| timestamp < cutoff_ms)
+        };
         if is_overdue {
             let _append_lock = handle.tail.lock();
             handle.bytes.roll().map_err(|error| self.store_error(handle, error))?;
@@ -118,9 +123,8 @@ impl Partition {
             return Ok(Some(log));
         }
 
-        let cutoff = now.saturating_sub(config.max_compaction_lag_ms);
-        let has_max_lag = cutoff > 0;
-        let is_due = has_max_lag && self.begins_before(handle, &log, cutoff).await?;
+        let Some(cutoff_ms) = overdue_before_ms(config, now) else { return Ok(None) };
+        let is_due = self.begins_before(handle, &log, cutoff_ms).await?;
         Ok(is_due.then_some(log))
     }
 
@@ -133,16 +137,16 @@ impl Partition {
     ) -> Result<bool, LogError> {
         for segment in log.dirty() {
             let from = segment.offsets.start.max(log.first_dirty);
-            let first = self.first_timestamp(handle, from..segment.offsets.end).await?;
-            if first.is_some_and(|first| first < cutoff) {
+            let first_timestamp = self.first_timestamp(handle, from..segment.offsets.end).await?;
+            if first_timestamp.is_some_and(|timestamp| timestamp < cutoff) {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// The timestamp of the first batch in `offsets`, or `None` if there is no batch or it has no timestamp.
-    /// It skips empty batches without a timestamp, with which a mirror fills gaps in the offsets.
+    /// The timestamp of the first batch in `offsets`, or `None` if that batch is missing, damaged or has no timestamp.
+    /// It skips empty batches without a timestamp, which fill gaps in the offsets of a mirrored topic.
     async fn first_timestamp(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -172,6 +176,7 @@ impl Partition {
         }
     }
 
+    /// Reads the keys of the dirty part. The map ends early if it fills up, or if `stop` is cancelled.
     async fn build_offset_map(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -187,6 +192,7 @@ impl Partition {
             let read = ReadRange { from, until: log.end, max_bytes: READ_BYTES, at_least_one: true };
             let slice = self.read(handle, read).await?;
             let next_offset = slice.next_offset;
+            // The blocking thread has to own both values, so they move there and back.
             (offset_map, transaction_metadata) = run_blocking(move || {
                 add_keys(&slice, from, &mut offset_map, &mut transaction_metadata)?;
                 Ok((offset_map, transaction_metadata))
@@ -211,8 +217,11 @@ impl Partition {
         rules: &Arc<CompactionRules>,
         transaction_metadata: CleanedTransactionMetadata,
     ) -> Result<CleanedTransactionMetadata, LogError> {
-        let (Some(first), Some(last)) = (group.first(), group.last()) else { return Ok(transaction_metadata) };
-        let offsets = first.offsets.start..last.offsets.end;
+        let offsets = match group {
+            [] => return Ok(transaction_metadata),
+            [segment] => segment.offsets.clone(),
+            [first, .., last] => first.offsets.start..last.offsets.end,
+        };
         let mut slices = Vec::new();
         for segment in group {
             self.read_segment(handle, segment, &mut slices).await?;
@@ -222,9 +231,10 @@ impl Partition {
         let dry_run = CleanedBatches::new(slices.clone(), Arc::clone(rules), transaction_metadata.clone());
         let DryRunResult { has_changes, metadata_at_end } = run_blocking(move || dry_run.finish_dry_run()).await?;
 
-        // Unchanged segments are rewritten to merge them, or to take them out of the shard that had the partition before a move.
+        // Unchanged segments are rewritten too: to merge them, or if they are *foreign*. Foreign segments are still in
+        // the shard that had the partition before a move, and the rewrite frees their space there.
         if has_changes || group.len() > 1 || handle.bytes.is_foreign(offsets.clone()) {
-            // Compaction may leave empty batches, which fetches have to know before they can read one.
+            // Compaction may leave empty batches. Fetches look for those only below this offset, so raise it first.
             handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
             let batches = Box::new(CleanedBatches::new(slices, Arc::clone(rules), transaction_metadata));
             handle.bytes.replace(offsets, batches).await.map_err(|error| self.store_error(handle, error))?;
@@ -232,12 +242,12 @@ impl Partition {
         Ok(metadata_at_end)
     }
 
-    /// Adds all batches of a segment from the log start on.
+    /// Adds to `slices` all batches of a segment from the log start on.
     async fn read_segment(
         &self,
         handle: &Arc<PartitionHandle>,
         segment: &LogSegment,
-        into: &mut Vec<BatchSlice>,
+        slices: &mut Vec<BatchSlice>,
     ) -> Result<(), LogError> {
         let until = segment.offsets.end;
         let mut from = segment.offsets.start.max(handle.bounds().log_start);
@@ -251,16 +261,23 @@ impl Partition {
             }
             bytes += slice.len() as u64;
             from = slice.next_offset;
-            into.push(slice);
+            slices.push(slice);
         }
 
-        // Batches that were not read would be lost with the old segment.
+        // Fail if the reads have missed batches, because replacing the segment would lose them.
         if reads_whole_segment && bytes != segment.bytes {
             let text = format!("{bytes} of {} bytes were read from offset {}", segment.bytes, segment.offsets.start);
             return Err(StoreError::Rejected(Arc::from(text)).into());
         }
         Ok(())
     }
+}
+
+/// The time before which records have waited longer than `max.compaction.lag.ms`.
+/// `None` if no record can be that old, as with the default lag of `i64::MAX`.
+fn overdue_before_ms(config: &LogConfig, now_ms: i64) -> Option<i64> {
+    let cutoff_ms = now_ms.saturating_sub(config.max_compaction_lag_ms);
+    (cutoff_ms > 0).then_some(cutoff_ms)
 }
 
 /// Adds the keys of a slice, which was read at offset `from`, until the map is full. Blocks.
@@ -289,13 +306,16 @@ fn add_keys(
 struct LogToClean {
     /// The segments that are closed, durable, and older than `min.compaction.lag.ms`.
     segments: Vec<LogSegment>,
+    /// The offset at which the dirty part begins.
     first_dirty: Offset,
+    /// The end offset of the last cleanable segment.
     end: Offset,
     clean_bytes: u64,
     dirty_bytes: u64,
 }
 
 impl LogToClean {
+    /// Selects the cleanable segments among all of a log. Returns `None` if they have no dirty bytes.
     fn find(
         mut segments: Vec<LogSegment>,
         first_dirty: Offset,
@@ -321,10 +341,12 @@ impl LogToClean {
         (dirty_bytes > 0).then_some(Self { segments, first_dirty, end, clean_bytes, dirty_bytes })
     }
 
+    /// The segments that are at least partly dirty.
     fn dirty(&self) -> impl Iterator<Item = &LogSegment> {
         self.segments.iter().filter(|segment| segment.offsets.end > self.first_dirty)
     }
 
+    /// The dirty share of the cleanable bytes, from 0 to 1.
     fn ratio(&self) -> f64 {
         self.dirty_bytes as f64 / (self.clean_bytes + self.dirty_bytes) as f64
     }
@@ -354,9 +376,9 @@ fn group_segments<'a>(segments: &'a [LogSegment], config: &LogConfig, max_segmen
         }
 
         // A segment that exceeds the limits by itself is a group of its own.
-        let (group, tail) = rest.split_at(count.max(1));
+        let (group, later_segments) = rest.split_at(count.max(1));
         groups.push(group);
-        rest = tail;
+        rest = later_segments;
     }
     groups
 }
@@ -365,6 +387,12 @@ struct DryRunResult {
     /// Whether compaction would change or delete any batch.
     has_changes: bool,
     metadata_at_end: CleanedTransactionMetadata,
+}
+
+/// A stored batch, and the decision of compaction on it.
+struct BatchDecision {
+    batch: Bytes,
+    retention: BatchRetention,
 }
 
 /// The batches that compaction keeps. Reads one slice at a time.
@@ -390,16 +418,16 @@ impl CleanedBatches {
     /// Decides on all batches without keeping the results. Blocks.
     fn finish_dry_run(mut self) -> Result<DryRunResult, StoreError> {
         let mut has_changes = false;
-        while let Some((_, retention)) = self.next_batch()? {
-            if retention != BatchRetention::Retain {
+        while let Some(decision) = self.next_batch()? {
+            if decision.retention != BatchRetention::Retain {
                 has_changes = true;
             }
         }
         Ok(DryRunResult { has_changes, metadata_at_end: self.transaction_metadata })
     }
 
-    /// The next batch, and what compaction does with it.
-    fn next_batch(&mut self) -> Result<Option<(Bytes, BatchRetention)>, StoreError> {
+    /// Reads the next batch and decides on it. Returns `None` after the last batch.
+    fn next_batch(&mut self) -> Result<Option<BatchDecision>, StoreError> {
         while self.bytes.is_empty() {
             match self.slices.next() {
                 Some(slice) => self.bytes = read_slice_blocking(&slice)?,
@@ -407,14 +435,16 @@ impl CleanedBatches {
             }
         }
 
-        let Some(batch) = RecordBatches::new(&self.bytes).next() else { return Ok(None) };
-        let (header, batch) = batch.map_err(|error| cleaning_error(UNKNOWN_OFFSET, error))?;
-        let batch = self.bytes.slice_ref(batch);
+        let Some(parse_result) = RecordBatches::new(&self.bytes).next() else { return Ok(None) };
+        let (header, borrowed_batch) = parse_result.map_err(|error| cleaning_error(UNKNOWN_OFFSET, error))?;
+        let batch = self.bytes.slice_ref(borrowed_batch);
         self.bytes = self.bytes.slice(batch.len()..);
 
-        let retention = self.rules.apply(&header, &batch, &mut self.transaction_metadata, &mut self.buffer);
-        let retention = retention.map_err(|error| cleaning_error(header.base_offset, error))?;
-        Ok(Some((batch, retention)))
+        let retention = self
+            .rules
+            .apply(&header, &batch, &mut self.transaction_metadata, &mut self.buffer)
+            .map_err(|error| cleaning_error(header.base_offset, error))?;
+        Ok(Some(BatchDecision { batch, retention }))
     }
 }
 
@@ -423,7 +453,7 @@ impl Iterator for CleanedBatches {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let (batch, retention) = match self.next_batch() {
+            let BatchDecision { batch, retention } = match self.next_batch() {
                 Ok(Some(decision)) => decision,
                 Ok(None) => return None,
                 Err(error) => return Some(Err(error)),

@@ -1,14 +1,16 @@
 //! Decides what compaction keeps of one batch: a pure function of the batch, the newest offset of each key, and the
 //! time.
 //!
+//! A *pass* is one run of compaction over a log. The *dirty* part of the log is the part that no pass has cleaned yet.
+//!
 //! The rules are Kafka's:
 //!
 //! - A record stays if it is the newest one of its key, and its transaction was not aborted. Its offset never changes.
 //! - A tombstone stays until the *delete horizon*. A batch gets this time when it is first compacted, and stores it in place of
 //!   its base timestamp.
 //! - A transaction marker gets a delete horizon once its transaction has no batches left.
-//! - A batch that loses all records is deleted, with two exceptions that stay as empty headers. A producer's last batch has its
-//!   sequence number. The last batch of the pass lets consumers reach the log end.
+//! - A batch that loses all records is deleted, with two exceptions that stay as empty headers. A producer's last batch
+//!   stays to preserve its sequence number. The last batch of the pass stays so that consumers can reach the log end.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
@@ -28,27 +30,31 @@ pub(super) const MAX_KEYS: usize = 900_000;
 
 /// 128 bits of a key's SHA-256. Clients cannot construct keys that collide, which would lose records.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct KeyHash(u64, u64);
+struct KeyHash {
+    high: u64,
+    low: u64,
+}
 
 impl KeyHash {
     fn of(key: &[u8]) -> Self {
         let digest: [u8; 32] = Sha256::digest(key).into();
-        let part = |at: usize| u64::from_be_bytes(*digest[at..].first_chunk().expect("a digest has 32 bytes"));
-        Self(part(0), part(8))
+        let bits = u128::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes"));
+        Self { high: (bits >> 64) as u64, low: bits as u64 }
     }
 }
 
 impl Hash for KeyHash {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.0);
+        state.write_u64(self.high);
     }
 }
 
-/// Uses a [`KeyHash`] as it is.
+/// Passes the bits of a [`KeyHash`] through, because they are evenly distributed already.
 #[derive(Default)]
 struct IdentityHasher(u64);
 
 impl Hasher for IdentityHasher {
+    /// The trait requires this method, but a [`KeyHash`] calls only `write_u64`.
     fn write(&mut self, bytes: &[u8]) {
         self.0 = bytes.iter().fold(self.0, |hash, byte| hash.rotate_left(8) ^ u64::from(*byte));
     }
@@ -93,9 +99,11 @@ impl OffsetMap {
         };
 
         if has_live_records {
-            for record in records::views(records::plain(header, batch, buffer)?, header.count) {
+            let plain = records::plain(header, batch, buffer)?;
+            for record in records::views(plain, header.count) {
                 let record = record?;
-                // The records may never have been validated: a mirror does not decompress batches until the topic is compacted.
+                // Records that were mirrored from another cluster before the topic became compacted may never have been
+                // validated, so their offsets are checked here.
                 if !(0..=header.last_offset_delta).contains(&record.offset_delta) {
                     return Err(RecordError::OffsetDelta(record.offset_delta));
                 }
@@ -105,11 +113,12 @@ impl OffsetMap {
             }
         }
 
-        // The CRC does not cover the base offset, so a damaged batch may have any.
+        // The addition can overflow if the base offset is damaged, which the CRC does not detect.
         self.end = header.last_offset().checked_add(1).ok_or(RecordError::BaseOffset(header.base_offset))?;
         Ok(())
     }
 
+    /// Whether the dirty part has no record with this key after `offset`.
     fn is_newest(&self, key: &[u8], offset: Offset) -> bool {
         self.newest.get(&KeyHash::of(key)).is_none_or(|newest| offset >= *newest)
     }
@@ -120,7 +129,7 @@ pub(super) struct CompactionRules {
     pub(super) offset_map: OffsetMap,
     pub(super) now_ms: i64,
     pub(super) delete_retention_ms: i64,
-    /// The batch to keep for each producer.
+    /// The last batch of each producer, by producer id. At least its header has to stay.
     pub(super) last_records: HashMap<i64, LastRecord>,
 }
 
@@ -215,6 +224,7 @@ impl CompactionRules {
         rebuild(header, records, header.count, Some(horizon), |_| true).map(BatchRetention::Replace)
     }
 
+    /// Decides on a batch that loses all its records: it is deleted, or stays as an empty header.
     fn remove_records(&self, header: &BatchHeader) -> BatchRetention {
         if self.retains_empty_batch(header) {
             BatchRetention::Replace(empty_batch(header))
@@ -241,7 +251,7 @@ impl CompactionRules {
 
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         match self.last_records.get(&header.producer_id) {
-            Some(LastRecord::Batch(last)) => *last == header.last_offset(),
+            Some(LastRecord::Batch(last_offset)) => *last_offset == header.last_offset(),
             Some(LastRecord::Marker(epoch)) => header.attributes.control() && *epoch == header.producer_epoch,
             None => false,
         }
@@ -287,6 +297,7 @@ fn empty_batch(header: &BatchHeader) -> Bytes {
     seal_batch(BatchHeader { count: 0, attributes: header.attributes.with_codec(Codec::None), ..*header }, &[])
 }
 
+/// Sets the header's length and CRC, and returns the bytes of the whole batch.
 fn seal_batch(mut header: BatchHeader, body: &[u8]) -> Bytes {
     header.seal(body);
     Bytes::from([&header.encode()[..], body].concat())

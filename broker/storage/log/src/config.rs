@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// Who may append to a partition. `mirror` is the mirror's name.
+/// Who may append to a partition. `mirror` is the name of the mirror that copies the topic from another cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum WriteMode {
     /// Producers and the broker may append.
@@ -10,7 +10,7 @@ pub enum WriteMode {
     Writable,
     /// Only the mirror may append.
     Mirrored { mirror: Arc<str> },
-    /// Nobody may append, so the log end does not move.
+    /// Neither producers nor the mirror may append, so the log end does not move.
     Sealed { mirror: Arc<str> },
 }
 

@@ -2,7 +2,8 @@
 //!
 //! This module keeps the counts for the whole process, because the kernel's limit applies to that, too.
 //!
-//! Invariant: clients cannot use the last descriptors. Storage needs them for new segments, checkpoints and reads.
+//! Invariant: clients cannot use the last descriptors, the *reserve*. Storage needs them for new segments, checkpoints
+//! and reads.
 
 use std::fs::File;
 use std::io;
@@ -60,7 +61,7 @@ impl Descriptors {
         }
     }
 
-    /// Whether one more descriptor may be used. Existing partitions do not ask for their necessary files.
+    /// Whether one more descriptor may be used. Files that an existing partition needs are opened without this check.
     pub fn allow(&self, purpose: DescriptorPurpose) -> bool {
         let free_count = self.limit.saturating_sub(limits::OTHER_DESCRIPTORS + self.files + self.connections);
         let reserve = limits::RESERVED_DESCRIPTORS.min(self.limit / MAX_RESERVE_DIVISOR);

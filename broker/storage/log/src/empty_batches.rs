@@ -20,7 +20,7 @@ const MAX_READS: usize = 1_000;
 /// The result of [`Partition::fetch_without_empty_batches`].
 pub struct FilteredFetch {
     pub fetched: FetchDataInfo,
-    /// What is known of the batches that follow, if they are in a bucket.
+    /// How far the batches that follow are loaded, if they are in a bucket.
     pub cold: Option<ColdRead>,
     /// Whether the result is one empty batch and nothing else.
     pub is_gap: bool,
@@ -45,33 +45,33 @@ impl Partition {
         }
 
         // Read on for as long as there are only empty batches.
-        let mut result = filter(fetched, cold).await;
+        let mut result = filter(fetched).await;
+        result.cold = cold;
         for _ in 0..MAX_READS {
             if !result.is_gap {
                 break;
             }
             // This read waits for the bucket. A load in the background would not help, because the client's next fetch
             // would begin at `from` again and not at this offset.
-            let next = self.fetch(result.fetched.slice.next_offset, max_bytes, at_least_one, isolation).await?;
-            if next.slice.is_empty() {
+            let next_fetch = self.fetch(result.fetched.slice.next_offset, max_bytes, at_least_one, isolation).await?;
+            if next_fetch.slice.is_empty() {
                 break;
             }
-            let cold = None;
-            result = filter(next, cold).await;
+            result = filter(next_fetch).await;
         }
         Ok(result)
     }
 }
 
 /// Removes the empty batches of a fetch, except for the last batch.
-async fn filter(mut fetched: FetchDataInfo, cold: Option<ColdRead>) -> FilteredFetch {
+async fn filter(mut fetched: FetchDataInfo) -> FilteredFetch {
     // Damaged data is passed on unfiltered: the client gets the records before the damage, and its CRC check reports the rest.
     let Ok(headers) = read_headers(&fetched.slice.pieces).await else {
-        return FilteredFetch { fetched, cold, is_gap: false };
+        return FilteredFetch { fetched, cold: None, is_gap: false };
     };
 
     fetched.slice.pieces = without_empty_batches(&fetched.slice.pieces, &headers);
-    FilteredFetch { fetched, cold, is_gap: headers.iter().all(is_empty) }
+    FilteredFetch { fetched, cold: None, is_gap: headers.iter().all(is_empty) }
 }
 
 /// Whether a batch has no records. This goes by its length, so that a damaged record count hides no records.
@@ -84,7 +84,7 @@ fn without_empty_batches(pieces: &[ByteSource], headers: &[BatchHeader]) -> Vec<
     let mut kept_parts = Vec::new();
     let mut headers = headers.iter().peekable();
     for piece in pieces {
-        // The start of the run of batches that is being kept.
+        // Both are byte positions in the piece. The batches between them are to be kept, but not yet in `kept_parts`.
         let mut run_start = 0;
         let mut batch_start = 0;
         while batch_start < piece.len()

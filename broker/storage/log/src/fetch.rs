@@ -2,10 +2,13 @@
 //!
 //! Clients never get records at or above the high watermark.
 //!
-//! In a cluster, batches that are only in the bucket are *cold*. A *buffered* fetch does not wait for them: it returns what is in
-//! memory, and a [`ColdRead`] that describes the rest. The caller starts a load, and fetches again when `loaded` is notified.
+//! In a cluster, batches that are only in the bucket are *cold*. A *buffered* fetch does not wait for them: it returns
+//! the batches in memory, and a [`ColdRead`] that describes the rest. The caller starts a load, and fetches again when
+//! `loaded` is notified.
+//!
+//! Each lookup is a [`BatchSearch`], which [`Partition::find_in_batches`] runs over the log.
 
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -21,6 +24,17 @@ use crate::store::{BatchSlice, BufferedRead, ColdRead, Offset, ReadRange, StoreE
 
 /// Bytes that a lookup by timestamp reads at a time.
 const LOOKUP_BYTES: usize = 256 * 1024;
+/// A minimum timestamp that every record reaches.
+const ANY_TIMESTAMP: i64 = i64::MIN;
+
+/// How a fetch treats cold batches.
+#[derive(Clone, Copy)]
+pub(super) enum ColdBatches<'a> {
+    /// It waits until they are read from the bucket.
+    Wait,
+    /// It returns without them. The store notifies the caller when their load has ended.
+    Notify(&'a Arc<Notify>),
+}
 
 impl Partition {
     /// Reads whole batches from `from` up to the high watermark, or to the last stable offset for `ReadCommitted`.
@@ -31,12 +45,12 @@ impl Partition {
         at_least_one: bool,
         isolation: IsolationLevel,
     ) -> Result<FetchDataInfo, LogError> {
-        let loaded = None;
-        let (fetched, _cold) = self.fetch_with(from..Offset::MAX, max_bytes, at_least_one, isolation, loaded).await?;
+        let read = ReadRange { from, until: Offset::MAX, max_bytes, at_least_one };
+        let (fetched, _cold) = self.fetch_with(read, isolation, ColdBatches::Wait).await?;
         Ok(fetched)
     }
 
-    /// Reads like [`fetch`](Self::fetch), but does not wait for a bucket: it returns what
+    /// Reads like [`fetch`](Self::fetch), but does not wait for a bucket: it returns the batches that
     /// [`read_ahead`](Self::read_ahead) has loaded. `loaded` is notified when there may be more.
     pub fn fetch_buffered(
         &self,
@@ -46,46 +60,51 @@ impl Partition {
         isolation: IsolationLevel,
         loaded: &Arc<Notify>,
     ) -> impl Future<Output = Result<(FetchDataInfo, Option<ColdRead>), LogError>> {
-        self.fetch_with(from..Offset::MAX, max_bytes, at_least_one, isolation, Some(loaded))
+        let read = ReadRange { from, until: Offset::MAX, max_bytes, at_least_one };
+        self.fetch_with(read, isolation, ColdBatches::Notify(loaded))
     }
 
-    /// Starts to load up to about `max_bytes` for a consumer at `from`. Returns the size of the new load, or 0.
+    /// Starts to load up to about `max_bytes` for a consumer at `from`. Returns the size of the new load, or 0 if none
+    /// was started.
     pub fn read_ahead(&self, from: Offset, max_bytes: usize, loaded: &Arc<Notify>) -> usize {
         self.handle().map_or(0, |handle| handle.bytes.read_ahead(from, max_bytes, loaded))
     }
 
-    /// Reads the batches of a range, but none that ends after it. With `loaded`, it does not wait for a bucket.
+    /// Reads the part of `request` that is visible with this isolation level. If cold batches follow and the fetch has
+    /// not waited for them, it also returns their [`ColdRead`].
     pub(super) async fn fetch_with(
         &self,
-        Range { start: from, end }: Range<Offset>,
-        max_bytes: usize,
-        at_least_one: bool,
+        request: ReadRange,
         isolation: IsolationLevel,
-        loaded: Option<&Arc<Notify>>,
+        cold_batches: ColdBatches<'_>,
     ) -> Result<(FetchDataInfo, Option<ColdRead>), LogError> {
         let handle = self.handle()?;
+        let from = request.from;
         let bounds = check_in_range(&handle, from)?;
-        let until = bounds.visible_end(isolation).min(end);
+        let until = bounds.visible_end(isolation).min(request.until);
+        if from >= until {
+            let slice = BatchSlice { pieces: Vec::new(), next_offset: from };
+            return Ok((FetchDataInfo { slice, bounds, aborted: Vec::new() }, None));
+        }
 
-        let (slice, cold) = if from >= until {
-            (BatchSlice { pieces: Vec::new(), next_offset: from }, None)
-        } else {
-            let read = ReadRange { from, until, max_bytes, at_least_one };
-            // A store whose reads need no network has no buffered reads, and is read directly.
-            let buffered_result = loaded.and_then(|loaded| handle.bytes.read_buffered(read, loaded));
-            let BufferedRead { slice, cold } = match buffered_result {
-                Some(result) => self.check_read(&handle, from, result)?,
-                None => BufferedRead { slice: self.read(&handle, read).await?, cold: None },
-            };
-            (self.with_readable_lz4(&handle, read, slice).await?, cold)
+        let read = ReadRange { until, ..request };
+        let buffered_result = match cold_batches {
+            ColdBatches::Notify(loaded) => handle.bytes.read_buffered(read, loaded),
+            ColdBatches::Wait => None,
         };
+        let BufferedRead { slice: stored_slice, cold } = match buffered_result {
+            Some(result) => self.check_read(&handle, from, result)?,
+            // The caller wants to wait, or the store has no buffered reads because it needs no network.
+            None => BufferedRead { slice: self.read(&handle, read).await?, cold: None },
+        };
+        let slice = self.with_readable_lz4(&handle, read, stored_slice).await?;
 
         // The slice includes aborted records. The consumer drops them by this list.
         let aborted = match isolation {
             IsolationLevel::ReadCommitted if !slice.is_empty() => {
                 handle.transactions.lock().aborted_transactions_in(from, slice.next_offset.min(until))
             }
-            _ => Vec::new(),
+            IsolationLevel::ReadCommitted | IsolationLevel::ReadUncommitted => Vec::new(),
         };
         Ok((FetchDataInfo { slice, bounds, aborted }, cold))
     }
@@ -123,12 +142,17 @@ impl Partition {
         result.map_err(|error| self.read_error(handle, error))
     }
 
-    /// Converts the error of a read. Unlike a failed append, it does not end the handle.
+    /// Converts the store's error for a read. A read error by itself does not make the partition reopen.
     pub(super) fn read_error(&self, handle: &Arc<PartitionHandle>, error: StoreError) -> LogError {
-        if handle.has_failed() {
-            return self.handle().err().unwrap_or(LogError::NotLeader);
+        if !handle.has_failed() {
+            return LogError::Store(error);
         }
-        LogError::Store(error)
+
+        match self.check_open() {
+            Err(partition_error) => partition_error,
+            // The partition has a new handle already, so the client should retry.
+            Ok(()) => LogError::NotLeader,
+        }
     }
 
     /// The first record with this timestamp (ms) or a later one.
@@ -146,120 +170,166 @@ impl Partition {
         start: Offset,
         timestamp: i64,
     ) -> Result<Option<TimestampOffset>, LogError> {
-        self.find_in_batches(handle, start, move |header, batch, log_start| {
-            if header.max_timestamp < timestamp {
-                return Ok(None);
-            }
-            first_record_at(header, batch, timestamp, log_start)
-        })
-        .await
+        let search = TimestampSearch { min_timestamp: timestamp, record: None };
+        Ok(self.find_in_batches(handle, start, search).await?.record)
     }
 
     /// The first record from this offset on that every consumer gets: markers and aborted transactions are skipped.
     pub async fn next_record(&self, from: Offset) -> Result<Option<TimestampOffset>, LogError> {
         let handle = self.handle()?;
-        let visitor_handle = Arc::clone(&handle);
-        self.find_in_batches(&handle, from, move |header, batch, log_start| {
-            if header.attributes.control() || is_aborted(&visitor_handle, header) {
-                return Ok(None);
-            }
-            let any_timestamp = i64::MIN;
-            first_record_at(header, batch, any_timestamp, from.max(log_start))
-        })
-        .await
+        let search = VisibleRecordSearch { handle: Arc::clone(&handle), min_offset: from, record: None };
+        Ok(self.find_in_batches(&handle, from, search).await?.record)
     }
 
     /// The record with the largest timestamp (timestamp -3 in ListOffsets).
     pub async fn offset_of_max_timestamp(&self) -> Result<Option<TimestampOffset>, LogError> {
         let handle = self.handle()?;
         let segments = handle.bytes.segments();
-        let Some(newest) = segments.iter().map(|segment| segment.max_timestamp).max() else { return Ok(None) };
-        if let Some(found) = self.offset_for_time(newest).await? {
-            return Ok(Some(found));
+        let Some(max_timestamp) = segments.iter().map(|segment| segment.max_timestamp).max() else { return Ok(None) };
+        if let Some(record) = self.offset_for_time(max_timestamp).await? {
+            return Ok(Some(record));
         }
 
         // The segments' largest timestamp belongs to a record that is not durable or is below the log start, so scan all records.
-        let Some(largest) = self.largest_timestamp(&handle).await? else { return Ok(None) };
-        self.find_timestamp(&handle, handle.bounds().log_start, largest).await
+        let Some(max_readable_timestamp) = self.largest_timestamp(&handle).await? else { return Ok(None) };
+        self.find_timestamp(&handle, handle.bounds().log_start, max_readable_timestamp).await
     }
 
+    /// The largest timestamp between the log start and the high watermark, or `None` if there are no records.
     async fn largest_timestamp(&self, handle: &Arc<PartitionHandle>) -> Result<Option<i64>, LogError> {
-        // The visitor runs on blocking threads, hence the mutex. It never returns a result, so it sees every batch.
-        let largest = Arc::new(parking_lot::Mutex::new(None));
-        let visitor_largest = Arc::clone(&largest);
-        self.find_in_batches(handle, handle.bounds().log_start, move |header, batch, log_start| {
-            let mut largest_so_far = visitor_largest.lock();
-            if largest_so_far.is_none_or(|max| header.max_timestamp > max) {
-                for_each_record(header, batch, |offset, timestamp| {
-                    if offset >= log_start && largest_so_far.is_none_or(|max| timestamp > max) {
-                        *largest_so_far = Some(timestamp);
-                    }
-                    ControlFlow::Continue(())
-                })?;
-            }
-            Ok(None)
-        })
-        .await?;
-
-        let largest = *largest.lock();
-        Ok(largest)
+        let search = MaxTimestampSearch { max_timestamp: None };
+        Ok(self.find_in_batches(handle, handle.bounds().log_start, search).await?.max_timestamp)
     }
 
-    /// Calls `visit` with each durable batch in order, and with the log start, until it returns a result.
-    async fn find_in_batches(
+    /// Shows `search` each durable batch from the offset `start` on, until it is finished. Returns it with its result.
+    async fn find_in_batches<S: BatchSearch>(
         &self,
         handle: &Arc<PartitionHandle>,
         start: Offset,
-        visit: impl Fn(&BatchHeader, &[u8], Offset) -> Result<Option<TimestampOffset>, RecordError> + Send + Sync + 'static,
-    ) -> Result<Option<TimestampOffset>, LogError> {
-        let visit = Arc::new(visit);
+        mut search: S,
+    ) -> Result<S, LogError> {
         let bounds = handle.bounds();
         let mut from = start.max(bounds.log_start);
         while from < bounds.high_watermark {
             let read = ReadRange { from, until: bounds.high_watermark, max_bytes: LOOKUP_BYTES, at_least_one: true };
             let slice = match self.read(handle, read).await {
                 // These records were deleted during the lookup.
-                Err(LogError::OffsetOutOfRange { start, .. }) if start > from => {
-                    from = start;
+                Err(LogError::OffsetOutOfRange { start: new_log_start, .. }) if new_log_start > from => {
+                    from = new_log_start;
                     continue;
                 }
-                slice => slice?,
+                read_result => read_result?,
             };
 
             let next_offset = slice.next_offset;
-            let visit = Arc::clone(&visit);
-            let search = run_blocking(move || {
+            let visit = run_blocking(move || {
                 let bytes = read_slice_blocking(&slice)?;
-                Ok(visit_batches(&bytes, bounds.log_start, &*visit))
+                Ok(visit_batches(&bytes, bounds.log_start, search))
             });
             // The outer error is from reading the bytes, and the inner one from decoding them.
-            let visit_result = search.await.map_err(|error| self.read_error(handle, error))?;
-            if let Some(record) = visit_result? {
-                return Ok(Some(record));
-            }
+            let visit_result = visit.await.map_err(|error| self.read_error(handle, error))?;
+            search = visit_result?;
 
-            if next_offset <= from {
+            let has_no_more_batches = next_offset <= from;
+            if search.is_finished() || has_no_more_batches {
                 break;
             }
             from = next_offset;
         }
-        Ok(None)
+        Ok(search)
     }
 }
 
-/// Calls `visit` with each batch in `bytes`, and returns its first result.
-fn visit_batches(
-    bytes: &[u8],
-    log_start: Offset,
-    visit: &impl Fn(&BatchHeader, &[u8], Offset) -> Result<Option<TimestampOffset>, RecordError>,
-) -> Result<Option<TimestampOffset>, RecordError> {
+/// A lookup that sees batches in log order, on blocking threads, and keeps its own result.
+trait BatchSearch: Send + 'static {
+    /// Looks at one batch. Its records below `log_start` are deleted, and do not count.
+    fn visit(&mut self, header: &BatchHeader, batch: &[u8], log_start: Offset) -> Result<(), RecordError>;
+
+    /// Whether the search needs no further batches.
+    fn is_finished(&self) -> bool;
+}
+
+/// Finds the first record with `min_timestamp` or a later one.
+struct TimestampSearch {
+    min_timestamp: i64,
+    record: Option<TimestampOffset>,
+}
+
+impl BatchSearch for TimestampSearch {
+    fn visit(&mut self, header: &BatchHeader, batch: &[u8], log_start: Offset) -> Result<(), RecordError> {
+        if header.max_timestamp >= self.min_timestamp {
+            self.record = first_record_at(header, batch, self.min_timestamp, log_start)?;
+        }
+        Ok(())
+    }
+
+    fn is_finished(&self) -> bool {
+        self.record.is_some()
+    }
+}
+
+/// Finds the first record from `min_offset` on that is neither a transaction marker nor aborted.
+struct VisibleRecordSearch {
+    handle: Arc<PartitionHandle>,
+    min_offset: Offset,
+    record: Option<TimestampOffset>,
+}
+
+impl BatchSearch for VisibleRecordSearch {
+    fn visit(&mut self, header: &BatchHeader, batch: &[u8], log_start: Offset) -> Result<(), RecordError> {
+        if header.attributes.control() || is_aborted(&self.handle, header) {
+            return Ok(());
+        }
+        self.record = first_record_at(header, batch, ANY_TIMESTAMP, self.min_offset.max(log_start))?;
+        Ok(())
+    }
+
+    fn is_finished(&self) -> bool {
+        self.record.is_some()
+    }
+}
+
+/// Finds the largest timestamp of all records.
+struct MaxTimestampSearch {
+    max_timestamp: Option<i64>,
+}
+
+impl MaxTimestampSearch {
+    fn is_new_maximum(&self, timestamp: i64) -> bool {
+        self.max_timestamp.is_none_or(|max_timestamp| timestamp > max_timestamp)
+    }
+}
+
+impl BatchSearch for MaxTimestampSearch {
+    fn visit(&mut self, header: &BatchHeader, batch: &[u8], log_start: Offset) -> Result<(), RecordError> {
+        if !self.is_new_maximum(header.max_timestamp) {
+            return Ok(());
+        }
+
+        for_each_record(header, batch, |offset, timestamp| {
+            if offset >= log_start && self.is_new_maximum(timestamp) {
+                self.max_timestamp = Some(timestamp);
+            }
+            ControlFlow::Continue(())
+        })
+    }
+
+    /// Any later batch may have a larger timestamp.
+    fn is_finished(&self) -> bool {
+        false
+    }
+}
+
+/// Shows `search` each batch in `bytes` until it is finished, and hands it back.
+fn visit_batches<S: BatchSearch>(bytes: &[u8], log_start: Offset, mut search: S) -> Result<S, RecordError> {
     for batch in RecordBatches::new(bytes) {
         let (header, batch) = batch?;
-        if let Some(found) = visit(&header, batch, log_start)? {
-            return Ok(Some(found));
+        search.visit(&header, batch, log_start)?;
+        if search.is_finished() {
+            break;
         }
     }
-    Ok(None)
+    Ok(search)
 }
 
 /// Whether a batch belongs to an aborted transaction.
@@ -288,15 +358,15 @@ fn first_record_at(
     min_timestamp: i64,
     min_offset: Offset,
 ) -> Result<Option<TimestampOffset>, RecordError> {
-    let mut found = None;
+    let mut first_record = None;
     for_each_record(header, batch, |offset, timestamp| {
         if timestamp < min_timestamp || offset < min_offset {
             return ControlFlow::Continue(());
         }
-        found = Some(TimestampOffset { timestamp, offset, leader_epoch: header.leader_epoch });
+        first_record = Some(TimestampOffset { timestamp, offset, leader_epoch: header.leader_epoch });
         ControlFlow::Break(())
     })?;
-    Ok(found)
+    Ok(first_record)
 }
 
 /// Visits offset and timestamp of each record of a batch.

@@ -38,13 +38,14 @@ const CLEANED_KEY: &[u8] = b"c";
 /// Number of handles that this process has opened.
 static OPENINGS: AtomicU64 = AtomicU64::new(0);
 
+/// One opening of a partition.
 pub(super) struct PartitionHandle {
     /// The store that holds the partition's batches.
     pub(super) bytes: Arc<dyn PartitionStore>,
     /// The store's durable end, which is the high watermark.
     pub(super) durable: watch::Receiver<DurableEnd>,
     pub(super) leader_epoch: i32,
-    /// Identifies this opening among all of this process.
+    /// A number that no other handle of this process has.
     pub(super) opening_id: u64,
     opened_at: Instant,
     /// Whether the partition may have been open just before, here or at another broker. Clients may then still wait for
@@ -52,6 +53,7 @@ pub(super) struct PartitionHandle {
     pub(super) is_takeover: bool,
     /// Whether this process has created the partition.
     pub(super) is_new: AtomicBool,
+    /// The offsets whose lz4 batches are known to need no recompression when they are fetched.
     pub(super) checked_lz4: CheckedLz4Ranges,
     /// No batch from this offset on is empty. It is raised before an empty batch can be read.
     pub(super) empty_batches_end: AtomicI64,
@@ -59,7 +61,7 @@ pub(super) struct PartitionHandle {
     /// The next log start while segments are being deleted: records below it may be gone before `log_start` moves.
     pub(super) pending_log_start: AtomicI64,
     pub(super) log_end: AtomicI64,
-    /// The largest high watermark that `bounds` has returned. Only debug assertions use it.
+    /// The largest high watermark that has been read. Only debug builds keep it, to assert that it never goes back.
     seen_high_watermark: AtomicI64,
     pub(super) tail: AppendLock<LogTail>,
     /// A task that needs both locks takes `tail` first, and then this one.
@@ -135,7 +137,9 @@ impl LogTail {
 
     /// Updates the state for a batch that is already in the log.
     fn replay(&mut self, header: &BatchHeader, batch: &[u8], transactions: &mut PartitionTransactions, now_ms: i64) {
-        self.epochs.assign(header.leader_epoch, header.base_offset.saturating_sub(header.skipped_offsets()));
+        // An empty batch that fills a very wide gap also stands for offsets before its base offset.
+        let batch_start = header.base_offset.saturating_sub(header.skipped_offsets());
+        self.epochs.assign(header.leader_epoch, batch_start);
 
         if let Some(marker) = EndMarker::read(header, batch) {
             let transaction_start = self.producers.replay_marker(&marker, now_ms);
@@ -154,6 +158,7 @@ impl LogTail {
 }
 
 impl PartitionHandle {
+    /// Opens the partition in the shard at `location`, or else in `store`, and rebuilds its state.
     pub(super) async fn open(
         store: &dyn Store,
         location: Option<&ShardLocation>,
@@ -171,13 +176,15 @@ impl PartitionHandle {
         let (mut tail, mut transactions) = LogTail::restore(&loaded_log.state, loaded_log.end).map_err(|reason| {
             StoreError::Corrupt(Arc::from(format!("{reason}; restore this partition from a copy")))
         })?;
-        for (producer_id, first) in tail.producers.open_transactions() {
-            transactions.begin(producer_id, first);
+        // Open transactions have no entries of their own: they are stored in the state of their producers.
+        for (producer_id, first_offset) in tail.producers.open_transactions() {
+            transactions.begin(producer_id, first_offset);
         }
         replay(&*partition_store, &loaded_log, &mut tail, &mut transactions, now_ms).await?;
 
         if let Some(location) = location {
-            location.check_leader_epoch(loaded_log.leader_epoch, tail.epochs.epoch_for_offset(loaded_log.end))?;
+            let last_stored_epoch = tail.epochs.epoch_for_offset(loaded_log.end);
+            location.check_leader_epoch(loaded_log.leader_epoch, last_stored_epoch)?;
         }
         tail.epochs.assign(loaded_log.leader_epoch, loaded_log.end);
         tail.epochs.truncate_from_start(loaded_log.log_start);
@@ -205,14 +212,15 @@ impl PartitionHandle {
     }
 
     pub(super) fn bounds(&self) -> LogBounds {
-        // All three offsets only grow. Reading them in ascending order keeps them ordered while other tasks move them.
+        // Log start, high watermark and log end only grow. Reading the lowest first keeps them in order, even while
+        // other tasks move them.
         let log_start = self.log_start.load(Ordering::Acquire);
         let high_watermark = self.high_watermark();
         let log_end = self.log_end.load(Ordering::Acquire).max(high_watermark);
         let last_stable =
             if self.has_unstable.load(Ordering::Acquire) { self.last_stable(high_watermark) } else { high_watermark };
 
-        // A handle that was replaced while it was being opened has failed, and reports a durable end of 0.
+        // Failed handles are exempt: one that was replaced while it was being opened reports a high watermark of 0.
         debug_assert!(
             log_start <= high_watermark || self.has_failed(),
             "the high watermark is not below the log start"
@@ -226,10 +234,10 @@ impl PartitionHandle {
     fn high_watermark(&self) -> Offset {
         // The borrow keeps the store from changing the value during the check.
         let durable = self.durable.borrow();
-        debug_assert!(
-            self.seen_high_watermark.fetch_max(durable.end, Ordering::Relaxed) <= durable.end,
-            "the high watermark never goes back"
-        );
+        if cfg!(debug_assertions) {
+            let previous_high_watermark = self.seen_high_watermark.fetch_max(durable.end, Ordering::Relaxed);
+            debug_assert!(previous_high_watermark <= durable.end, "the high watermark never goes back");
+        }
         durable.end
     }
 
@@ -237,7 +245,7 @@ impl PartitionHandle {
     fn last_stable(&self, high_watermark: Offset) -> Offset {
         let mut transactions = self.transactions.lock();
         match transactions.first_unstable(high_watermark) {
-            Some(first) => first.min(high_watermark),
+            Some(first_offset) => first_offset.min(high_watermark),
             None => {
                 self.has_unstable.store(false, Ordering::Release);
                 high_watermark
@@ -260,13 +268,14 @@ impl PartitionHandle {
         }
     }
 
+    /// Whether the store has closed this handle, or has reported an error after which nothing more becomes durable.
     pub(super) fn has_failed(&self) -> bool {
         // The store drops the sender when it closes the handle.
         let is_closed = self.durable.has_changed().is_err();
         is_closed || self.durable.borrow().failed.is_some()
     }
 
-    /// Waits until everything below `end` is durable.
+    /// Waits until all records below the offset `end` are durable. Fails with `NotLeader` if the handle fails first.
     pub(super) async fn wait_until_durable(&self, end: Offset) -> Result<(), LogError> {
         let mut durable = self.durable.clone();
         match durable.wait_for(|durable| durable.end >= end || durable.failed.is_some()).await {
@@ -299,7 +308,8 @@ async fn replay(
             }
         }
 
-        if next_offset <= from {
+        let has_no_more_batches = next_offset <= from;
+        if has_no_more_batches {
             break;
         }
         from = next_offset;

@@ -56,7 +56,8 @@ pub struct Attributes(pub i16);
 
 impl Attributes {
     pub fn new(codec: Codec, log_append_time: bool) -> Self {
-        Self(codec.id() | if log_append_time { LOG_APPEND_TIME_BIT } else { 0 })
+        let attributes = Self(codec.id());
+        if log_append_time { attributes.with_log_append_time() } else { attributes }
     }
 
     /// Attributes of transaction markers.
@@ -70,7 +71,7 @@ impl Attributes {
     }
 
     pub fn with_codec(self, codec: Codec) -> Self {
-        Self(self.0 & !CODEC_BITS | codec.id())
+        Self((self.0 & !CODEC_BITS) | codec.id())
     }
 
     pub fn log_append_time(self) -> bool {
@@ -89,7 +90,7 @@ impl Attributes {
         Self(self.0 | TRANSACTIONAL_BIT)
     }
 
-    /// Keeps only the bits that describe the records.
+    /// Clears the transactional bit, the control bit, and all unknown bits.
     pub(super) fn without_transaction(self) -> Self {
         Self(self.0 & (CODEC_BITS | LOG_APPEND_TIME_BIT | DELETE_HORIZON_BIT))
     }
@@ -124,6 +125,7 @@ pub struct BatchHeader {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub base_sequence: i32,
+    /// The number of records.
     pub count: i32,
 }
 
@@ -227,9 +229,9 @@ impl BatchHeader {
     }
 }
 
-/// `sequence + by`, wrapping to 0 after `i32::MAX`. Both must be at least 0.
-pub fn sequence_after(sequence: i32, by: i32) -> i32 {
-    ((i64::from(sequence) + i64::from(by)) & i64::from(i32::MAX)) as i32
+/// `sequence + steps`, wrapping to 0 after `i32::MAX`. Both must be at least 0.
+pub fn sequence_after(sequence: i32, steps: i32) -> i32 {
+    ((i64::from(sequence) + i64::from(steps)) & i64::from(i32::MAX)) as i32
 }
 
 /// Whether a batch is transactional. The bytes need not be a valid batch.
@@ -286,24 +288,25 @@ impl<'a> Iterator for RecordBatches<'a> {
     }
 }
 
-fn put<const N: usize>(head: &mut [u8; HEADER_LEN], at: usize, bytes: [u8; N]) {
-    head[at..at + N].copy_from_slice(&bytes);
+fn put<const N: usize>(head: &mut [u8; HEADER_LEN], position: usize, bytes: [u8; N]) {
+    head[position..position + N].copy_from_slice(&bytes);
 }
 
-fn at<const N: usize>(head: &[u8; HEADER_LEN], at: usize) -> [u8; N] {
-    *head[at..].first_chunk().expect("every field lies within the header")
+/// The `N` bytes of the field at `position`.
+fn at<const N: usize>(head: &[u8; HEADER_LEN], position: usize) -> [u8; N] {
+    *head[position..].first_chunk().expect("every field lies within the header")
 }
 
-fn i16_at(head: &[u8; HEADER_LEN], offset: usize) -> i16 {
-    i16::from_be_bytes(at(head, offset))
+fn i16_at(head: &[u8; HEADER_LEN], position: usize) -> i16 {
+    i16::from_be_bytes(at(head, position))
 }
 
-fn i32_at(head: &[u8; HEADER_LEN], offset: usize) -> i32 {
-    i32::from_be_bytes(at(head, offset))
+fn i32_at(head: &[u8; HEADER_LEN], position: usize) -> i32 {
+    i32::from_be_bytes(at(head, position))
 }
 
-fn i64_at(head: &[u8; HEADER_LEN], offset: usize) -> i64 {
-    i64::from_be_bytes(at(head, offset))
+fn i64_at(head: &[u8; HEADER_LEN], position: usize) -> i64 {
+    i64::from_be_bytes(at(head, position))
 }
 
 #[cfg(test)]

@@ -23,17 +23,19 @@ struct EpochStart {
 }
 
 impl LeaderEpochCache {
-    /// Adds an epoch that begins at `start`, unless it or a later one is known. Epochs without records are removed.
-    pub(super) fn assign(&mut self, epoch: i32, start: Offset) {
+    /// Adds an epoch that begins at `start_offset`, unless it or a later epoch is known.
+    pub(super) fn assign(&mut self, epoch: i32, start_offset: Offset) {
         if self.starts.last().is_some_and(|latest| latest.epoch >= epoch) {
             return;
         }
-        self.starts.retain(|other| other.offset < start);
-        self.starts.push(EpochStart { epoch, offset: start });
+
+        // An earlier epoch that begins at or after this offset has no records, so it is removed.
+        self.starts.retain(|start| start.offset < start_offset);
+        self.starts.push(EpochStart { epoch, offset: start_offset });
     }
 
-    /// The largest known epoch up to `epoch`, with its end offset; `None` for future epochs. An epoch before the first
-    /// known one ends where that begins.
+    /// The largest known epoch up to `epoch`, with its end offset. An epoch older than all known ones is returned
+    /// itself, and ends where the first known epoch begins. `None` if `epoch` is negative or newer than all known ones.
     pub(super) fn end_offset_for(&self, epoch: i32, log_end: Offset) -> Option<EpochEnd> {
         if epoch < 0 {
             return None;
@@ -72,6 +74,7 @@ impl LeaderEpochCache {
         self.starts.retain(|start| start.offset <= end);
     }
 
+    /// All epochs as key-value entries for the store.
     pub(super) fn entries(&self) -> impl Iterator<Item = StateEntry> {
         self.starts.iter().map(|start| entry(start.epoch, start.offset))
     }
@@ -93,10 +96,10 @@ impl LeaderEpochCache {
     }
 }
 
-fn entry(epoch: i32, start: Offset) -> StateEntry {
+fn entry(epoch: i32, start_offset: Offset) -> StateEntry {
     let mut key = vec![KEY_TAG];
     key.extend_from_slice(&epoch.to_be_bytes());
-    StateEntry { key: Bytes::from(key), value: Bytes::copy_from_slice(&start.to_be_bytes()) }
+    StateEntry { key: Bytes::from(key), value: Bytes::copy_from_slice(&start_offset.to_be_bytes()) }
 }
 
 #[cfg(test)]

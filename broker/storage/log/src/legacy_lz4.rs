@@ -1,6 +1,9 @@
 //! Recompresses stored lz4 batches that Kafka's Java client cannot read, when they are fetched: frames with linked
 //! blocks, or without an end mark. Earlier versions of the broker accepted them. All other batches are returned as they
 //! are stored.
+//!
+//! Such frames are called *legacy* here. A fetch first scans the batch headers for them. If it finds none, the offsets
+//! are remembered in [`CheckedLz4Ranges`], so that later fetches skip the scan.
 
 use std::io;
 use std::ops::Range;
@@ -23,7 +26,7 @@ use crate::store::{BatchSlice, ByteSource, FileRange, Offset, ReadRange, StoreEr
 const READ_BYTES: usize = 4096;
 /// Maximum size of a fetch that is held in memory because some of its batches are recompressed.
 const MAX_RECOMPRESSED_BYTES: usize = 1 << 20;
-/// Ranges that are remembered. Consumers read old records in order, so that their ranges merge into few.
+/// At this many checked ranges, all are forgotten. That is rare: consumers read in order, so their ranges merge.
 const MAX_RANGES: usize = 1_000;
 
 /// Offsets without legacy lz4 frames, so that stored batches are checked only once after a start.
@@ -46,6 +49,7 @@ impl CheckedLz4Ranges {
             return true;
         }
 
+        // Ranges never touch, so a single one has to cover the offsets: the first that reaches `end`.
         let ranges = self.checked_ranges.lock();
         let index = ranges.partition_point(|range| range.end < end);
         ranges.get(index).is_some_and(|range| range.start <= offsets.start)
@@ -106,22 +110,23 @@ fn read_failed(error: io::Error) -> StoreError {
 
 fn has_legacy_lz4(slice: &BatchSlice) -> io::Result<bool> {
     for piece in &slice.pieces {
-        let found = match piece {
+        let has_legacy_frame = match piece {
             ByteSource::Memory(bytes) => {
                 RecordBatches::new(bytes).flatten().any(|(header, batch)| is_legacy_lz4(&header, batch))
             }
             ByteSource::File(range) => has_legacy_lz4_in_file(range)?,
         };
-        if found {
+        if has_legacy_frame {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
+/// Scans a file range by reading only each batch's header and both ends of its lz4 frame. Blocks.
 fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
     let mut buffer = [0; READ_BYTES];
-    // Position of the buffer's bytes in the range.
+    // The part of the range that is in the buffer. All positions count bytes from the start of the range.
     let mut window = 0..0;
     let mut batch_start = 0;
     while batch_start < range.len {
@@ -132,15 +137,16 @@ fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
             range.file.read_exact_at(&mut buffer[..window.len()], range.position + batch_start as u64)?;
         }
 
-        let batch = &buffer[batch_start - window.start..window.len()];
+        let batch_prefix = &buffer[batch_start - window.start..window.len()];
         // Damaged data is sent as it is, so that the client's CRC check reports it.
-        let Ok(header) = BatchHeader::parse(batch) else { return Ok(false) };
+        let Ok(header) = BatchHeader::parse(batch_prefix) else { return Ok(false) };
         let batch_end = batch_start + header.total_len();
 
         if is_lz4(&header) && batch_end <= range.len {
-            let mut frame_end = [0; lz4::END_LEN];
-            range.file.read_exact_at(&mut frame_end, range.position + (batch_end - lz4::END_LEN) as u64)?;
-            if lz4::is_legacy_frame(&batch[HEADER_LEN..], &frame_end) {
+            let frame_prefix = &batch_prefix[HEADER_LEN..];
+            let mut frame_suffix = [0; lz4::END_LEN];
+            range.file.read_exact_at(&mut frame_suffix, range.position + (batch_end - lz4::END_LEN) as u64)?;
+            if lz4::is_legacy_frame(frame_prefix, &frame_suffix) {
                 return Ok(true);
             }
         }
@@ -154,26 +160,29 @@ fn is_lz4(header: &BatchHeader) -> bool {
 }
 
 fn is_legacy_lz4(header: &BatchHeader, batch: &[u8]) -> bool {
+    // The frame begins after the header, and its last bytes are those of the batch.
     is_lz4(header) && lz4::is_legacy_frame(&batch[HEADER_LEN..], batch)
 }
 
 /// Copies as many batches of a slice as fit into `read.max_bytes`, and recompresses the legacy ones among them.
 fn recompress_legacy_lz4(slice: BatchSlice, read: &ReadRange) -> Result<BatchSlice, StoreError> {
     let bytes = read_slice_blocking(&slice)?;
-    let mut rebuilt = Vec::with_capacity(bytes.len());
+    let mut output = Vec::with_capacity(bytes.len());
     let mut next_offset = read.from;
-    for batch in RecordBatches::new(&bytes) {
-        let Ok((header, batch)) = batch else { return Ok(slice) };
-        let replacement = if is_legacy_lz4(&header, batch) { with_independent_blocks(&header, batch) } else { None };
-        let batch = replacement.as_deref().unwrap_or(batch);
+    for parse_result in RecordBatches::new(&bytes) {
+        // A slice with a damaged header is sent as it is stored.
+        let Ok((header, stored_batch)) = parse_result else { return Ok(slice) };
+        let replacement =
+            if is_legacy_lz4(&header, stored_batch) { with_independent_blocks(&header, stored_batch) } else { None };
+        let batch = replacement.as_deref().unwrap_or(stored_batch);
 
-        if !read.fits(rebuilt.len(), batch.len()) {
-            return Ok(BatchSlice { pieces: vec![ByteSource::Memory(rebuilt.into())], next_offset });
+        if !read.fits(output.len(), batch.len()) {
+            return Ok(BatchSlice { pieces: vec![ByteSource::Memory(output.into())], next_offset });
         }
-        rebuilt.extend_from_slice(batch);
+        output.extend_from_slice(batch);
         next_offset = header.last_offset().saturating_add(1);
     }
-    Ok(BatchSlice { pieces: vec![ByteSource::Memory(Bytes::from(rebuilt))], next_offset: slice.next_offset })
+    Ok(BatchSlice { pieces: vec![ByteSource::Memory(Bytes::from(output))], next_offset: slice.next_offset })
 }
 
 /// Recompresses one batch. Returns `None` for a damaged one, because a new CRC would hide the damage.

@@ -77,7 +77,7 @@ pub enum LogError {
     #[error("{message}")]
     Refused { code: ResponseError, message: String },
     /// These records are invalid, so their whole batch is refused.
-    #[error("one or more records are refused: {}", .0.iter().take(3).map(ToString::to_string).collect::<Vec<_>>().join(", "))]
+    #[error("one or more records are refused: {}", list_first_records(.0))]
     BadRecords(Vec<BadRecord>),
     #[error("offset {wanted} is outside {start}..{end}")]
     OffsetOutOfRange { wanted: Offset, start: Offset, end: Offset },
@@ -120,6 +120,13 @@ impl LogError {
     }
 }
 
+/// Lists the first few refused records for an error message. A batch may have thousands.
+fn list_first_records(records: &[BadRecord]) -> String {
+    const MAX_LISTED_RECORDS: usize = 3;
+    let descriptions: Vec<String> = records.iter().take(MAX_LISTED_RECORDS).map(ToString::to_string).collect();
+    descriptions.join(", ")
+}
+
 /// The error for a request that breaks a rule of Kafka or of the topic.
 fn refusal(code: ResponseError, message: impl ToString) -> LogError {
     LogError::Refused { code, message: message.to_string() }
@@ -128,11 +135,11 @@ fn refusal(code: ResponseError, message: impl ToString) -> LogError {
 /// When a producer wants the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// With acks=0, it wants none.
+    /// acks=0: no response.
     None,
-    /// With acks=1, it wants it after the write.
+    /// acks=1: after the batch is written.
     Leader,
-    /// With acks=-1, it wants it when the batch is durable.
+    /// acks=-1: when the batch is durable.
     All,
 }
 
@@ -153,12 +160,12 @@ pub struct LogAppendInfo {
 }
 
 impl LogAppendInfo {
-    /// Waits until the batch survives a crash. `NotLeader` if the handle fails first.
+    /// Waits until the batch survives a crash. Fails with `NotLeader` if the partition fails or is closed first.
     pub async fn wait_until_durable(&mut self) -> Result<(), LogError> {
         self.flush.request();
-        let last = self.last_offset;
-        match self.durable.wait_for(|durable| durable.end > last || durable.failed.is_some()).await {
-            Ok(durable) if durable.end > last => Ok(()),
+        let last_offset = self.last_offset;
+        match self.durable.wait_for(|durable| durable.end > last_offset || durable.failed.is_some()).await {
+            Ok(durable) if durable.end > last_offset => Ok(()),
             _ => Err(LogError::NotLeader),
         }
     }

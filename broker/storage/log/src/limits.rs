@@ -6,7 +6,7 @@ pub const PARTITIONS_OPENED_AT_ONCE: usize = 64;
 /// Partitions of a shard that are opened, created or deleted at the same time. Each waits for a flush, which they share.
 pub const PARTITIONS_SHARING_A_FLUSH: usize = 256;
 
-/// Descriptors per partition: its active segment, and some of the closed ones during reads.
+/// File descriptors per partition: for its active segment, and for some of the closed ones during reads.
 pub const FILES_PER_PARTITION: u64 = 2;
 
 /// Descriptors that connections may not use, at most a quarter of all. Storage uses them for new segments, checkpoints,
@@ -16,20 +16,21 @@ pub const RESERVED_DESCRIPTORS: u64 = 1_024;
 /// Descriptors for other purposes: listeners, timers, the log, and requests for metrics.
 pub const OTHER_DESCRIPTORS: u64 = 32;
 
-/// Refused records that the response to one produce request names. Clients usually send at most some thousand records
-/// per batch, but a small compressed batch may contain millions. Clients assume that records without an error are
-/// valid, and may send them again.
+/// The most refused records that the response to one produce request names. A limit is needed because a small
+/// compressed batch may contain millions. It is above the few thousand records of a usual batch, because clients assume
+/// that a record that is not named is valid, and may send it again.
 pub const RECORD_ERRORS: usize = 10_000;
 
 /// Largest compressed batch that is decompressed on an async worker (bytes). This takes well under a millisecond for
-/// normal data. The limit for decompressed batches ends it for malicious data.
+/// normal data. For malicious data, the limit on the decompressed size bounds the time.
 pub const INLINE_DECOMPRESSION_BYTES: usize = 32 << 10;
 
-/// Largest log end that a mirror takes from its source. The offsets above it are left for producers after a promotion.
+/// Largest log end that a mirror copies from its source cluster. The offsets above it are left for producers, which
+/// write the topic once it is no longer mirrored.
 pub const MAX_MIRRORED_OFFSET: i64 = 1 << 62;
 
-/// The smallest load for a sequential consumer (bytes). Rather than make its loads smaller, a fetch of many partitions
-/// loads only some of them at a time.
+/// The least that is read ahead from the bucket for one partition (bytes). Rather than read less for each partition, a
+/// fetch of many partitions reads ahead for only some of them at a time.
 pub const MIN_READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// At least this much is read ahead for a fetch, even if its `max_bytes` is smaller (bytes).

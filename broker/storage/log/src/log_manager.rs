@@ -4,6 +4,8 @@
 //!
 //! The store is either a local disk, or a bucket that is *shared* by the brokers of a cluster. A *stray* is a stored partition that
 //! the catalog does not know. To *set it aside* is to take it out of the store while keeping its data.
+//! The *catalog* is the cluster's metadata, which lists all topics. A *checkpoint* stores a partition's producer and
+//! transaction state. Opening a partition *replays* the batches after its last checkpoint to complete that state.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -32,8 +34,8 @@ const MAX_CONCURRENT: usize = 16;
 /// locks that two partitions of one flush rarely share one.
 const OPENING_LOCKS_ON_BUCKET: usize = 16 * PARTITIONS_SHARING_A_FLUSH;
 
-/// Batches without a checkpoint that a clean stop leaves to the next start (bytes). Even on a slow disk, replaying them
-/// takes no longer than writing a checkpoint.
+/// At shutdown, a partition gets no checkpoint if at most this many bytes follow its last one. Even on a slow disk,
+/// replaying them at the next start takes no longer than writing a checkpoint.
 const MAX_REPLAY_BYTES_AT_START: u64 = 128 << 10;
 
 /// Kafka's `LogManager`: all partitions of this broker.
@@ -51,12 +53,12 @@ pub struct LogManager {
 
 impl LogManager {
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let locks = if store.is_shared() { OPENING_LOCKS_ON_BUCKET } else { MAX_CONCURRENT };
+        let lock_count = if store.is_shared() { OPENING_LOCKS_ON_BUCKET } else { MAX_CONCURRENT };
         Arc::new(Self {
             store,
             clock,
             partitions: RwLock::default(),
-            opening_locks: (0..locks).map(|_| tokio::sync::Mutex::default()).collect(),
+            opening_locks: (0..lock_count).map(|_| tokio::sync::Mutex::default()).collect(),
             failure_signal: Arc::default(),
             changes: TaskTracker::new(),
         })
@@ -75,26 +77,33 @@ impl LogManager {
         self.changes.spawn(change).await.ok()
     }
 
-    /// Opens the partitions that the catalog knows, before any are created. Further partitions in the store, except
-    /// `keep`, are set aside, or deleted if they never had a record. A partition that cannot be opened does not stop
-    /// the others.
-    pub async fn load(&self, known: Vec<(PartitionId, Arc<LogConfig>)>, keep: &[PartitionId]) -> Result<(), LogError> {
-        let wanted: HashSet<PartitionId> = known.iter().map(|(id, _)| *id).chain(keep.iter().copied()).collect();
-        self.remove_strays(&wanted).await?;
+    /// Opens the catalog's partitions. Call it before any partition is created. A partition that cannot be opened does
+    /// not stop the others.
+    ///
+    /// Strays are set aside, or deleted if they never had a record. Those in `ids_to_keep` are left alone.
+    pub async fn load(
+        &self,
+        catalog_partitions: Vec<(PartitionId, Arc<LogConfig>)>,
+        ids_to_keep: &[PartitionId],
+    ) -> Result<(), LogError> {
+        let mut wanted_ids: HashSet<PartitionId> = catalog_partitions.iter().map(|(id, _)| *id).collect();
+        wanted_ids.extend(ids_to_keep);
+        self.remove_strays(&wanted_ids).await?;
 
-        let openings = known.into_iter().map(|(id, config)| self.load_one(id, config));
-        let mut openings = stream::iter(openings).buffer_unordered(MAX_CONCURRENT);
-        while openings.next().await.is_some() {}
+        stream::iter(catalog_partitions)
+            .for_each_concurrent(MAX_CONCURRENT, |(id, config)| self.load_one(id, config))
+            .await;
         Ok(())
     }
 
     /// Sets aside or deletes the partitions in the store that are neither wanted nor open.
-    async fn remove_strays(&self, wanted: &HashSet<PartitionId>) -> Result<(), LogError> {
+    async fn remove_strays(&self, wanted_ids: &HashSet<PartitionId>) -> Result<(), LogError> {
         let mut deleted_count = 0;
-        for stray in self.store.list().await?.into_iter().filter(|id| !wanted.contains(id)) {
+        for stray in self.store.list().await?.into_iter().filter(|id| !wanted_ids.contains(id)) {
             if self.partitions.read().contains_key(&stray) {
                 continue;
             }
+
             // A stray without records is left over if the broker was killed after it created a topic's partitions, but before
             // it added the topic to the catalog.
             let is_deleted = self.store.delete_unused(stray).await.unwrap_or(false);
@@ -127,13 +136,12 @@ impl LogManager {
     async fn load_one(&self, id: PartitionId, config: Arc<LogConfig>) {
         let _opening = self.opening_lock(id).lock().await;
         if !self.partitions.read().contains_key(&id) {
-            let shard_location = None;
-            let partition = self.open_stored(id, config, shard_location).await;
+            let partition = self.open_stored(id, config, None).await;
             self.partitions.write().insert(id, Arc::new(partition));
         }
     }
 
-    /// See [`Store::immovable`].
+    /// Returns the partitions among `ids` that cannot move because they are damaged, each with the reason.
     pub async fn immovable(&self, ids: Vec<PartitionId>) -> HashMap<PartitionId, String> {
         self.store.immovable(ids).await
     }
@@ -167,13 +175,16 @@ impl LogManager {
             }
         }
 
-        let shard_location = None;
-        let partition = Arc::new(self.open_stored(id, config, shard_location).await);
-        partition.handle()?.is_new.store(create, Ordering::Relaxed);
+        let partition = Arc::new(self.open_stored(id, config, None).await);
+        // If the opening has failed, this returns its error, and the partition is not registered.
+        let handle = partition.handle()?;
+        handle.is_new.store(create, Ordering::Relaxed);
         self.partitions.write().insert(id, Arc::clone(&partition));
         Ok(partition)
     }
 
+    /// Opens a partition in the shard at `location`, or with `None` wherever the store finds it. It is not added to
+    /// `partitions`. If the opening fails, the returned partition answers every call with the error.
     pub(super) async fn open_stored(
         &self,
         id: PartitionId,
@@ -274,13 +285,12 @@ impl LogManager {
         self.changes.wait().await;
 
         let partitions = self.all_partitions();
-        let mut closed = stream::iter(partitions.iter().map(|partition| close_partition(partition)))
-            .buffer_unordered(MAX_CONCURRENT);
-        while closed.next().await.is_some() {}
+        stream::iter(&partitions).for_each_concurrent(MAX_CONCURRENT, |partition| close_partition(partition)).await;
         Ok(self.store.close().await?)
     }
 }
 
+/// Marks a partition as deleted, and closes its handle. The caller then deletes its data.
 pub(super) async fn close_deleted(partition: &Partition) {
     let id = partition.id();
     let handle = partition.remove();
@@ -293,6 +303,7 @@ pub(super) async fn close_deleted(partition: &Partition) {
     }
 }
 
+/// Closes a partition at shutdown, after a checkpoint if that saves time at the next start.
 async fn close_partition(partition: &Partition) {
     let mut maintenance = partition.maintenance.lock().await;
     let needs_checkpoint =

@@ -26,8 +26,8 @@ pub fn aborted_producers(state: impl Iterator<Item = StateEntry>) -> BTreeMap<Of
 /// for consumers, and they would also drop the producer's later transactions.
 pub fn lost_batches(gap: Range<Offset>, aborted: &BTreeMap<Offset, i64>, timestamp: i64) -> Vec<(Offset, Bytes)> {
     let mut batches = Vec::new();
-    let mut next = gap.start;
-    for (&offset, &producer_id) in aborted.range(gap.clone()) {
+    let mut next_offset = gap.start;
+    for (&marker_offset, &producer_id) in aborted.range(gap.clone()) {
         let marker = EndMarker {
             producer_id,
             producer_epoch: 0,
@@ -37,21 +37,24 @@ pub fn lost_batches(gap: Range<Offset>, aborted: &BTreeMap<Offset, i64>, timesta
             decided_ms: None,
         };
         let (mut header, body) = marker.batch(timestamp);
-        header.base_offset = offset;
+        header.base_offset = marker_offset;
+        let marker_batch = Bytes::from([&header.encode()[..], &body].concat());
 
-        push_gap(&mut batches, next..offset);
-        batches.push((offset, [&header.encode()[..], &body].concat().into()));
-        next = offset + 1;
+        push_gap(&mut batches, next_offset..marker_offset);
+        batches.push((marker_offset, marker_batch));
+        next_offset = marker_offset + 1;
     }
 
-    push_gap(&mut batches, next..gap.end);
+    push_gap(&mut batches, next_offset..gap.end);
     batches
 }
 
 /// Adds the empty batch that stands for `offsets`, if there are any.
 fn push_gap(batches: &mut Vec<(Offset, Bytes)>, offsets: Range<Offset>) {
     if !offsets.is_empty() {
-        batches.push((offsets.end - 1, Bytes::copy_from_slice(&gap_batch(offsets).encode())));
+        let last_offset = offsets.end - 1;
+        let header = gap_batch(offsets);
+        batches.push((last_offset, Bytes::copy_from_slice(&header.encode())));
     }
 }
 

@@ -2,6 +2,10 @@
 //! compaction.
 //!
 //! [`LogManager::run_maintenance`] runs once per broker. It holds a partition's maintenance lock during each of these.
+//! It has three concurrent loops: one reopens, one compacts, and one runs *rounds* of expiry, retention and checkpoints.
+//!
+//! A *handle* is a partition's access to the store. After it has failed, the partition is unusable until it is
+//! reopened. A *checkpoint* stores the partition's state, so that the next opening replays fewer batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +29,7 @@ const CHECKPOINT_MS: u64 = 60_000;
 const PARTITIONS_MAINTAINED_AT_ONCE: usize = 256;
 /// `producer.id.expiration.ms`.
 const PRODUCER_EXPIRATION_MS: i64 = 86_400_000;
-/// The delays between attempts to reopen a partition (ms).
+/// The delays between attempts to reopen a partition, which grow from 100 ms to 10 s.
 pub(super) type Backoff = lockgate_common::Backoff<100, 10_000>;
 
 impl LogManager {
@@ -67,7 +71,8 @@ impl LogManager {
     /// Compacts one partition at a time, because each needs memory for its keys. Retention does not wait for this loop.
     async fn compact_partitions(&self, interval: Duration, stop: &CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-            // The order is the reverse of retention's. Otherwise retention on a disk would queue behind each compaction.
+            // On a disk, retention also visits one partition at a time, and needs the same locks. In the same order, it
+            // would wait for one compaction after the other, so this loop goes in reverse.
             for partition in self.all_partitions().iter().rev() {
                 if stop.is_cancelled() {
                     return;
@@ -77,16 +82,17 @@ impl LogManager {
         }
     }
 
-    /// Runs one round. On a bucket, each trim and checkpoint waits for a flush of its shard, so many run at once and share one.
+    /// Runs one round. On a bucket, each deletion and checkpoint waits for a flush of its shard, so many partitions are
+    /// maintained concurrently and share that flush.
     async fn maintain_once(&self, stop: &CancellationToken) {
-        let at_once = if self.has_shared_store() { PARTITIONS_MAINTAINED_AT_ONCE } else { 1 };
+        let concurrency = if self.has_shared_store() { PARTITIONS_MAINTAINED_AT_ONCE } else { 1 };
         let partitions = self.all_partitions();
 
         stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()))
-            .for_each_concurrent(at_once, |partition| partition.expire())
+            .for_each_concurrent(concurrency, |partition| partition.expire())
             .await;
         stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()))
-            .for_each_concurrent(at_once, |partition| partition.checkpoint_when_due())
+            .for_each_concurrent(concurrency, |partition| partition.checkpoint_when_due())
             .await;
     }
 }
@@ -98,8 +104,9 @@ impl ReopenBackoff {
 }
 
 impl Partition {
+    /// Makes one attempt to reopen the partition, unless the delay after the previous attempt is still running.
     async fn reopen_when_due(&self) {
-        // A compaction may still hold the lock. It will soon fail on the failed handle, so leave this to a later round.
+        // A compaction may still hold the lock. The failed handle will soon end it, so try again at the next check.
         let Ok(mut maintenance) = self.maintenance.try_lock() else { return };
         if maintenance.reopen.not_before.is_some_and(|moment| moment > Instant::now()) {
             return;
@@ -169,12 +176,12 @@ impl Partition {
         }
     }
 
-    fn log_failure(&self, result: Result<(), LogError>, what: &str) {
+    fn log_failure(&self, result: Result<(), LogError>, operation: &str) {
         if let Err(error) = result
             && !error.is_not_leader()
         {
             let id = self.id();
-            tracing::warn!(topic = %id.topic, partition = id.index, %error, "{what} failed: it will be retried");
+            tracing::warn!(topic = %id.topic, partition = id.index, %error, "{operation} failed: it will be retried");
         }
     }
 }

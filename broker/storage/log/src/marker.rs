@@ -6,7 +6,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::header::{Attributes, BatchHeader, HEADER_LEN};
 use super::records::{self, NewRecord};
 
+/// The format version, with which both the key and the value begin.
 const VERSION: i16 = 0;
+
+// The marker's type in the key.
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 
@@ -14,10 +17,12 @@ const COMMIT: i16 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndMarker {
     pub producer_id: i64,
-    /// The producer's epoch, which fences lower ones. From transaction version 2 on, it is one above the transaction's.
+    /// The producer's epoch: the partition refuses lower ones after this marker. From Kafka's `transaction.version` 2
+    /// on, it is one above the epoch of the transaction's batches.
     pub producer_epoch: i16,
     /// Leader epoch of the coordinator's partition. Markers of previous coordinators are refused.
     pub coordinator_epoch: i32,
+    /// Whether the transaction is committed. Otherwise it is aborted.
     pub commit: bool,
     /// A coordinator on another broker numbers its attempts to send markers, so that a delayed copy of an earlier attempt can be
     /// refused. All other markers have 0. The number is not stored in the log.
@@ -27,7 +32,7 @@ pub struct EndMarker {
 }
 
 impl EndMarker {
-    /// The marker's batch, without offset and leader epoch.
+    /// The header and the encoded record of the marker's batch. Offset and leader epoch are still to be set.
     pub(super) fn batch(&self, now_ms: i64) -> (BatchHeader, Vec<u8>) {
         let mut key = BytesMut::with_capacity(4);
         key.put_i16(VERSION);

@@ -1,6 +1,8 @@
 //! Writes of a mirror, and the checks of the write mode, which lets either a mirror or producers write a partition.
 //!
-//! A mirror keeps the offsets of its source. Offsets without records form a *gap*, which is stored as an empty batch.
+//! A *mirror* copies a topic from another cluster, its *source*, and keeps the source's offsets. Offsets without records
+//! form a *gap*, which is stored as an empty batch.
+//!
 //! Every write names the log end that it expects. Otherwise, if the partition lost records when it was reopened, the
 //! next write would cover their offsets with a gap.
 //!
@@ -24,9 +26,9 @@ use crate::store::{FlushTiming, Offset};
 
 impl Partition {
     /// Appends the records in `expected_end..until` of exactly one batch of the source. Offsets before the batch become a gap, and
-    /// so do those of a marker or an empty batch. `None` if the log end does not move.
+    /// so do those of a marker or an empty batch. Returns `None` if nothing was appended.
     ///
-    /// `NotLeader` if the log does not end at `expected_end`, or the partition is not mirrored.
+    /// Fails with `NotLeader` if the log does not end at `expected_end`, or the partition is not mirrored.
     pub fn append_mirrored(
         &self,
         expected_end: Offset,
@@ -42,7 +44,10 @@ impl Partition {
             prepare(batch, offsets, is_compacted)
         };
         let MirroredBatch { end, stored: batch_to_store } = result.map_err(|error| error.at(expected_end))?;
-        let Some((mut header, records)) = batch_to_store else { return self.advance_to(expected_end, end) };
+        let Some((mut header, records)) = batch_to_store else {
+            // The batch has no wanted records, so all its offsets become a gap.
+            return self.advance_to(expected_end, end);
+        };
 
         let handle = self.handle()?;
         let mut tail = handle.tail.lock();
@@ -78,8 +83,8 @@ impl Partition {
 
     /// Makes a partition without records begin at `start`, and returns the log end. A partition with records does not change.
     pub async fn start_at(&self, start: Offset) -> Result<Offset, LogError> {
-        // A round writes a gap up to `start`, closes its segment and moves the log start past it. If an interrupted call has
-        // left a gap behind, an extra round removes that one first.
+        // The log start cannot pass the log end, so an empty log is first extended to `start` with a gap, which is then
+        // deleted. The loop repeats until the log begins at `start`.
         loop {
             let handle = self.handle()?;
             let bounds = handle.bounds();
@@ -92,13 +97,20 @@ impl Partition {
                 return Ok(bounds.log_end);
             }
 
-            let gap_end = if is_empty { start } else { bounds.log_end };
-            self.close_segment_at(&handle, bounds.log_end, gap_end).await?;
-            self.follow_log_start(start.min(gap_end)).await?;
+            if is_empty {
+                self.close_segment_at(&handle, bounds.log_end, start).await?;
+                self.follow_log_start(start).await?;
+            } else {
+                // An interrupted call has left its gap behind. Delete that gap before another one is written.
+                let old_gap_end = bounds.log_end;
+                self.close_segment_at(&handle, bounds.log_end, old_gap_end).await?;
+                self.follow_log_start(start.min(old_gap_end)).await?;
+            }
         }
     }
 
-    /// Fills the log with a gap up to `end` if it is shorter, waits until it is durable, and closes the active segment.
+    /// Extends the log from `expected_end` to `end` with a gap, unless they are equal. Then waits until the log is
+    /// durable, and closes the active segment.
     async fn close_segment_at(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -116,7 +128,7 @@ impl Partition {
     /// Moves the log start of a mirrored partition to `start`, at most to the high watermark, and returns the new one. Unlike
     /// DeleteRecords, it works with any cleanup policy.
     pub async fn follow_log_start(&self, start: Offset) -> Result<Offset, LogError> {
-        // This is checked first without the maintenance lock, which a compaction may hold for minutes.
+        // If there is nothing to delete, return without the maintenance lock, which a compaction may hold for minutes.
         let bounds = self.handle()?.bounds();
         if start.min(bounds.high_watermark) <= bounds.log_start {
             return Ok(bounds.log_start);
@@ -130,7 +142,8 @@ impl Partition {
         self.move_log_start(&mut maintenance, &handle, start.min(handle.bounds().high_watermark)).await
     }
 
-    /// The final end of a sealed partition, once it would survive the loss of a journal. `None` if the partition is not sealed.
+    /// Returns the final log end of a sealed partition, or `None` if the partition is not sealed. It first waits until
+    /// all records are on the disk or in the bucket, and not only in the journal that other brokers keep.
     pub async fn sealed_end(&self) -> Result<Option<Offset>, LogError> {
         let handle = self.handle()?;
         let end = {
@@ -148,7 +161,7 @@ impl Partition {
         Ok(Some(end))
     }
 
-    /// Refuses producers of a topic that belongs to a mirror. The tail proves that the caller holds its lock.
+    /// Refuses producers of a topic that belongs to a mirror. `_tail` only proves that the caller holds the append lock.
     pub(super) fn check_writable(&self, _tail: &LogTail) -> Result<(), LogError> {
         match &self.config.load().mode {
             WriteMode::Writable => Ok(()),
@@ -159,11 +172,13 @@ impl Partition {
         }
     }
 
+    /// Fails with `NotLeader` unless the mirror may write, and the log ends at `expected_end`.
     fn check_mirrored_at(&self, tail: &LogTail, expected_end: Offset) -> Result<(), LogError> {
         let is_mirrored = matches!(self.config.load().mode, WriteMode::Mirrored { .. });
         if is_mirrored && tail.next_offset == expected_end { Ok(()) } else { Err(LogError::NotLeader) }
     }
 
+    /// Writes the empty batch that stands for `offsets`, and returns its header.
     fn write_gap(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -171,6 +186,7 @@ impl Partition {
         offsets: Range<Offset>,
         flush: FlushTiming,
     ) -> Result<BatchHeader, LogError> {
+        // Fetches look for empty batches only below this offset, so raise it before the write.
         handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
         let mut header = gap_batch(offsets);
         self.write_batch(handle, tail, &mut header, &[], flush, &no_state_changes)?;

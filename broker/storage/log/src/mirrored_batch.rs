@@ -1,11 +1,12 @@
 //! Turns a batch of another cluster into the one that is stored here: a pure function of its bytes and the wanted offsets.
 //!
-//! Unlike a client's batch it may have been compacted, so it may have fewer records than offsets, none, or a delete horizon.
+//! Unlike a client's batch, it may have been compacted. So it may have fewer records than offsets, or no records. Its
+//! base timestamp may also be a *delete horizon*: the time from which compaction removes its tombstones.
 //!
 //! The *source* is the mirrored cluster. A batch is *cut* if only some of its offsets are wanted.
 
 use std::borrow::Cow;
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 
 use kafka_protocol::ResponseError;
 use thiserror::Error;
@@ -49,62 +50,65 @@ pub enum MirroredBatchError {
 }
 
 impl MirroredBatchError {
-    /// Converts this to the log's error. `from` is the log end.
-    pub(super) fn at(self, from: Offset) -> LogError {
-        refusal(ResponseError::InvalidRecord, format_args!("the source's batch at offset {from} is refused: {self}"))
+    /// Converts this to the log's error, whose message names the offset at which the batch was to be appended.
+    pub(super) fn at(self, offset: Offset) -> LogError {
+        refusal(ResponseError::InvalidRecord, format_args!("the source's batch at offset {offset} is refused: {self}"))
     }
 }
 
-/// Checks exactly one batch, and keeps its records with `wanted` offsets, without their producer.
+/// Checks exactly one batch, keeps its records within `wanted_offsets`, and removes its producer and transaction.
 ///
 /// Compressed records are checked only if the batch is cut, or if the topic `is_compacted`, where one unreadable batch would stop
 /// compaction for good. Elsewhere such a batch only fails the requests that read it, so the decompression is saved.
 pub fn prepare(
     batch: &[u8],
-    wanted: Range<Offset>,
+    wanted_offsets: Range<Offset>,
     is_compacted: bool,
 ) -> Result<MirroredBatch<'_>, MirroredBatchError> {
-    let source = parse(batch)?;
-    let source_offsets = source.base_offset..source.last_offset() + 1;
-    let offsets = source_offsets.start.max(wanted.start)..source_offsets.end.min(wanted.end);
-    if source.attributes.control() || source.count == 0 || offsets.is_empty() {
-        return Ok(MirroredBatch { end: offsets.end, stored: None });
+    let source_header = parse(batch)?;
+    let source_offsets = source_header.base_offset..source_header.last_offset() + 1;
+    let kept_offsets = source_offsets.start.max(wanted_offsets.start)..source_offsets.end.min(wanted_offsets.end);
+    if source_header.attributes.control() || source_header.count == 0 || kept_offsets.is_empty() {
+        return Ok(MirroredBatch { end: kept_offsets.end, stored: None });
     }
 
-    let codec = source.attributes.codec().ok_or(RecordError::UnknownCodec)?;
-    let is_cut = offsets != source_offsets;
+    let codec = source_header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
+    let is_cut = kept_offsets != source_offsets;
     if codec == Codec::None || is_compacted || is_cut {
-        check_records(&source, codec, &batch[HEADER_LEN..])?;
+        check_records(&source_header, codec, &batch[HEADER_LEN..])?;
     }
 
     let mut header = BatchHeader {
-        attributes: source.attributes.without_transaction(),
+        attributes: source_header.attributes.without_transaction(),
         producer_id: NO_PRODUCER,
         producer_epoch: -1,
         base_sequence: -1,
-        ..source
+        ..source_header
     };
     let records = if is_cut {
-        Cow::Owned(cut(&mut header, codec, batch, &offsets)?)
+        Cow::Owned(cut(&mut header, codec, batch, &kept_offsets)?)
     } else {
         Cow::Borrowed(&batch[HEADER_LEN..])
     };
-    if header != source {
+
+    // A batch that has changed needs a new length and CRC.
+    if header != source_header {
         header.seal(&records);
     }
 
     let stored = if header.count > 0 { Some((header, records)) } else { None };
-    Ok(MirroredBatch { end: offsets.end, stored })
+    Ok(MirroredBatch { end: kept_offsets.end, stored })
 }
 
 /// Whether [`prepare`] would decompress this batch.
-pub(super) fn needs_decompression(batch: &[u8], wanted: &Range<Offset>, is_compacted: bool) -> bool {
+pub(super) fn needs_decompression(batch: &[u8], wanted_offsets: &Range<Offset>, is_compacted: bool) -> bool {
     BatchHeader::parse(batch).is_ok_and(|header| {
-        let is_cut = header.base_offset < wanted.start || header.last_offset() >= wanted.end;
+        let is_cut = header.base_offset < wanted_offsets.start || header.last_offset() >= wanted_offsets.end;
         header.attributes.codec() != Some(Codec::None) && (is_compacted || is_cut)
     })
 }
 
+/// Parses the header of exactly one batch, and checks its length, CRC, offsets and record count.
 fn parse(batch: &[u8]) -> Result<BatchHeader, MirroredBatchError> {
     let header = BatchHeader::parse(batch).map_err(|error| match error {
         BatchHeaderError::Magic(magic @ (0 | 1)) => MirroredBatchError::OldFormat(magic),
@@ -136,23 +140,16 @@ fn parse(batch: &[u8]) -> Result<BatchHeader, MirroredBatchError> {
 /// Checks that the records can be read, and that their offsets ascend within those of the batch.
 fn check_records(header: &BatchHeader, codec: Codec, records: &[u8]) -> Result<(), RecordError> {
     let mut previous_delta = -1;
-    let mut invalid_delta = None;
-    records::walk(codec, records, header.count, |record| {
+    records::try_walk(codec, records, header.count, |record| {
         if record.offset_delta <= previous_delta || record.offset_delta > header.last_offset_delta {
-            invalid_delta = Some(record.offset_delta);
-            return ControlFlow::Break(());
+            return Err(RecordError::OffsetDelta(record.offset_delta));
         }
         previous_delta = record.offset_delta;
-        ControlFlow::Continue(())
-    })?;
-
-    match invalid_delta {
-        Some(delta) => Err(RecordError::OffsetDelta(delta)),
-        None => Ok(()),
-    }
+        Ok(())
+    })
 }
 
-/// Narrows `header` to `offsets`, and returns the records that are left.
+/// Narrows `header` to `offsets`, and returns the records within them, compressed with `codec`.
 fn cut(header: &mut BatchHeader, codec: Codec, batch: &[u8], offsets: &Range<Offset>) -> Result<Vec<u8>, RecordError> {
     let mut buffer = Vec::new();
     let mut kept_records = Vec::new();
@@ -180,18 +177,19 @@ fn cut(header: &mut BatchHeader, codec: Codec, batch: &[u8], offsets: &Range<Off
 /// [skipped](BatchHeader::skipped_offsets).
 pub(crate) fn gap_batch(offsets: Range<Offset>) -> BatchHeader {
     let (mut header, _) = records::build_batch(&[]);
-    let last = offsets.end - 1;
-    match i32::try_from(last - offsets.start) {
+    let last_offset = offsets.end - 1;
+    match i32::try_from(last_offset - offsets.start) {
         Ok(delta) => {
             header.base_offset = offsets.start;
             header.last_offset_delta = delta;
         }
         Err(_) => {
-            header.base_offset = last;
+            header.base_offset = last_offset;
             header.last_offset_delta = 0;
             // The number of skipped offsets is stored as a negative delete horizon.
             header.attributes = header.attributes.with_delete_horizon();
-            header.base_timestamp = offsets.start - last;
+            let skipped_count = last_offset - offsets.start;
+            header.base_timestamp = -skipped_count;
         }
     }
 

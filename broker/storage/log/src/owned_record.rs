@@ -55,7 +55,7 @@ impl OwnedRecord {
     }
 }
 
-/// Decompresses the records of a whole batch one by one. Nothing follows an error.
+/// Decompresses the records of a whole batch one by one. The iterator ends after its first error.
 pub fn read_batch<'a>(
     header: &BatchHeader,
     batch: &'a [u8],
@@ -71,23 +71,46 @@ pub fn read_small_records<'a>(
 ) -> Result<impl Iterator<Item = Result<OwnedRecord, RecordError>> + use<'a>, RecordError> {
     let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
     let body = batch.get(HEADER_LEN..).unwrap_or_default();
-    // A batch that compaction has emptied keeps its codec, but has no compressed stream.
-    let mut input = if header.count > 0 { Some(BufReader::new(Decoder::new(codec, body)?)) } else { None };
-
-    let records = (0..header.count).map_while(move |_| {
-        let record = read_record(input.as_mut()?, max_bytes);
-        if record.is_err() {
-            // Without an input, the next call ends the iterator.
-            input = None;
-        }
-        Some(record)
-    });
-    // Leave out the skipped records, which are `Ok(None)`.
-    Ok(records.filter_map(Result::transpose))
+    // A batch that compaction has emptied keeps its codec, but has no compressed stream to open.
+    let input = if header.count > 0 { Some(BufReader::new(Decoder::new(codec, body)?)) } else { None };
+    Ok(SmallRecords { input, unread_count: header.count, max_bytes })
 }
 
-/// Reads the next record. Skips it and returns `None` if it has more than `max_bytes`.
-fn read_record(input: &mut impl Read, max_bytes: usize) -> Result<Option<OwnedRecord>, RecordError> {
+/// Iterates over the records of a batch that have at most `max_bytes`.
+struct SmallRecords<'a> {
+    /// The decompressed records. `None` for an empty batch, and after an error.
+    input: Option<BufReader<Decoder<'a>>>,
+    unread_count: i32,
+    max_bytes: usize,
+}
+
+impl Iterator for SmallRecords<'_> {
+    type Item = Result<OwnedRecord, RecordError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let input = self.input.as_mut()?;
+        while self.unread_count > 0 {
+            self.unread_count -= 1;
+            match read_record(input, self.max_bytes) {
+                Ok(NextRecord::Read(record)) => return Some(Ok(record)),
+                Ok(NextRecord::Skipped) => {}
+                Err(error) => {
+                    self.input = None;
+                    return Some(Err(error));
+                }
+            }
+        }
+        None
+    }
+}
+
+enum NextRecord {
+    Read(OwnedRecord),
+    Skipped,
+}
+
+/// Reads the next record, or skips it if it has more than `max_bytes`.
+fn read_record(input: &mut impl Read, max_bytes: usize) -> Result<NextRecord, RecordError> {
     // The length is part of the encoded record, so its bytes are kept as they are read.
     let mut encoded = Vec::new();
     let length = records::varint(|| {
@@ -98,16 +121,16 @@ fn read_record(input: &mut impl Read, max_bytes: usize) -> Result<Option<OwnedRe
     })?;
     let length = usize::try_from(length).map_err(|_| RecordError::Malformed)?;
 
-    let mut rest = input.take(length as u64);
+    let mut record_body = input.take(length as u64);
     if length > max_bytes {
-        io::copy(&mut rest, &mut io::sink())?;
-        let is_complete = rest.limit() == 0;
-        return if is_complete { Ok(None) } else { Err(RecordError::Malformed) };
+        io::copy(&mut record_body, &mut io::sink())?;
+        let is_complete = record_body.limit() == 0;
+        return if is_complete { Ok(NextRecord::Skipped) } else { Err(RecordError::Malformed) };
     }
 
     encoded.reserve_exact(length.min(RESERVED_BYTES));
-    rest.read_to_end(&mut encoded)?;
-    OwnedRecord::parse(encoded).map(Some)
+    record_body.read_to_end(&mut encoded)?;
+    OwnedRecord::parse(encoded).map(NextRecord::Read)
 }
 
 #[cfg(test)]

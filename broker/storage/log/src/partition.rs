@@ -44,8 +44,11 @@ pub struct Partition {
 
 enum PartitionPhase {
     Open(Arc<PartitionHandle>),
-    /// The failed handle, which still has the last known bounds, and why it failed.
-    Failed(Arc<PartitionHandle>, Arc<str>),
+    /// The handle has failed. It is kept until the reopening, because it has the last known bounds and leader epoch.
+    Failed {
+        handle: Arc<PartitionHandle>,
+        reason: Arc<str>,
+    },
     /// Opening failed for a temporary reason, such as too few file descriptors or one failed read. It is retried.
     OpenFailed(Arc<str>),
     /// The partition's shard has another owner, or none yet.
@@ -61,7 +64,7 @@ impl PartitionPhase {
     /// The handle, even when it has failed.
     fn last_handle(&self) -> Option<&Arc<PartitionHandle>> {
         match self {
-            PartitionPhase::Open(handle) | PartitionPhase::Failed(handle, _) => Some(handle),
+            PartitionPhase::Open(handle) | PartitionPhase::Failed { handle, .. } => Some(handle),
             PartitionPhase::OpenFailed(_)
             | PartitionPhase::OnOtherBroker
             | PartitionPhase::Offline(_)
@@ -71,7 +74,7 @@ impl PartitionPhase {
     }
 
     fn may_reopen(&self) -> bool {
-        matches!(self, PartitionPhase::Failed(..) | PartitionPhase::OpenFailed(_) | PartitionPhase::OnOtherBroker)
+        matches!(self, PartitionPhase::Failed { .. } | PartitionPhase::OpenFailed(_) | PartitionPhase::OnOtherBroker)
     }
 }
 
@@ -97,11 +100,11 @@ fn phase_after_open_error(id: PartitionId, error: &StoreError) -> PartitionPhase
 /// What maintenance remembers of a partition between its rounds.
 #[derive(Debug, Default)]
 pub(super) struct MaintenanceState {
-    /// End of the last checkpoint: state is stored for all batches below it.
+    /// The log end at the last checkpoint. The stored state covers all batches below this offset.
     pub(super) checkpointed: Offset,
     /// Time of the last checkpoint on the broker's clock (ms).
     pub(super) checkpointed_at: i64,
-    /// Start of the active segment at the last checkpoint.
+    /// The first offset of the segment that was active at the last checkpoint.
     pub(super) segment_start: Offset,
     pub(super) reopen: ReopenBackoff,
 }
@@ -115,8 +118,9 @@ pub(super) struct ReopenBackoff {
 
 /// The store's settings of a partition, made from those of its topic.
 pub(super) fn partition_options(id: PartitionId, config: &LogConfig) -> PartitionOptions {
-    let max_ms = if config.cleanup.compact { config.max_compaction_lag_ms } else { i64::MAX };
-    let unjittered_ms = config.segment_ms.min(max_ms);
+    // Only closed segments are compacted, so a segment has to close within `max.compaction.lag.ms`.
+    let unjittered_ms =
+        if config.cleanup.compact { config.segment_ms.min(config.max_compaction_lag_ms) } else { config.segment_ms };
     let segment_ms = unjittered_ms - jitter_ms(id, config.segment_jitter_ms.min(unjittered_ms));
 
     PartitionOptions {
@@ -143,7 +147,7 @@ fn jitter_ms(id: PartitionId, max_ms: i64) -> i64 {
 }
 
 impl Partition {
-    /// Opens a partition. After an error the partition exists too, and its phase has the reason.
+    /// Opens a partition. It is returned even if the opening fails: its phase then has the reason.
     pub(super) async fn open(
         id: PartitionId,
         config: Arc<LogConfig>,
@@ -186,7 +190,7 @@ impl Partition {
     pub(super) fn handle(&self) -> Result<Arc<PartitionHandle>, LogError> {
         let handle = match &*self.phase.read() {
             PartitionPhase::Open(handle) => Arc::clone(handle),
-            PartitionPhase::Failed(..) | PartitionPhase::OnOtherBroker | PartitionPhase::Closed => {
+            PartitionPhase::Failed { .. } | PartitionPhase::OnOtherBroker | PartitionPhase::Closed => {
                 return Err(LogError::NotLeader);
             }
             PartitionPhase::OpenFailed(reason) | PartitionPhase::Offline(reason) => {
@@ -197,42 +201,45 @@ impl Partition {
 
         if handle.has_failed() {
             self.mark_failed(&handle, "the store closed the handle");
-            return self.unavailable_error();
+            return Err(self.unavailable_error());
         }
         Ok(handle)
     }
 
     /// The error for a client that has met a failed handle. The phase is read again, because it may have changed meanwhile.
-    fn unavailable_error<T>(&self) -> Result<T, LogError> {
+    fn unavailable_error(&self) -> LogError {
         match &*self.phase.read() {
-            PartitionPhase::Deleted => Err(LogError::UnknownPartition),
+            PartitionPhase::Deleted => LogError::UnknownPartition,
             PartitionPhase::OpenFailed(reason) | PartitionPhase::Offline(reason) => {
-                Err(LogError::Offline(Arc::clone(reason)))
+                LogError::Offline(Arc::clone(reason))
             }
             PartitionPhase::Open(_)
-            | PartitionPhase::Failed(..)
+            | PartitionPhase::Failed { .. }
             | PartitionPhase::OnOtherBroker
-            | PartitionPhase::Closed => Err(LogError::NotLeader),
+            | PartitionPhase::Closed => LogError::NotLeader,
         }
     }
 
-    /// Stops using a handle. Nothing is logged here: the partition may be on its way to another broker, which is not a
-    /// failure. Maintenance finds out when it reopens the partition.
+    /// Moves the partition to `Failed` and wakes maintenance, if `handle` is still its open handle.
+    ///
+    /// Nothing is logged here, because handles also fail in a routine move to another broker. Maintenance can tell the
+    /// two cases apart when it tries to reopen the partition.
     pub(super) fn mark_failed(&self, handle: &Arc<PartitionHandle>, reason: &str) {
         let mut phase = self.phase.write();
         if matches!(&*phase, PartitionPhase::Open(current) if Arc::ptr_eq(current, handle)) {
-            *phase = PartitionPhase::Failed(Arc::clone(handle), Arc::from(reason));
+            *phase = PartitionPhase::Failed { handle: Arc::clone(handle), reason: Arc::from(reason) };
             self.failure_signal.notify_one();
         }
     }
 
-    /// Applies back pressure to a produce request with this many bytes for the shard. It may append at once with `None`,
-    /// and otherwise when the future is ready. Requests take turns, so the future has to be polled without pauses.
+    /// Applies back pressure to a produce request with this many bytes for the shard. Returns a future to await before
+    /// the append, or `None` if the request need not wait. Keep polling the future: later requests queue behind it.
     pub fn throttle(&self, bytes: usize) -> Option<BoxFuture<'static, ()>> {
         self.handle().ok()?.bytes.throttle(bytes)
     }
 
-    /// Sets whether only the bucket acknowledges the next appends, although the partition is journaled.
+    /// Sets whether the next appends bypass the journal, the copy that other brokers keep of new writes. Such appends
+    /// are acknowledged only when the bucket has them.
     pub fn bypass_journal(&self, bypasses: bool) {
         if let Ok(handle) = self.handle() {
             handle.bytes.bypass_journal(bypasses);
@@ -242,7 +249,7 @@ impl Partition {
     /// Why the handle failed; `None` if there is no failed handle.
     pub(super) fn failure_reason(&self) -> Option<Arc<str>> {
         match &*self.phase.read() {
-            PartitionPhase::Failed(_, reason) => Some(Arc::clone(reason)),
+            PartitionPhase::Failed { reason, .. } => Some(Arc::clone(reason)),
             _ => None,
         }
     }
@@ -252,7 +259,7 @@ impl Partition {
         matches!(&*self.phase.read(), PartitionPhase::OpenFailed(_) | PartitionPhase::Offline(_))
     }
 
-    /// Converts a store error. One with an unknown outcome also ends the handle.
+    /// Converts the store's error for a write. Unless the store has merely refused it, this marks the handle as failed.
     pub(super) fn store_error(&self, handle: &Arc<PartitionHandle>, error: StoreError) -> LogError {
         match error {
             StoreError::Rejected(_) | StoreError::Full(_) => LogError::Store(error),
@@ -263,9 +270,13 @@ impl Partition {
         }
     }
 
+    /// Whether maintenance should reopen the partition. Like every use of [`Self::handle`], this first moves a partition
+    /// whose handle has just failed to the phase `Failed`.
     pub(super) fn needs_reopening(&self) -> bool {
-        // The order matters: `check_open` moves a partition whose handle has just failed to the phase `Failed`.
-        self.check_open().is_err() && self.phase.read().may_reopen()
+        match self.handle() {
+            Ok(_) => false,
+            Err(_) => self.phase.read().may_reopen(),
+        }
     }
 
     /// Opens the partition again: with recovery, a new leader epoch, and state rebuilt from the store.
@@ -286,6 +297,7 @@ impl Partition {
                     phase.last_handle().is_none_or(|last| last.leader_epoch <= handle.leader_epoch),
                     "the leader epoch never goes back when a partition is reopened"
                 );
+                // Clients may still retry batches that they had sent before the reopening.
                 handle.is_takeover = true;
                 *phase = PartitionPhase::Open(Arc::new(handle));
             }
@@ -311,8 +323,12 @@ impl Partition {
         self.replace_phase(PartitionPhase::Closed)
     }
 
-    fn replace_phase(&self, phase: PartitionPhase) -> Option<Arc<PartitionHandle>> {
-        std::mem::replace(&mut *self.phase.write(), phase).last_handle().cloned()
+    /// Sets the phase, and returns the handle of the previous phase.
+    fn replace_phase(&self, new_phase: PartitionPhase) -> Option<Arc<PartitionHandle>> {
+        let mut phase = self.phase.write();
+        let old_handle = phase.last_handle().cloned();
+        *phase = new_phase;
+        old_handle
     }
 
     pub(super) fn configure(&self, config: Arc<LogConfig>) {
@@ -325,22 +341,21 @@ impl Partition {
     /// Fails with FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH unless the client's leader epoch is the current one, or -1.
     pub fn check_epoch(&self, client_epoch: i32) -> Result<(), LogError> {
         let epoch = self.handle()?.leader_epoch;
-        match client_epoch {
-            ..0 => Ok(()),
-            older if older < epoch => {
-                Err(refusal(ResponseError::FencedLeaderEpoch, format!("the leader epoch is {epoch}, not {older}")))
-            }
-            newer if newer > epoch => {
-                Err(refusal(ResponseError::UnknownLeaderEpoch, format!("the leader epoch is {epoch}, not {newer}")))
-            }
-            _ => Ok(()),
+        if client_epoch < 0 || client_epoch == epoch {
+            return Ok(());
         }
+
+        let code =
+            if client_epoch < epoch { ResponseError::FencedLeaderEpoch } else { ResponseError::UnknownLeaderEpoch };
+        Err(refusal(code, format!("the leader epoch is {epoch}, not {client_epoch}")))
     }
 
     /// The log's bounds. They are the last known ones while the partition is being reopened, and all 0 if there is no handle.
     pub fn bounds(&self) -> LogBounds {
-        let unknown = LogBounds { log_start: 0, last_stable: 0, high_watermark: 0, log_end: 0 };
-        self.phase.read().last_handle().map_or(unknown, |handle| handle.bounds())
+        match self.phase.read().last_handle() {
+            Some(handle) => handle.bounds(),
+            None => LogBounds { log_start: 0, last_stable: 0, high_watermark: 0, log_end: 0 },
+        }
     }
 
     /// The leader epoch. It is the last known one while the partition is being reopened, and -1 if there is no handle.
@@ -383,7 +398,7 @@ impl Partition {
         Ok(self.handle()?.tail.lock().producers.active_producers())
     }
 
-    /// Stores the state, so that the next opening replays fewer batches.
+    /// Stores the state of producers, leader epochs and transactions, so that the next opening replays fewer batches.
     pub(super) async fn checkpoint(&self, maintenance: &mut MaintenanceState) -> Result<(), LogError> {
         let handle = self.handle()?;
         let (end, state) = {

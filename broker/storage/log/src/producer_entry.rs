@@ -1,6 +1,10 @@
 //! The state of one producer in a partition: its last batches and its open transaction.
 //!
 //! Owned by [`ProducerStateManager`](super::producer_state::ProducerStateManager), which replaces it after each append.
+//!
+//! A producer numbers its records with *sequence numbers*, which begin at 0 in each of its epochs and wrap at 2^31. Its
+//! last five batches are *retained*: a retry of one of them is answered with the original's offsets. A retry of an
+//! earlier batch is an *old duplicate*, which is recognised by its sequence numbers alone.
 
 use bytes::{Buf, BufMut, Bytes};
 use kafka_protocol::ResponseError;
@@ -27,7 +31,7 @@ pub(super) const NO_OFFSET: Offset = -1;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BatchMetadata {
     pub(super) first_sequence: i32,
-    /// Last offset (and sequence) minus the first.
+    /// The last offset minus the base offset. The last and the first sequence number differ by the same amount.
     delta: i32,
     base_offset: Offset,
     timestamp: i64,
@@ -49,8 +53,8 @@ pub(super) struct ProducerStateEntry {
     pub(super) epoch: i16,
     /// Time of its last append on the broker's clock (ms).
     pub(super) last_seen: i64,
-    /// Number of sequence numbers up to the last one that were appended without a gap. It tells an old duplicate from a
-    /// batch that never arrived.
+    /// How many sequence numbers, counting back from the newest, were appended without a gap. A batch within them is a
+    /// duplicate. A batch before them may never have arrived.
     contiguous_sequences: u32,
     /// The last batches, oldest first; the first `batch_count` are valid.
     batches: [BatchMetadata; BATCHES_TO_RETAIN],
@@ -76,7 +80,9 @@ impl ProducerStateEntry {
 
     /// Whether this state continues `previous` without a gap in sequence numbers.
     pub(super) fn follows(&self, previous: &Self) -> bool {
-        let (Some(old_batch), Some(new_batch)) = (previous.last_batch(), self.last_batch()) else { return true };
+        let Some(old_batch) = previous.last_batch() else { return true };
+        let Some(new_batch) = self.last_batch() else { return true };
+
         // Only a new batch in the same epoch can leave a gap.
         if self.epoch != previous.epoch || old_batch == new_batch {
             return true;
@@ -132,6 +138,7 @@ impl ProducerStateEntry {
         Err(refusal(ResponseError::InvalidProducerEpoch, text))
     }
 
+    /// Fails unless the batch has the next sequence number, which is 0 for the first batch of an epoch.
     pub(super) fn check_sequence(&self, header: &BatchHeader) -> Result<(), LogError> {
         let expected_sequence = match self.last_batch() {
             Some(last) if header.producer_epoch == self.epoch => sequence_after(last.last_sequence(), 1),
@@ -162,22 +169,27 @@ impl ProducerStateEntry {
         let earlier_count = if is_contiguous { producer.contiguous_sequences } else { 0 };
         producer.contiguous_sequences = earlier_count.saturating_add(sequence_count).min(MAX_CONTIGUOUS_SEQUENCES);
 
-        if producer.batch_count == BATCHES_TO_RETAIN {
-            // Drop the oldest batch.
-            producer.batches.rotate_left(1);
-            producer.batch_count -= 1;
-        }
-        producer.batches[producer.batch_count] = BatchMetadata {
+        producer.retain_batch(BatchMetadata {
             first_sequence: header.base_sequence,
             delta: header.last_offset_delta,
             base_offset,
             timestamp: header.max_timestamp,
-        };
-        producer.batch_count += 1;
+        });
         producer
     }
 
-    /// The state before a batch or marker of this epoch. In a new epoch, sequence numbers begin at 0 again.
+    /// Adds the newest batch, and drops the oldest one if there is no room.
+    fn retain_batch(&mut self, batch: BatchMetadata) {
+        if self.batch_count == BATCHES_TO_RETAIN {
+            self.batches.rotate_left(1);
+            self.batch_count -= 1;
+        }
+        self.batches[self.batch_count] = batch;
+        self.batch_count += 1;
+    }
+
+    /// Copies the previous state, or creates one, for an append in `epoch` at `now_ms`. If the epoch changes, the
+    /// retained batches are dropped, because sequence numbers begin at 0 again.
     fn in_epoch(previous_state: Option<&ProducerStateEntry>, epoch: i16, now_ms: i64) -> ProducerStateEntry {
         let mut producer = previous_state.cloned().unwrap_or(ProducerStateEntry {
             epoch,
@@ -201,6 +213,7 @@ impl ProducerStateEntry {
         producer
     }
 
+    /// Returns the producer's state after this commit or abort marker is appended.
     pub(super) fn after_marker(
         previous_state: Option<&ProducerStateEntry>,
         marker: &EndMarker,
@@ -223,7 +236,9 @@ impl ProducerStateEntry {
             let lost_sequences = self.batches[self.batch_count].delta as u32 + 1;
             self.contiguous_sequences = self.contiguous_sequences.saturating_sub(lost_sequences);
         }
-        self.batch_count > 0 || !had_batches
+
+        let has_lost_all_batches = had_batches && self.batch_count == 0;
+        !has_lost_all_batches
     }
 
     /// The stored form; [`Self::decode`] reads it.
@@ -280,11 +295,12 @@ impl ProducerStateEntry {
             }
         }
 
-        if version >= 2 {
+        let has_transaction_fields = version >= 2;
+        if has_transaction_fields {
             producer.coordinator_epoch = value.try_get_i32().map_err(truncation_error)?;
-            let first = value.try_get_i64().map_err(truncation_error)?;
-            if first != NO_OFFSET {
-                producer.open_transaction = Some(first);
+            let transaction_start = value.try_get_i64().map_err(truncation_error)?;
+            if transaction_start != NO_OFFSET {
+                producer.open_transaction = Some(transaction_start);
             }
         }
         Ok(producer)
@@ -296,7 +312,8 @@ fn sequence_distance(from: i32, to: i32) -> u32 {
     (to.wrapping_sub(from) & i32::MAX) as u32
 }
 
-/// Whether the broker wrote the batch for the producer, such as offsets in a transaction.
+/// Whether a batch lacks sequence numbers. That is so if the broker wrote it for the producer, as it does with the
+/// consumer offsets of a transaction.
 fn has_no_sequence(header: &BatchHeader) -> bool {
     header.base_sequence < 0
 }

@@ -5,6 +5,9 @@
 //!
 //! An append has two steps. `check_batch` or `check_marker` computes the producer's next state without changing anything, and
 //! `update` applies that state once the write has succeeded.
+//!
+//! A *marker* is the batch with which a coordinator commits or aborts a transaction. When a partition is opened, the
+//! state is *restored* from stored entries, and the batches that were appended after these are *replayed*.
 
 use std::collections::HashMap;
 
@@ -43,12 +46,12 @@ pub struct ActiveProducer {
 /// The result of comparing a batch with its producer's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SequenceCheck {
-    /// The next batch. Pass the info to [`ProducerStateManager::update`] once it is appended; producers without an id
-    /// have none.
+    /// The batch is not in the log yet. Pass the state change to [`ProducerStateManager::update`] once it is appended.
+    /// There is no state change if the batch has no producer id.
     New(Option<ProducerAppendInfo>),
     /// A retry of one of the retained batches. The fields are those of the original.
     Duplicate { base_offset: Offset, last_offset: Offset, timestamp: i64 },
-    /// A duplicate of a batch below this offset, whose own offset is not known any more.
+    /// A retry of a batch older than the retained ones. All that is known is that the original ends below this offset.
     OldDuplicate { below: Offset },
 }
 
@@ -85,12 +88,12 @@ pub(super) struct ProducerStateManager {
 
 impl ProducerStateManager {
     /// Checks a batch that is to be appended at `base_offset`. A transactional one is refused unless its transaction is
-    /// open, or was `verified` by the coordinator.
+    /// open, or it `may_begin_transaction` because the coordinator has verified the transaction.
     pub(super) fn check_batch(
         &self,
         header: &BatchHeader,
         base_offset: Offset,
-        verified: bool,
+        may_begin_transaction: bool,
         now_ms: i64,
     ) -> Result<SequenceCheck, LogError> {
         if header.producer_id == NO_PRODUCER {
@@ -101,15 +104,16 @@ impl ProducerStateManager {
         if let Some(state) = state {
             state.check_epoch(header.producer_id, header.producer_epoch)?;
             if header.producer_epoch == state.epoch
-                && let Some(check) = state.find_duplicate(header)
+                && let Some(duplicate) = state.find_duplicate(header)
             {
-                return Ok(check);
+                return Ok(duplicate);
             }
         }
 
-        let is_in_transaction =
+        let continues_transaction =
             state.is_some_and(|state| state.epoch == header.producer_epoch && state.open_transaction.is_some());
-        if header.attributes.transactional() && !is_in_transaction && !verified {
+        let may_be_transactional = continues_transaction || may_begin_transaction;
+        if header.attributes.transactional() && !may_be_transactional {
             return Err(refusal(ResponseError::InvalidTxnState, "the batch is not part of an open transaction"));
         }
 
@@ -135,8 +139,8 @@ impl ProducerStateManager {
         })))
     }
 
-    /// Checks a marker. Writing the same one twice is harmless. A late copy, whose coordinator has sent the marker
-    /// again since, is refused: it would end the producer's next transaction.
+    /// Checks a marker. Writing the same one twice in a row is harmless. But a delayed copy is refused if the coordinator
+    /// has sent the marker again since, because the copy could end the producer's next transaction.
     pub(super) fn check_marker(&self, marker: &EndMarker, now_ms: i64) -> Result<ProducerAppendInfo, LogError> {
         let state = self.by_id.get(&marker.producer_id);
         if let Some(state) = state {
@@ -146,6 +150,7 @@ impl ProducerStateManager {
                 return Err(refusal(ResponseError::TransactionCoordinatorFenced, text));
             }
 
+            // Only a coordinator on another broker numbers its attempts. All other markers have attempt 0.
             let is_numbered = marker.attempt > 0;
             let is_superseded = marker.coordinator_epoch == state.coordinator_epoch && marker.attempt <= state.attempt;
             if is_numbered && is_superseded {
@@ -193,6 +198,7 @@ impl ProducerStateManager {
         self.by_id.iter().filter_map(|(id, producer)| producer.open_transaction.map(|first| (*id, first)))
     }
 
+    /// Applies the state change of a batch or marker that has been written.
     pub(super) fn update(&mut self, update: ProducerAppendInfo) {
         if let Some(state) = self.by_id.get(&update.producer_id) {
             debug_assert!(state.epoch <= update.producer.epoch, "a producer's epoch never goes back");
@@ -201,16 +207,22 @@ impl ProducerStateManager {
                 "a producer's sequence numbers are contiguous within an epoch"
             );
         }
-        self.insert(update);
+        self.insert(update.producer_id, update.producer);
     }
 
-    /// Stores an update without assertions. A replay needs that: the log has gaps in sequence numbers where a producer
-    /// expired and came back.
-    fn insert(&mut self, update: ProducerAppendInfo) {
-        if self.by_id.len() >= MAX_PRODUCERS && !self.by_id.contains_key(&update.producer_id) {
+    /// Stores a producer's state, and makes room for it if needed. Replays call this instead of [`Self::update`], whose
+    /// assertions would fail: the log has gaps in sequence numbers where a producer expired and came back.
+    fn insert(&mut self, producer_id: i64, producer: ProducerStateEntry) {
+        if self.by_id.len() >= MAX_PRODUCERS && !self.by_id.contains_key(&producer_id) {
             self.evict_longest_idle();
         }
-        self.by_id.insert(update.producer_id, update.producer);
+        self.by_id.insert(producer_id, producer);
+    }
+
+    /// The state that a replayed batch or marker of this epoch continues. If the known state has a higher epoch, the
+    /// producer starts afresh like an unknown one.
+    fn state_before_replay(&self, producer_id: i64, epoch: i16) -> Option<&ProducerStateEntry> {
+        self.by_id.get(&producer_id).filter(|state| state.epoch <= epoch)
     }
 
     /// Updates the state for a batch that is already in the log. Its producer counts as active now, because timestamps
@@ -220,38 +232,28 @@ impl ProducerStateManager {
             return;
         }
 
-        let state = self.by_id.get(&header.producer_id).filter(|state| state.epoch <= header.producer_epoch);
+        let state = self.state_before_replay(header.producer_id, header.producer_epoch);
         let producer = ProducerStateEntry::after_batch(state, header, header.base_offset, now_ms);
-        self.insert(ProducerAppendInfo {
-            producer_id: header.producer_id,
-            producer,
-            begun_transaction: None,
-            ended_transaction: None,
-        });
+        self.insert(header.producer_id, producer);
     }
 
     /// Updates the state for a marker that is already in the log. Returns the first offset of the transaction that it ends.
     pub(super) fn replay_marker(&mut self, marker: &EndMarker, now_ms: i64) -> Option<Offset> {
-        let state = self.by_id.get(&marker.producer_id).filter(|state| state.epoch <= marker.producer_epoch);
+        let state = self.state_before_replay(marker.producer_id, marker.producer_epoch);
         let ended_transaction = state.and_then(|state| state.open_transaction);
         let producer = ProducerStateEntry::after_marker(state, marker, now_ms);
-        self.insert(ProducerAppendInfo {
-            producer_id: marker.producer_id,
-            producer,
-            begun_transaction: None,
-            ended_transaction,
-        });
+        self.insert(marker.producer_id, producer);
         ended_transaction
     }
 
-    /// Removes producers without an open transaction that appended nothing for `after_ms`. After the clock was set
-    /// back, times in the future count as now.
-    pub(super) fn remove_expired(&mut self, after_ms: i64, now_ms: i64) {
+    /// Removes producers without an open transaction that have appended nothing for `max_idle_ms`.
+    pub(super) fn remove_expired(&mut self, max_idle_ms: i64, now_ms: i64) {
+        // If the clock was set back, times in the future would delay the expiry, so they are reset to now.
         for producer in self.by_id.values_mut() {
             producer.last_seen = producer.last_seen.min(now_ms);
         }
 
-        let cutoff_ms = now_ms.saturating_sub(after_ms);
+        let cutoff_ms = now_ms.saturating_sub(max_idle_ms);
         self.by_id.retain(|_, producer| producer.last_seen >= cutoff_ms || producer.open_transaction.is_some());
     }
 
@@ -277,10 +279,13 @@ impl ProducerStateManager {
 
     /// Restores an entry and returns true, or returns false if it is not a producer's.
     pub(super) fn restore(&mut self, state: &StateEntry) -> Result<bool, String> {
-        let Some((&KEY_TAG, id)) = state.key.split_first() else { return Ok(false) };
-        let id =
-            id.try_into().map(i64::from_be_bytes).map_err(|_| "a producer's key has an invalid length".to_owned())?;
+        let Some((&KEY_TAG, id_bytes)) = state.key.split_first() else { return Ok(false) };
+        let id = id_bytes
+            .try_into()
+            .map(i64::from_be_bytes)
+            .map_err(|_| "a producer's key has an invalid length".to_owned())?;
 
+        // An empty value stands for a removed entry.
         if state.value.is_empty() {
             self.by_id.remove(&id);
         } else {

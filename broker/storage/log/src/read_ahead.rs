@@ -17,11 +17,12 @@ const SMALL_RESPONSE_DIVISOR: usize = 8;
 
 /// A partition of a fetch whose next records are in the bucket.
 pub struct ColdPartition {
-    /// The partition's place in the fetch.
+    /// The partition's index among those of the fetch.
     pub at: usize,
     pub next_offset: Offset,
     /// Whether the current response has records of this partition.
     pub has_records: bool,
+    /// How far the records from `next_offset` on are loaded.
     pub read: ColdRead,
 }
 
@@ -33,13 +34,14 @@ impl ColdPartition {
 }
 
 /// Starts loads until enough bytes for the next response are loaded or being loaded.
-/// `start` begins a load of up to the given size for a partition, and returns the load's actual size.
+/// `start_load` begins a load of up to the given size for a partition, and returns the load's actual size.
 ///
-/// If that limit leaves a partition with neither records nor a load, returns the first such partition's place in the fetch.
+/// Returns the index in the fetch of the first partition that is left with neither records nor a load, because enough
+/// bytes are being loaded for the others. Returns `None` if there is no such partition.
 pub fn start_loads(
     partitions: &[ColdPartition],
     max_bytes: usize,
-    mut start: impl FnMut(&ColdPartition, usize) -> usize,
+    mut start_load: impl FnMut(&ColdPartition, usize) -> usize,
 ) -> Option<usize> {
     if partitions.is_empty() {
         return None;
@@ -50,11 +52,11 @@ pub fn start_loads(
     let mut bytes_ahead: usize = partitions.iter().map(|partition| partition.read.bytes_ahead).sum();
 
     // Partitions that got nothing in this response come first.
-    let waiting = partitions.iter().filter(|partition| partition.is_waiting());
-    let served = partitions.iter().filter(|partition| partition.has_records);
-    for partition in waiting.chain(served) {
+    let waiting_partitions = partitions.iter().filter(|partition| partition.is_waiting());
+    let served_partitions = partitions.iter().filter(|partition| partition.has_records);
+    for partition in waiting_partitions.chain(served_partitions) {
         if bytes_ahead < max_bytes_ahead {
-            bytes_ahead += start(partition, bytes_per_load);
+            bytes_ahead += start_load(partition, bytes_per_load);
         } else if partition.is_waiting() && partition.read.bytes_ahead == 0 {
             return Some(partition.at);
         }
@@ -62,11 +64,13 @@ pub fn start_loads(
     None
 }
 
-/// Returns how long a response is held back. Each fetch visits all waiting partitions, so one fetch for each finished
-/// load would take more CPU time than the loads do. The loads continue meanwhile, so the next response is larger.
-pub fn linger(partitions: &[ColdPartition], bytes: usize, max_bytes: usize) -> Duration {
+/// Returns how long a response is held back, so that more loads finish before the client's next fetch.
+///
+/// Without the delay, the client would fetch once for each finished load. Each fetch visits all waiting partitions, so
+/// with many of them the fetches would take more CPU time than the loads do.
+pub fn linger(partitions: &[ColdPartition], response_bytes: usize, max_bytes: usize) -> Duration {
     let waiting_count = partitions.iter().filter(|partition| partition.is_waiting()).count();
-    let is_small_response = bytes < max_bytes / SMALL_RESPONSE_DIVISOR;
+    let is_small_response = response_bytes < max_bytes / SMALL_RESPONSE_DIVISOR;
     if is_small_response && waiting_count >= MIN_LINGER_PARTITIONS {
         MAX_LINGER.min(LINGER_PER_PARTITION * waiting_count as u32)
     } else {

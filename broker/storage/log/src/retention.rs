@@ -1,6 +1,7 @@
 //! Deletes old records: retention by time and size, and DeleteRecords. Both move the log start.
 //!
-//! Only durable records are deleted, and only after the state that was made from them is stored.
+//! Only durable records are deleted. A checkpoint first stores the state of their producers and transactions, which
+//! could not be rebuilt without the records.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,9 +14,12 @@ use super::partition::{MaintenanceState, Partition};
 use super::{LogError, refusal};
 use crate::store::{LogSegment, Offset};
 
+/// The offset with which a DeleteRecords request asks to delete up to the high watermark.
+const UP_TO_HIGH_WATERMARK: Offset = -1;
+
 impl Partition {
-    /// Moves the log start to `before` (-1: to the high watermark) for DeleteRecords, and returns the new one.
-    pub async fn delete_records(&self, before: Offset) -> Result<Offset, LogError> {
+    /// Moves the log start to `offset` (-1: to the high watermark) for DeleteRecords, and returns the new log start.
+    pub async fn delete_records(&self, offset: Offset) -> Result<Offset, LogError> {
         if !self.config.load().cleanup.delete {
             return Err(refusal(
                 ResponseError::PolicyViolation,
@@ -26,16 +30,16 @@ impl Partition {
         let mut maintenance = self.maintenance.lock().await;
         let handle = self.handle()?;
         let bounds = handle.bounds();
-        let before = if before == -1 { bounds.high_watermark } else { before };
-        if !(0..=bounds.high_watermark).contains(&before) {
+        let new_start = if offset == UP_TO_HIGH_WATERMARK { bounds.high_watermark } else { offset };
+        if !(0..=bounds.high_watermark).contains(&new_start) {
             return Err(LogError::OffsetOutOfRange {
-                wanted: before,
+                wanted: new_start,
                 start: bounds.log_start,
                 end: bounds.high_watermark,
             });
         }
 
-        self.move_log_start(&mut maintenance, &handle, before).await
+        self.move_log_start(&mut maintenance, &handle, new_start).await
     }
 
     /// Returns how close a record is to deletion: the fraction of `retention.ms` or of `retention.bytes` that it has used
@@ -81,36 +85,36 @@ impl Partition {
         Ok(())
     }
 
-    /// Deletes the records below the offset `before`, and returns the new log start.
+    /// Deletes the records below `new_start`, and returns the resulting log start, which never goes back.
     pub(super) async fn move_log_start(
         &self,
         maintenance: &mut MaintenanceState,
         handle: &Arc<PartitionHandle>,
-        before: Offset,
+        new_start: Offset,
     ) -> Result<Offset, LogError> {
-        let log_start = handle.bounds().log_start;
-        if before <= log_start {
-            return Ok(log_start);
+        let old_start = handle.bounds().log_start;
+        if new_start <= old_start {
+            return Ok(old_start);
         }
 
         // Deleted batches cannot be replayed, so the producer state that was made from them is stored first.
-        if before > maintenance.checkpointed {
+        if new_start > maintenance.checkpointed {
             self.checkpoint(maintenance).await?;
         }
 
         // Announce the deletion first, so that a concurrent read of these records fails instead of skipping them.
-        handle.pending_log_start.store(before, Ordering::Release);
-        if let Err(error) = handle.bytes.trim(before).await {
-            handle.pending_log_start.store(log_start, Ordering::Release);
+        handle.pending_log_start.store(new_start, Ordering::Release);
+        if let Err(error) = handle.bytes.trim(new_start).await {
+            handle.pending_log_start.store(old_start, Ordering::Release);
             return Err(self.store_error(handle, error));
         }
 
-        debug_assert!(before <= handle.durable.borrow().end, "the log start does not pass the high watermark");
-        let previous = handle.log_start.fetch_max(before, Ordering::AcqRel);
-        debug_assert!(previous < before, "the log start only grows, and only under the maintenance lock");
-        handle.tail.lock().epochs.truncate_from_start(before);
-        handle.transactions.lock().forget_aborted_below(before);
-        Ok(before)
+        debug_assert!(new_start <= handle.durable.borrow().end, "the log start does not pass the high watermark");
+        let replaced_start = handle.log_start.fetch_max(new_start, Ordering::AcqRel);
+        debug_assert!(replaced_start < new_start, "the log start only grows, and only under the maintenance lock");
+        handle.tail.lock().epochs.truncate_from_start(new_start);
+        handle.transactions.lock().forget_aborted_below(new_start);
+        Ok(new_start)
     }
 }
 
@@ -124,7 +128,7 @@ fn expired_count(segments: &[LogSegment], config: &LogConfig, now_ms: i64) -> us
     expired_by_time(segments, config.retention_ms, now_ms).max(expired_by_size(segments, config.retention_bytes))
 }
 
-/// Number of the oldest segments that are older than `retention_ms`. One without timestamps is as old as the next that has some.
+/// Number of the oldest segments that are older than `retention_ms`.
 fn expired_by_time(segments: &[LogSegment], retention_ms: i64, now_ms: i64) -> usize {
     if retention_ms < 0 {
         return 0;
@@ -132,6 +136,9 @@ fn expired_by_time(segments: &[LogSegment], retention_ms: i64, now_ms: i64) -> u
 
     let cutoff = now_ms.saturating_sub(retention_ms);
     let old_count = segments.iter().take_while(|segment| segment.max_timestamp < cutoff).count();
+
+    // A segment without timestamps has -1, so it was counted as old. It expires only together with a later segment that
+    // has timestamps, so the result ends at the last of those.
     let last_with_timestamp = segments[..old_count].iter().rposition(|segment| segment.max_timestamp >= 0);
     last_with_timestamp.map_or(0, |index| index + 1)
 }

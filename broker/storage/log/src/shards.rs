@@ -1,5 +1,5 @@
-//! Operations of the [`LogManager`] that name a shard. During a move, one broker may have both shards of a partition, and its id
-//! alone does not tell them apart.
+//! Operations of the [`LogManager`] that name a *shard*: a database in the bucket that holds many partitions. During a
+//! move, one broker may own both the old and the new shard of a partition, so the partition's id alone is ambiguous.
 //!
 //! A *move* takes a partition from its source shard to another one. The source *seals* the partition: it accepts no more
 //! writes for it. A *placement* is what the catalog says about a partition in its shard. It has the number of the partition's
@@ -21,6 +21,7 @@ use crate::store::{PartitionMove, PartitionPlacement, ShardStore};
 pub(super) struct ShardLocation {
     /// The reference is weak, so that a partition does not keep its shard open.
     shard: Weak<dyn ShardStore>,
+    /// The shard's number.
     number: u32,
     placement: PartitionPlacement,
 }
@@ -33,10 +34,12 @@ impl ShardLocation {
         shard.open(id, options, self.placement).await
     }
 
-    /// Fails if a move has lowered the leader epoch. Clients would ignore such a leader, and markers of its
-    /// coordinators would be fenced.
+    /// Fails if a move has lowered the leader epoch: `epoch` is the new one, and `last_epoch` the last one in the log.
+    /// Clients would ignore such a leader. A transaction coordinator uses its partition's leader epoch as its own, so
+    /// its markers would be refused too.
     pub(super) fn check_leader_epoch(&self, epoch: i32, last_epoch: i32) -> Result<(), StoreError> {
-        if self.placement.last_move == 0 || epoch >= last_epoch {
+        let has_never_moved = self.placement.last_move == 0;
+        if has_never_moved || epoch >= last_epoch {
             return Ok(());
         }
         let reason =
@@ -59,8 +62,14 @@ impl Partition {
 }
 
 impl LogManager {
-    /// Opens a partition in this shard. Fails with `NotLeader` if the shard has sealed it, or has it from another move
-    /// than `placement` names. It replaces the same partition of another shard, unless that has a higher leader epoch.
+    /// Opens a partition in this shard. With `create`, a partition that has never moved is created if it is missing.
+    /// If the partition is open in another shard, it is closed there.
+    ///
+    /// Fails with `NotLeader` if:
+    ///
+    /// - the shard has sealed the partition,
+    /// - the shard got the partition by another move than the one in `placement`, or
+    /// - the partition is already open with a higher leader epoch.
     pub async fn open_in(
         &self,
         shard: Arc<dyn ShardStore>,
@@ -105,8 +114,8 @@ impl LogManager {
         Ok(partition)
     }
 
-    /// Seals partitions in the source of their moves, and releases them. Returns a result for each move, when the bucket has the
-    /// seals. Repeating it changes nothing.
+    /// Seals partitions in `shard`, the source of their moves, and closes them. Returns a result for each move, once the
+    /// seals are stored in the bucket. Repeating the call changes nothing.
     ///
     /// It need not wait for compaction or store a checkpoint, because a shard stores the partition's state with every append.
     pub async fn seal(&self, shard: &dyn ShardStore, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
@@ -133,12 +142,16 @@ impl LogManager {
         }
     }
 
-    /// Deletes everything that this shard has of these partitions, including the batches that moved ones have left in it.
+    /// Deletes all data of these partitions in this shard, including batches that they left behind when they moved away.
     /// Call it only for deleted topics.
     pub async fn delete_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) -> Result<(), LogError> {
+        // All deletions run to their end, and the first error is returned.
         let deletions = stream::iter(ids.to_vec()).map(|id| self.delete_one_from(shard, id));
         let results: Vec<_> = deletions.buffer_unordered(PARTITIONS_SHARING_A_FLUSH).collect().await;
-        Ok(results.into_iter().collect::<Result<(), StoreError>>()?)
+        for result in results {
+            result?;
+        }
+        Ok(())
     }
 
     async fn delete_one_from(&self, shard: &dyn ShardStore, id: PartitionId) -> Result<(), StoreError> {
@@ -149,6 +162,7 @@ impl LogManager {
         shard.delete(id).await
     }
 
+    /// Takes a partition out of the manager if it meets `condition`, and returns it. The caller closes it.
     fn remove_if(&self, id: PartitionId, condition: impl Fn(&Partition) -> bool) -> Option<Arc<Partition>> {
         let mut partitions = self.partitions.write();
         let partition = partitions.get(&id)?;

@@ -10,26 +10,25 @@ use crate::store::{BatchSlice, ByteSource, StoreError};
 /// All bytes of a slice in one buffer.
 pub async fn read_slice(slice: BatchSlice) -> Result<Bytes, StoreError> {
     match slice.pieces.as_slice() {
-        [] => return Ok(Bytes::new()),
-        [ByteSource::Memory(bytes)] => return Ok(bytes.clone()),
-        _ => {}
+        [] => Ok(Bytes::new()),
+        [ByteSource::Memory(bytes)] => Ok(bytes.clone()),
+        _ => run_blocking(move || read_slice_blocking(&slice)).await,
     }
-    run_blocking(move || read_slice_blocking(&slice)).await
 }
 
 /// Reads all bytes of a slice like [`read_slice`], on a thread that may block.
 pub fn read_slice_blocking(slice: &BatchSlice) -> Result<Bytes, StoreError> {
     let mut bytes = BytesMut::zeroed(slice.len());
-    let mut at = 0;
+    let mut position = 0;
     for piece in &slice.pieces {
-        let into = &mut bytes[at..at + piece.len()];
+        let target = &mut bytes[position..position + piece.len()];
         match piece {
-            ByteSource::Memory(memory) => into.copy_from_slice(memory),
-            ByteSource::File(range) => range.file.read_exact_at(into, range.position).map_err(|error| {
+            ByteSource::Memory(memory) => target.copy_from_slice(memory),
+            ByteSource::File(range) => range.file.read_exact_at(target, range.position).map_err(|error| {
                 StoreError::Rejected(format!("cannot read {} bytes of a segment: {error}", range.len).into())
             })?,
         }
-        at += piece.len();
+        position += piece.len();
     }
     Ok(bytes.freeze())
 }

@@ -1,11 +1,11 @@
-//! Counts the bytes of each partition, by which a cluster is balanced.
+//! Counts the bytes that are written to and sent from each partition. A cluster balances its load by these counts.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::{LogManager, Partition};
 use crate::store::PartitionId;
 
-/// The traffic of a partition since it was last taken.
+/// The traffic of a partition since the last call of [`LogManager::take_traffic`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionTraffic {
     /// Appended batches, the broker's own ones included.
@@ -37,14 +37,15 @@ impl TrafficCounters {
 }
 
 impl Partition {
-    /// Counts records that are sent to a client. Reading does not, because a fetch may read the same ones several times.
+    /// Counts bytes that are sent to a client. They are not counted when they are read, because a fetch may read the
+    /// same records several times.
     pub fn count_sent(&self, bytes: usize) {
         self.traffic.bytes_out.fetch_add(bytes as u64, Relaxed);
     }
 }
 
 impl LogManager {
-    /// The partitions that have had traffic since the last call.
+    /// Resets all counters, and returns the traffic of the partitions that have had any since the last call.
     pub fn take_traffic(&self) -> Vec<(PartitionId, PartitionTraffic)> {
         self.all_partitions()
             .into_iter()

@@ -1,6 +1,8 @@
 //! The transactions in one partition: the last stable offset, and the index of aborted transactions.
 //!
-//! A transaction counts as open until its marker is durable, because a crash could lose the marker.
+//! A transaction is *ongoing* until its marker is written, and then *completed* until the marker is durable. In both
+//! states it is *unstable*, because a crash could lose the marker. The last stable offset is where the oldest unstable
+//! transaction begins: consumers with `read_committed` read only up to there.
 //!
 //! In this file, `first` is the offset of a transaction's first record, and `marker` that of its commit or abort marker.
 
@@ -18,9 +20,11 @@ const VALUE_VERSION: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AbortedTxn {
     pub(super) producer_id: i64,
+    /// Offset of the first record.
     pub(super) first: Offset,
     /// Offset of the marker.
     pub(super) last: Offset,
+    /// The first offset of the oldest transaction that was ongoing after the abort, or else the offset after the marker.
     /// No transaction that is aborted later begins below this offset.
     last_stable: Offset,
 }
@@ -32,8 +36,7 @@ struct CompletedTxn {
     first: Offset,
 }
 
-/// The open and aborted transactions of a partition. Its handle owns them, and appends change them while they also hold
-/// the lock of the log's tail.
+/// The unstable and aborted transactions of a partition. Appends change them only while they hold the append lock.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PartitionTransactions {
     /// Producer ids of open transactions, by first offset.
@@ -65,7 +68,7 @@ impl PartitionTransactions {
         // The addition saturates because a replayed offset may be damaged: the CRC does not cover it.
         let after_marker = marker.saturating_add(1);
         let last_stable = match self.ongoing.keys().next() {
-            Some(&oldest_open) => oldest_open.min(after_marker),
+            Some(&oldest_open_offset) => oldest_open_offset.min(after_marker),
             None => after_marker,
         };
         let aborted = AbortedTxn { producer_id, first, last: marker, last_stable };
@@ -93,25 +96,25 @@ impl PartitionTransactions {
 
     /// Aborted transactions with records in `from..until`, as (producer id, first offset).
     pub(super) fn aborted_transactions_in(&self, from: Offset, until: Offset) -> Vec<(i64, Offset)> {
-        let start = self.aborted.partition_point(|aborted| aborted.last < from);
-        let mut found = Vec::new();
-        for aborted in self.aborted.range(start..) {
+        let start_index = self.aborted.partition_point(|aborted| aborted.last < from);
+        let mut transactions = Vec::new();
+        for aborted in self.aborted.range(start_index..) {
             if aborted.first < until {
-                found.push((aborted.producer_id, aborted.first));
+                transactions.push((aborted.producer_id, aborted.first));
             }
             // All later entries begin at or after this one's `last_stable`, so none of them can be in the range.
             if aborted.last_stable >= until {
                 break;
             }
         }
-        found
+        transactions
     }
 
     /// Aborted transactions with a marker at or above `from`, in order of their first offsets.
     pub(super) fn aborted_transactions_from(&self, from: Offset) -> Vec<AbortedTxn> {
-        let mut found: Vec<_> = self.aborted.iter().filter(|aborted| aborted.last >= from).copied().collect();
-        found.sort_unstable_by_key(|aborted| aborted.first);
-        found
+        let mut transactions: Vec<_> = self.aborted.iter().filter(|aborted| aborted.last >= from).copied().collect();
+        transactions.sort_unstable_by_key(|aborted| aborted.first);
+        transactions
     }
 
     /// Removes aborted transactions whose markers are below `cutoff`.
@@ -128,6 +131,7 @@ impl PartitionTransactions {
         }
     }
 
+    /// The aborted transactions as key-value entries for the store. Ongoing ones are stored with their producers.
     pub(super) fn entries(&self) -> impl Iterator<Item = StateEntry> {
         self.aborted.iter().map(AbortedTxn::entry)
     }
@@ -168,7 +172,8 @@ impl AbortedTxn {
         StateEntry { key: Bytes::from(key), value: Bytes::from(value) }
     }
 
-    fn decode(last: Offset, mut value: &[u8]) -> Result<Self, String> {
+    /// Decodes the value of an [`entry`](Self::entry) whose key has the offset `marker`.
+    fn decode(marker: Offset, mut value: &[u8]) -> Result<Self, String> {
         let truncation_error = |_| "the state of an aborted transaction is truncated".to_owned();
         let version = value.try_get_u8().map_err(truncation_error)?;
         if version != VALUE_VERSION {
@@ -178,7 +183,7 @@ impl AbortedTxn {
         let producer_id = value.try_get_i64().map_err(truncation_error)?;
         let first = value.try_get_i64().map_err(truncation_error)?;
         let last_stable = value.try_get_i64().map_err(truncation_error)?;
-        Ok(Self { producer_id, first, last, last_stable })
+        Ok(Self { producer_id, first, last: marker, last_stable })
     }
 }
 

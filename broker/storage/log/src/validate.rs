@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::ops::{ControlFlow, RangeInclusive};
+use std::ops::RangeInclusive;
 
 use kafka_protocol::ResponseError;
 use thiserror::Error;
@@ -61,8 +61,9 @@ pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<
         && header.attributes.codec() != Some(codec)
     {
         recompress(&mut validated, batch, codec, config.compression_level)?;
-        if validated.records.len() + HEADER_LEN > config.max_message_bytes {
-            return Err(too_large(validated.records.len() + HEADER_LEN, config.max_message_bytes));
+        let recompressed_len = validated.records.len() + HEADER_LEN;
+        if recompressed_len > config.max_message_bytes {
+            return Err(too_large(recompressed_len, config.max_message_bytes));
         }
     }
 
@@ -182,14 +183,13 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
     codec::check(codec, records).map_err(|error| refusal(ResponseError::InvalidRecord, RecordError::from(error)))?;
 
     let rules = RecordRules::of(config, now_ms);
-    let mut expected_delta = 0;
+    let mut index = 0;
     let mut max_timestamp = NO_TIMESTAMP;
-    let mut wrong_delta = None;
     let mut bad_records = Vec::new();
-    let walk_result = records::walk(codec, records, header.count, |record| {
-        if record.offset_delta != expected_delta {
-            wrong_delta = Some(record.offset_delta);
-            return ControlFlow::Break(());
+    let walk_result = records::try_walk(codec, records, header.count, |record| {
+        // A client's records have consecutive offsets, so each one's delta is its index.
+        if record.offset_delta != index {
+            return Err(RecordError::OffsetDelta(record.offset_delta));
         }
 
         let timestamp = header.base_timestamp.saturating_add(record.timestamp_delta);
@@ -197,16 +197,16 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
         if let Some(fault) = rules.fault(record.has_key, timestamp)
             && bad_records.len() < limits::RECORD_ERRORS
         {
-            bad_records.push(BadRecord { index: expected_delta, fault });
+            bad_records.push(BadRecord { index, fault });
         }
-        expected_delta += 1;
-        ControlFlow::Continue(())
+        index += 1;
+        Ok(())
     });
 
-    if let Some(delta) = wrong_delta {
-        return Err(refusal(ResponseError::InvalidRecord, format!("record {expected_delta} has offset delta {delta}")));
-    }
     match walk_result {
+        Err(RecordError::OffsetDelta(delta)) => {
+            Err(refusal(ResponseError::InvalidRecord, format!("record {index} has offset delta {delta}")))
+        }
         Err(error) => Err(refusal(ResponseError::InvalidRecord, error)),
         Ok(()) if !bad_records.is_empty() => Err(LogError::BadRecords(bad_records)),
         Ok(()) => Ok(max_timestamp),
@@ -228,15 +228,17 @@ impl RecordRules {
         Self { requires_key: config.cleanup.compact, timestamps: stamped_by_client.then_some(oldest..=newest) }
     }
 
+    /// Returns the rule that a record breaks, or `None` if the record is valid.
     fn fault(&self, has_key: bool, timestamp: i64) -> Option<RecordFault> {
         if self.requires_key && !has_key {
             return Some(RecordFault::NoKey);
         }
-        let valid = self.timestamps.as_ref()?;
-        if timestamp == NO_TIMESTAMP || valid.contains(&timestamp) {
+
+        let valid_range = self.timestamps.as_ref()?;
+        if timestamp == NO_TIMESTAMP || valid_range.contains(&timestamp) {
             return None;
         }
-        Some(RecordFault::Timestamp { timestamp, oldest: *valid.start(), newest: *valid.end() })
+        Some(RecordFault::Timestamp { timestamp, oldest: *valid_range.start(), newest: *valid_range.end() })
     }
 }
 
@@ -267,7 +269,7 @@ fn recompress(
     Ok(())
 }
 
-/// Builds a batch of the broker's own records, within `max.message.bytes`.
+/// Builds a batch of the broker's own records, within `max.message.bytes`. Returns its header and its encoded records.
 pub(super) fn build_broker_batch(
     records: &[records::NewRecord],
     config: &LogConfig,
@@ -289,6 +291,7 @@ pub(super) fn build_broker_batch(
     Ok((header, body))
 }
 
+/// The bytes of a record's key and value.
 fn record_len(record: &records::NewRecord) -> usize {
     record.key.as_ref().map_or(0, |key| key.len()) + record.value.as_ref().map_or(0, |value| value.len())
 }

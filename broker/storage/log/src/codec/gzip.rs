@@ -9,7 +9,10 @@ use flate2::bufread::DeflateDecoder;
 
 use super::invalid;
 
+/// gzip's two magic bytes, and the number of the deflate method.
 const MAGIC_AND_METHOD: [u8; 3] = [0x1f, 0x8b, 8];
+/// The position of the flags byte in a member's header.
+const FLAGS_AT: usize = 3;
 const FIXED_HEADER_LEN: usize = 10;
 const TRAILER_LEN: usize = 8;
 /// After a member, Java ignores fewer bytes than this: they are too few for another one.
@@ -21,8 +24,11 @@ const EXTRA: u8 = 1 << 2;
 const NAME: u8 = 1 << 3;
 const COMMENT: u8 = 1 << 4;
 
-/// Decompresses one member after the other. Holds the current member, or `None` after the last one.
-pub(super) struct GzipMembers<'a>(Option<GzipMember<'a>>);
+/// Decompresses one member after the other.
+pub(super) struct GzipMembers<'a> {
+    /// `None` after the last member.
+    current_member: Option<GzipMember<'a>>,
+}
 
 struct GzipMember<'a> {
     data: DeflateDecoder<&'a [u8]>,
@@ -31,21 +37,22 @@ struct GzipMember<'a> {
 
 impl<'a> GzipMembers<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> io::Result<Self> {
-        Ok(Self(Some(GzipMember::new(bytes)?)))
+        Ok(Self { current_member: Some(GzipMember::new(bytes)?) })
     }
 }
 
 impl Read for GzipMembers<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        while let Some(member) = &mut self.0 {
-            let read = member.data.read(buf)?;
-            if read > 0 {
-                member.crc.update(&buf[..read]);
-                return Ok(read);
+        while let Some(member) = &mut self.current_member {
+            let read_len = member.data.read(buf)?;
+            if read_len > 0 {
+                member.crc.update(&buf[..read_len]);
+                return Ok(read_len);
             }
 
+            // If no valid header follows this member, the stream ends without an error.
             let rest = member.end()?;
-            self.0 = if rest.len() < MIN_FOLLOWING { None } else { GzipMember::new(rest).ok() };
+            self.current_member = if rest.len() < MIN_FOLLOWING { None } else { GzipMember::new(rest).ok() };
         }
         Ok(0)
     }
@@ -75,14 +82,14 @@ fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
     }
 
     // Java ignores reserved flags.
-    let flags = head[3];
+    let flags = head[FLAGS_AT];
     if flags & EXTRA != 0 {
         let (len, after_len) = rest.split_first_chunk()?;
         let extra_len = usize::from(u16::from_le_bytes(*len));
         rest = after_len.get(extra_len..)?;
     }
 
-    // Both texts end with a zero byte.
+    // The file name and the comment each end with a zero byte.
     for text_flag in [NAME, COMMENT] {
         if flags & text_flag != 0 {
             let end = rest.iter().position(|byte| *byte == 0)?;
@@ -90,6 +97,7 @@ fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
         }
     }
 
+    // The header's checksum is the low 16 bits of the CRC of all bytes before it.
     if flags & HEADER_CRC != 0 {
         let mut crc = Crc::new();
         crc.update(&bytes[..bytes.len() - rest.len()]);

@@ -3,6 +3,7 @@
 //! of the broker stored them.
 //!
 //! A frame is a header, blocks that each follow their length, and an end mark. *Linked* blocks refer to the output of earlier ones.
+//! A *legacy* frame is one that earlier versions of the broker accepted, although the Java client cannot read it.
 
 use std::io::{self, Read, Write};
 
@@ -33,6 +34,20 @@ const RESERVED: u8 = 0b11;
 const STORED: u32 = 1 << 31;
 /// Maximum number of decompressed bytes per byte of a block.
 const MAX_RATIO: usize = 255;
+
+/// The four bytes before each block.
+struct BlockHeader {
+    /// The length of the block as it is stored, without its checksum. The end mark has 0.
+    len: usize,
+    is_compressed: bool,
+}
+
+impl BlockHeader {
+    fn parse(bytes: [u8; 4]) -> Self {
+        let bits = u32::from_le_bytes(bytes);
+        Self { len: (bits & !STORED) as usize, is_compressed: bits & STORED == 0 }
+    }
+}
 
 /// The frame header.
 struct Lz4FrameDescriptor {
@@ -76,7 +91,8 @@ impl Lz4FrameDescriptor {
         let checksum_at = MIN_DESCRIPTOR_LEN + content_size_len;
         // The checksum is the second byte of the header's hash.
         let checksum = frame.get(checksum_at).ok_or_else(truncated_frame)?;
-        if *checksum != (XxHash32::oneshot(0, &frame[MAGIC.len()..checksum_at]) >> 8) as u8 {
+        let header_hash = XxHash32::oneshot(0, &frame[MAGIC.len()..checksum_at]);
+        if *checksum != (header_hash >> 8) as u8 {
             return Err(invalid("lz4 frame header checksum mismatch"));
         }
 
@@ -99,15 +115,15 @@ pub(crate) const START_LEN: usize = MAGIC.len() + 1;
 pub(crate) const END_LEN: usize = END_MARK.len() + CHECKSUM_LEN;
 
 /// Whether earlier versions of the broker stored this frame although Kafka's Java client cannot read it: it has linked
-/// blocks, no end mark, or the format before frames. `start` and `end` are its first and last bytes.
+/// blocks, has no end mark, or is in lz4's older format without frames. `start` and `end` are its first and last bytes.
 pub(crate) fn is_legacy_frame(start: &[u8], end: &[u8]) -> bool {
     let has_checksum = start.get(MAGIC.len()).is_some_and(|flags| flags & CONTENT_CHECKSUM != 0);
     let checksum_len = if has_checksum { CHECKSUM_LEN } else { 0 };
-    let end = &end[..end.len().saturating_sub(checksum_len)];
-    has_legacy_blocks(start) || !end.ends_with(&END_MARK)
+    let before_checksum = &end[..end.len().saturating_sub(checksum_len)];
+    has_legacy_blocks(start) || !before_checksum.ends_with(&END_MARK)
 }
 
-/// Whether data that begins with `start` has the format before frames, or linked blocks.
+/// Whether data that begins with `start` is in lz4's older format without frames, or has linked blocks.
 fn has_legacy_blocks(start: &[u8]) -> bool {
     !start.starts_with(&MAGIC) || start.get(MAGIC.len()).is_some_and(|flags| flags & INDEPENDENT == 0)
 }
@@ -118,8 +134,7 @@ pub(super) fn check(frame: &[u8]) -> io::Result<()> {
     let mut rest = &frame[descriptor.len..];
     loop {
         let (block_header, body) = rest.split_first_chunk().ok_or_else(truncated_frame)?;
-        let block_header = u32::from_le_bytes(*block_header);
-        let len = (block_header & !STORED) as usize;
+        let BlockHeader { len, is_compressed } = BlockHeader::parse(*block_header);
         let is_end_mark = len == 0;
 
         let has_checksum = if is_end_mark { descriptor.content_checksum } else { descriptor.block_checksums };
@@ -128,7 +143,6 @@ pub(super) fn check(frame: &[u8]) -> io::Result<()> {
 
         // Kafka's Java client stops at a block that decompresses to nothing: one byte without literals.
         // The upper four bits of that byte are the number of literals.
-        let is_compressed = block_header & STORED == 0;
         let is_empty_block = is_compressed && len == 1 && body[0] >> 4 == 0;
         if is_end_mark || is_empty_block {
             return Ok(());
@@ -164,8 +178,10 @@ impl Read for Lz4Frame<'_> {
 
 /// Decompresses independent blocks one after the other.
 pub(super) struct Lz4Blocks<'a> {
+    /// The input that is not decompressed yet.
     rest: &'a [u8],
     descriptor: Lz4FrameDescriptor,
+    /// The current block, decompressed.
     buffer: Vec<u8>,
     /// The part of the buffer that is still to be read.
     block: std::ops::Range<usize>,
@@ -177,9 +193,10 @@ impl Read for Lz4Blocks<'_> {
         if self.block.is_empty() {
             self.next_block()?;
         }
-        let read = (&self.buffer[self.block.clone()]).read(buf)?;
-        self.block.start += read;
-        Ok(read)
+        let mut unread_bytes = &self.buffer[self.block.clone()];
+        let read_len = unread_bytes.read(buf)?;
+        self.block.start += read_len;
+        Ok(read_len)
     }
 }
 
@@ -188,9 +205,9 @@ impl Lz4Blocks<'_> {
     fn next_block(&mut self) -> io::Result<()> {
         // Legacy frames may have no end mark.
         let Some((block_header, rest)) = self.rest.split_first_chunk() else { return Ok(()) };
-        let block_header = u32::from_le_bytes(*block_header);
-        let len = (block_header & !STORED) as usize;
-        if len == 0 {
+        let BlockHeader { len, is_compressed } = BlockHeader::parse(*block_header);
+        let is_end_mark = len == 0;
+        if is_end_mark {
             self.rest = &[];
             return Ok(());
         }
@@ -200,22 +217,24 @@ impl Lz4Blocks<'_> {
         }
         let (block, mut rest) = rest.split_at_checked(len).ok_or_else(|| invalid("an lz4 block is truncated"))?;
         if self.descriptor.block_checksums {
-            let (checksum, behind) = rest.split_first_chunk().ok_or_else(|| invalid("an lz4 block is truncated"))?;
+            let (checksum, after_checksum) =
+                rest.split_first_chunk().ok_or_else(|| invalid("an lz4 block is truncated"))?;
             if u32::from_le_bytes(*checksum) != XxHash32::oneshot(0, block) {
                 return Err(invalid("lz4 block checksum mismatch"));
             }
-            rest = behind;
+            rest = after_checksum;
         }
         self.rest = rest;
 
-        let decompressed_len = if block_header & STORED != 0 {
+        let decompressed_len = if is_compressed {
+            let max_decompressed_len = self.descriptor.max_block.min(len.saturating_mul(MAX_RATIO));
+            self.buffer.resize(max_decompressed_len, 0);
+            lz4_flex::block::decompress_into(block, &mut self.buffer)
+                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?
+        } else {
             self.buffer.clear();
             self.buffer.extend_from_slice(block);
             len
-        } else {
-            self.buffer.resize(self.descriptor.max_block.min(len.saturating_mul(MAX_RATIO)), 0);
-            lz4_flex::block::decompress_into(block, &mut self.buffer)
-                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?
         };
         self.block = 0..decompressed_len;
         Ok(())

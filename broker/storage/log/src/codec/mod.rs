@@ -93,7 +93,7 @@ impl Read for Decoder<'_> {
         // Reading one byte more than allowed tells a batch that is too large from one of exactly the limit.
         let max_read_len = buf.len().min(self.left.saturating_add(1));
         let buf = &mut buf[..max_read_len];
-        let read = match &mut self.inner {
+        let read_len = match &mut self.inner {
             CodecStream::Plain(bytes) => bytes.read(buf)?,
             CodecStream::Gzip(members) => members.read(buf)?,
             CodecStream::Snappy(blocks) => blocks.read(buf, self.left)?,
@@ -102,8 +102,8 @@ impl Read for Decoder<'_> {
         };
 
         self.left =
-            self.left.checked_sub(read).ok_or_else(|| invalid("the decompressed records exceed the size limit"))?;
-        Ok(read)
+            self.left.checked_sub(read_len).ok_or_else(|| invalid("the decompressed records exceed the size limit"))?;
+        Ok(read_len)
     }
 }
 

@@ -13,6 +13,7 @@ const VERSION: i32 = 1;
 /// Maximum decompressed bytes per compressed byte: the densest element of the format has 3 bytes, and stands for 64.
 const MAX_RATIO: usize = 22;
 
+/// Decompresses one block after the other.
 pub(super) struct SnappyBlocks<'a> {
     /// The input that is not decompressed yet.
     rest: &'a [u8],
@@ -49,9 +50,10 @@ impl<'a> SnappyBlocks<'a> {
             self.position = 0;
         }
 
-        let read = (&self.block[self.position..]).read(buf)?;
-        self.position += read;
-        Ok(read)
+        let mut unread_bytes = &self.block[self.position..];
+        let read_len = unread_bytes.read(buf)?;
+        self.position += read_len;
+        Ok(read_len)
     }
 
     /// Takes the next compressed block off the input. Returns `None` at the end.
@@ -66,6 +68,7 @@ impl<'a> SnappyBlocks<'a> {
         while self.rest.starts_with(&MAGIC[..4]) {
             let (header, rest) =
                 self.rest.split_first_chunk::<HEADER_LEN>().ok_or_else(|| invalid("a snappy header is truncated"))?;
+            // The version follows the eight bytes of the magic.
             let version = i32::from_be_bytes([header[8], header[9], header[10], header[11]]);
             if header.starts_with(&MAGIC) && version < VERSION {
                 return Err(invalid("the version of the snappy framing is not supported"));
@@ -73,10 +76,10 @@ impl<'a> SnappyBlocks<'a> {
             self.rest = rest;
         }
 
-        // Java ignores a rest that is too short for a length.
-        let Some((len, rest)) = self.rest.split_first_chunk() else { return Ok(None) };
-        let len =
-            usize::try_from(i32::from_be_bytes(*len)).map_err(|_| invalid("a snappy block length is negative"))?;
+        // Java ignores trailing bytes that are too few for a block's length.
+        let Some((len_bytes, rest)) = self.rest.split_first_chunk() else { return Ok(None) };
+        let len = usize::try_from(i32::from_be_bytes(*len_bytes))
+            .map_err(|_| invalid("a snappy block length is negative"))?;
         let (block, rest) = rest.split_at_checked(len).ok_or_else(|| invalid("a snappy block is truncated"))?;
         self.rest = rest;
         Ok(Some(block))

@@ -1,5 +1,5 @@
 //! zstd as Java reads it: several frames may follow each other, with skippable ones between them. A last frame that is
-//! cut before it has any output is ignored.
+//! truncated before it has any output is ignored.
 
 use std::io::{self, Read};
 
@@ -32,9 +32,9 @@ pub(super) struct ZstdFrames<'a> {
     piece: &'a [u8],
     /// The input after `piece`.
     rest: &'a [u8],
-    /// Whether a frame has ended in the current piece.
+    /// Whether a frame has ended in the current piece. It starts as true, so that an empty input is not an error.
     ended: bool,
-    /// Whether the last call filled its buffer, so that there may be more output without further input.
+    /// Whether the decoder may have more output without further input, because it has filled the last output buffer.
     more: bool,
 }
 
@@ -44,17 +44,24 @@ impl<'a> ZstdFrames<'a> {
         decoder.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))?;
         Ok(Self { decoder, piece: &[], rest: bytes, ended: true, more: false })
     }
+
+    /// Moves as much input from `rest` to `piece` as Java's reader takes at a time.
+    fn start_next_piece(&mut self) {
+        let piece_len = self.rest.len().min(DCtx::in_size());
+        (self.piece, self.rest) = self.rest.split_at(piece_len);
+        self.ended = false;
+    }
 }
 
 impl Read for ZstdFrames<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         loop {
-            if self.piece.is_empty() && !self.more {
+            let needs_input = self.piece.is_empty() && !self.more;
+            if needs_input {
                 if self.rest.is_empty() {
                     return if self.ended { Ok(0) } else { Err(invalid("the zstd frame is truncated")) };
                 }
-                (self.piece, self.rest) = self.rest.split_at(self.rest.len().min(DCtx::in_size()));
-                self.ended = false;
+                self.start_next_piece();
             }
 
             let mut input = InBuffer::around(self.piece);

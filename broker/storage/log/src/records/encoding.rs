@@ -5,21 +5,30 @@
 
 use super::RecordError;
 
+/// The bits of a varint's byte that belong to the number.
+const VALUE_BITS: u8 = 0x7f;
+/// The bit that is set in every byte of a varint except the last.
+const CONTINUATION_BIT: u8 = 0x80;
+const NULL_LEN: i32 = -1;
+
 /// Reads a zigzag varint of at most five bytes.
 #[inline]
-pub(crate) fn varint(mut byte: impl FnMut() -> Result<u8, RecordError>) -> Result<i32, RecordError> {
-    let first = byte()?;
-    let mut value = u32::from(first & 0x7f);
-    if first < 0x80 {
+pub(crate) fn varint(mut next_byte: impl FnMut() -> Result<u8, RecordError>) -> Result<i32, RecordError> {
+    let first_byte = next_byte()?;
+    let mut value = u32::from(first_byte & VALUE_BITS);
+    if first_byte & CONTINUATION_BIT == 0 {
         return Ok(zigzag(value));
     }
 
     for shift in [7, 14, 21, 28] {
-        let next = byte()?;
-        value |= u32::from(next & 0x7f) << shift;
-        if next < 0x80 {
+        let byte = next_byte()?;
+        value |= u32::from(byte & VALUE_BITS) << shift;
+        if byte & CONTINUATION_BIT == 0 {
             // Only four bits of the fifth byte fit into the value.
-            return if shift == 28 && next > 0x0f { Err(RecordError::Malformed) } else { Ok(zigzag(value)) };
+            if shift == 28 && byte > 0x0f {
+                return Err(RecordError::Malformed);
+            }
+            return Ok(zigzag(value));
         }
     }
     Err(RecordError::Malformed)
@@ -30,19 +39,25 @@ fn zigzag(value: u32) -> i32 {
     (value >> 1) as i32 ^ -((value & 1) as i32)
 }
 
+/// Decodes like [`zigzag`], for 64 bits.
+#[inline]
+fn zigzag_long(value: u64) -> i64 {
+    (value >> 1) as i64 ^ -((value & 1) as i64)
+}
+
 /// Reads a zigzag varint of at most ten bytes.
 #[inline]
-pub(super) fn varlong(mut byte: impl FnMut() -> Result<u8, RecordError>) -> Result<i64, RecordError> {
+pub(super) fn varlong(mut next_byte: impl FnMut() -> Result<u8, RecordError>) -> Result<i64, RecordError> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
-        let next = byte()?;
-        value |= u64::from(next & 0x7f) << shift;
-        if next < 0x80 {
+        let byte = next_byte()?;
+        value |= u64::from(byte & VALUE_BITS) << shift;
+        if byte & CONTINUATION_BIT == 0 {
             // Only one bit of the tenth byte fits into the value.
-            if shift == 63 && next > 1 {
+            if shift == 63 && byte > 1 {
                 return Err(RecordError::Malformed);
             }
-            return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
+            return Ok(zigzag_long(value));
         }
     }
     Err(RecordError::Malformed)
@@ -66,9 +81,10 @@ pub(super) fn take_nullable<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>,
     take_bytes(rest, len)
 }
 
+/// Takes `len` bytes off the front of `rest`. Returns `None` for a null field.
 #[inline]
 pub(super) fn take_bytes<'a>(rest: &mut &'a [u8], len: i32) -> Result<Option<&'a [u8]>, RecordError> {
-    if len == -1 {
+    if len == NULL_LEN {
         return Ok(None);
     }
     let len = usize::try_from(len).map_err(|_| RecordError::Malformed)?;
@@ -79,12 +95,20 @@ pub(super) fn take_bytes<'a>(rest: &mut &'a [u8], len: i32) -> Result<Option<&'a
 
 /// The number of bytes that [`put_nullable`] appends.
 pub(super) fn nullable_len(bytes: Option<&[u8]>) -> usize {
-    bytes.map_or(1, |bytes| varlong_len(bytes.len() as i64) + bytes.len())
+    match bytes {
+        Some(bytes) => varlong_len(bytes.len() as i64) + bytes.len(),
+        None => varlong_len(i64::from(NULL_LEN)),
+    }
 }
 
 pub(crate) fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
-    put_varlong(out, bytes.map_or(-1, |bytes| bytes.len() as i64));
-    out.extend_from_slice(bytes.unwrap_or_default());
+    match bytes {
+        Some(bytes) => {
+            put_varlong(out, bytes.len() as i64);
+            out.extend_from_slice(bytes);
+        }
+        None => put_varlong(out, i64::from(NULL_LEN)),
+    }
 }
 
 fn to_zigzag(value: i64) -> u64 {
@@ -100,10 +124,10 @@ pub(super) fn varlong_len(value: i64) -> usize {
 
 /// Appends a zigzag varlong. It also serves for varints, which have the same encoding.
 pub(crate) fn put_varlong(out: &mut Vec<u8>, value: i64) {
-    let mut zigzag = to_zigzag(value);
-    while zigzag >= 0x80 {
-        out.push(zigzag as u8 | 0x80);
-        zigzag >>= 7;
+    let mut remaining_bits = to_zigzag(value);
+    while remaining_bits > u64::from(VALUE_BITS) {
+        out.push(remaining_bits as u8 | CONTINUATION_BIT);
+        remaining_bits >>= 7;
     }
-    out.push(zigzag as u8);
+    out.push(remaining_bits as u8);
 }

@@ -15,6 +15,7 @@ use thiserror::Error;
 use self::encoding::{nullable_len, take_byte, take_nullable, take_varint, varlong, varlong_len};
 pub(crate) use self::encoding::{put_nullable, put_varlong, varint};
 use self::walking::parse_record;
+pub(crate) use self::walking::try_walk;
 pub use self::walking::{RecordHead, walk};
 use super::LogError;
 use super::codec::{self, Codec};
@@ -73,7 +74,7 @@ pub struct RecordView<'a> {
     pub offset_delta: i32,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
-    /// The encoded headers with their number.
+    /// The headers as they are encoded: their count, and then each name and value.
     pub headers: &'a [u8],
 }
 
@@ -98,7 +99,7 @@ impl<'a> RecordView<'a> {
     /// Takes one record off the front of `rest`.
     fn take(rest: &mut &'a [u8]) -> Result<Self, RecordError> {
         let mut fields = take_nullable(rest)?.ok_or(RecordError::Malformed)?;
-        // This validates the headers, which are not decoded.
+        // Validate the whole record first, because the code below does not look into its headers.
         parse_record(fields)?;
 
         take_byte(&mut fields)?; // attributes, unused
@@ -110,38 +111,58 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// Reads exactly `count` records from uncompressed bytes.
+/// Reads exactly `count` records from uncompressed bytes. More or fewer records are an error, and the iterator ends
+/// after its first error.
 pub fn views(plain: &[u8], count: i32) -> impl Iterator<Item = Result<RecordView<'_>, RecordError>> {
-    let mut rest = plain;
-    let mut read_count = 0;
-    let mut failed = false;
-    std::iter::from_fn(move || {
-        let expects_record = read_count < count;
-        let has_bytes = !rest.is_empty();
-        let is_complete = !expects_record && !has_bytes;
-        if failed || is_complete {
+    RecordViews { rest: plain, expected_count: count, read_count: 0, has_failed: false }
+}
+
+/// The iterator of [`views`].
+struct RecordViews<'a> {
+    rest: &'a [u8],
+    expected_count: i32,
+    read_count: i32,
+    has_failed: bool,
+}
+
+impl<'a> Iterator for RecordViews<'a> {
+    type Item = Result<RecordView<'a>, RecordError>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.has_failed {
             return None;
         }
 
-        let record =
-            if expects_record && has_bytes { RecordView::take(&mut rest) } else { Err(RecordError::Count(count)) };
-        read_count = read_count.saturating_add(1);
-        failed = record.is_err();
+        let has_read_all_records = self.read_count >= self.expected_count;
+        let has_read_all_bytes = self.rest.is_empty();
+        if has_read_all_records && has_read_all_bytes {
+            return None;
+        }
+        // The records and the bytes have to end together.
+        if has_read_all_records || has_read_all_bytes {
+            self.has_failed = true;
+            return Some(Err(RecordError::Count(self.expected_count)));
+        }
+
+        let record = RecordView::take(&mut self.rest);
+        self.read_count += 1;
+        self.has_failed = record.is_err();
         Some(record)
-    })
+    }
 }
 
 /// The uncompressed records of a batch. Compressed ones are decompressed into `buffer`.
 pub fn plain<'a>(header: &BatchHeader, batch: &'a [u8], buffer: &'a mut Vec<u8>) -> Result<&'a [u8], RecordError> {
     let records = batch.get(HEADER_LEN..).unwrap_or_default();
-    match header.attributes.codec().ok_or(RecordError::UnknownCodec)? {
-        Codec::None => Ok(records),
-        _ if records.is_empty() => Ok(records),
-        compressed => {
-            codec::decompress(compressed, records, buffer)?;
-            Ok(buffer)
-        }
+    let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
+    // A batch without records may name a codec, but has no compressed stream.
+    if codec == Codec::None || records.is_empty() {
+        return Ok(records);
     }
+
+    codec::decompress(codec, records, buffer)?;
+    Ok(buffer)
 }
 
 /// Reads the records of consecutive whole batches, without control batches.
@@ -200,7 +221,7 @@ pub fn encode(out: &mut Vec<u8>, record: &RecordView<'_>) {
     out.extend_from_slice(record.headers);
 }
 
-/// Builds an uncompressed batch with base offset 0 and leader epoch -1.
+/// Builds an uncompressed batch with base offset 0 and leader epoch -1. Returns its header and its encoded records.
 pub fn build_batch(records: &[NewRecord]) -> (BatchHeader, Vec<u8>) {
     let base_timestamp = records.first().map_or(NO_TIMESTAMP, |record| record.timestamp);
     let mut body = Vec::new();
@@ -215,13 +236,12 @@ pub fn build_batch(records: &[NewRecord]) -> (BatchHeader, Vec<u8>) {
         encode(&mut body, &view);
     }
 
-    let log_append_time = false;
     let mut header = BatchHeader {
         base_offset: 0,
         batch_length: 0,
         leader_epoch: -1,
         crc: 0,
-        attributes: Attributes::new(Codec::None, log_append_time),
+        attributes: Attributes(Codec::None.id()),
         last_offset_delta: records.len() as i32 - 1,
         base_timestamp,
         max_timestamp: records.iter().map(|record| record.timestamp).max().unwrap_or(NO_TIMESTAMP),

@@ -1,4 +1,7 @@
 //! Walks through the records of a batch and checks their structure, without keeping them in memory.
+//!
+//! Uncompressed records are read in place by [`SliceInput`], and compressed ones through a buffer by [`StreamInput`].
+//! Both use the same parser for a record's fields, [`ByteCursor::body`].
 
 use std::cell::RefCell;
 use std::io::Read;
@@ -45,6 +48,24 @@ pub fn walk(
     }
 }
 
+/// Walks like [`walk`], but stops at the first error of `check`, and returns that error.
+pub(crate) fn try_walk(
+    codec: Codec,
+    records: &[u8],
+    count: i32,
+    mut check: impl FnMut(RecordHead) -> Result<(), RecordError>,
+) -> Result<(), RecordError> {
+    let mut check_result = Ok(());
+    walk(codec, records, count, |record| match check(record) {
+        Ok(()) => ControlFlow::Continue(()),
+        Err(error) => {
+            check_result = Err(error);
+            ControlFlow::Break(())
+        }
+    })?;
+    check_result
+}
+
 /// Reads bytes once, in order.
 trait ByteCursor {
     fn byte(&mut self) -> Result<u8, RecordError>;
@@ -67,7 +88,7 @@ trait ByteCursor {
         }
     }
 
-    /// Reads a record after its length.
+    /// Reads all fields of a record. The length that precedes them has been read already.
     #[inline]
     fn body(&mut self) -> Result<RecordHead, RecordError> {
         self.byte()?; // attributes, unused
@@ -93,7 +114,10 @@ trait ByteCursor {
 
 /// A sequence of records.
 trait RecordInput: ByteCursor {
+    /// Reads the next record, and checks that its fields have exactly the length that it declares.
     fn record(&mut self) -> Result<RecordHead, RecordError>;
+
+    /// Whether no bytes are left. A stream may have to refill its buffer to find out.
     fn at_end(&mut self) -> Result<bool, RecordError>;
 }
 
@@ -186,8 +210,8 @@ impl<R: Read> ByteCursor for StreamInput<'_, R> {
 impl<R: Read> RecordInput for StreamInput<'_, R> {
     fn record(&mut self) -> Result<RecordHead, RecordError> {
         let length = self.varint()?;
-        let left = usize::try_from(length).map_err(|_| RecordError::Malformed)?;
-        let mut fields = RecordFields { input: self, left };
+        let record_len = usize::try_from(length).map_err(|_| RecordError::Malformed)?;
+        let mut fields = RecordFields { input: self, left: record_len };
         let head = fields.body()?;
         if fields.left == 0 { Ok(head) } else { Err(RecordError::Malformed) }
     }
@@ -225,7 +249,8 @@ fn walk_input<I: RecordInput>(
     mut visit: impl FnMut(RecordHead) -> ControlFlow<()>,
 ) -> Result<(), RecordError> {
     for _ in 0..count {
-        if visit(input.record()?).is_break() {
+        let record = input.record()?;
+        if visit(record).is_break() {
             return Ok(());
         }
     }

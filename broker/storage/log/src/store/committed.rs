@@ -1,4 +1,6 @@
 //! Turns the stored batches of a partition into batches that a producer may send, with only the committed records.
+//!
+//! [`Uncommitted`] tells which stored batches to leave out. [`BatchBuilder`] packs the records of the others.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +13,25 @@ use crate::transactions::PartitionTransactions;
 
 /// The aborted and open transactions of a partition.
 pub struct Uncommitted {
-    /// The last offset of each transaction, by producer id and first offset. An open one ends at `Offset::MAX`.
-    ends: BTreeMap<(i64, Offset), Offset>,
+    ends: BTreeMap<TransactionStart, TransactionEnd>,
+}
+
+/// Identifies a transaction. The transactions of one producer sort next to each other, the oldest first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TransactionStart {
+    producer_id: i64,
+    first_offset: Offset,
+}
+
+#[derive(PartialEq, Eq)]
+struct TransactionEnd {
+    /// The offset of the abort marker.
+    marker_offset: Offset,
+}
+
+impl TransactionEnd {
+    /// An open transaction has no marker yet, so it includes all later batches of its producer.
+    const OPEN: Self = Self { marker_offset: Offset::MAX };
 }
 
 impl Uncommitted {
@@ -29,22 +48,23 @@ impl Uncommitted {
 
         let mut ends = BTreeMap::new();
         for (producer_id, first_offset) in producers.open_transactions() {
-            ends.insert((producer_id, first_offset), Offset::MAX);
+            ends.insert(TransactionStart { producer_id, first_offset }, TransactionEnd::OPEN);
         }
         for aborted in transactions.aborted_transactions_from(0) {
-            ends.insert((aborted.producer_id, aborted.first), aborted.last);
+            let start = TransactionStart { producer_id: aborted.producer_id, first_offset: aborted.first };
+            ends.insert(start, TransactionEnd { marker_offset: aborted.last });
         }
         Ok(Self { ends })
     }
 
     pub fn has_open_transactions(&self) -> bool {
-        self.ends.values().any(|end| *end == Offset::MAX)
+        self.ends.values().any(|end| *end == TransactionEnd::OPEN)
     }
 
     /// Counts the producer's open transaction as committed.
     pub fn commit(&mut self, producer_id: i64) {
-        self.ends.retain(|(producer, _), last_offset| {
-            let is_its_open_transaction = *producer == producer_id && *last_offset == Offset::MAX;
+        self.ends.retain(|start, end| {
+            let is_its_open_transaction = start.producer_id == producer_id && *end == TransactionEnd::OPEN;
             !is_its_open_transaction
         });
     }
@@ -56,9 +76,10 @@ impl Uncommitted {
         }
 
         // Only the producer's last transaction that began at or before the batch can contain it.
-        let mut earlier_transactions =
-            self.ends.range((header.producer_id, 0)..=(header.producer_id, header.base_offset));
-        earlier_transactions.next_back().is_some_and(|(_, last_offset)| header.base_offset < *last_offset)
+        let earliest_start = TransactionStart { producer_id: header.producer_id, first_offset: 0 };
+        let latest_start = TransactionStart { producer_id: header.producer_id, first_offset: header.base_offset };
+        let last_transaction = self.ends.range(earliest_start..=latest_start).next_back();
+        last_transaction.is_some_and(|(_, end)| header.base_offset < end.marker_offset)
     }
 }
 
@@ -90,10 +111,10 @@ impl BatchBuilder {
         }
         let Some(timestamp_delta) = timestamp.checked_sub(header.base_timestamp) else { return false };
 
-        let len = self.records.len();
+        let previous_len = self.records.len();
         records::encode(&mut self.records, &RecordView { timestamp_delta, offset_delta: header.count, ..*record });
         if header.count > 0 && self.records.len() > max_bytes {
-            self.records.truncate(len);
+            self.records.truncate(previous_len);
             return false;
         }
 
@@ -109,10 +130,10 @@ impl BatchBuilder {
         true
     }
 
-    /// Encodes the batch for an idempotent producer that has already sent `sent` records.
-    pub fn finish(self, producer_id: i64, sent: i64) -> Result<Vec<u8>, RecordError> {
+    /// Encodes the batch for an idempotent producer that has already sent `sent_count` records.
+    pub fn finish(self, producer_id: i64, sent_count: i64) -> Result<Vec<u8>, RecordError> {
         // Sequence numbers wrap at 2^31.
-        let base_sequence = (sent & i64::from(i32::MAX)) as i32;
+        let base_sequence = (sent_count & i64::from(i32::MAX)) as i32;
         let mut header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..self.header };
         let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
         let records = codec::compress(codec, &self.records)?;

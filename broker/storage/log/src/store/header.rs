@@ -24,7 +24,7 @@ impl StoredBatchHeader {
 
         let base_offset = header.base_offset - header.skipped_offsets();
         let last_offset = header.last_offset();
-        // Callers add 1 for the next offset. A last offset that would overflow saturates, so it is refused too.
+        // `Offset::MAX` is refused because callers add 1 to it. That also catches an overflow: `last_offset()` saturates.
         if base_offset < 0 || last_offset == Offset::MAX {
             return None;
         }
@@ -35,10 +35,12 @@ impl StoredBatchHeader {
 
 /// Returns how many offsets before its base offset a batch stands for.
 ///
-/// A gap that is too wide for an offset delta is stored as an empty batch, with this number as a negative delete
-/// horizon. No other batch has a negative one, clients ignore it, and the CRC covers it.
+/// The number is 0, except for an empty batch that fills a gap of more offsets than its 32-bit offset delta can span.
+/// Such a batch has the delete horizon flag, and the negated number as its base timestamp. No other batch has a
+/// negative delete horizon, clients ignore the field, and the CRC covers it.
 pub fn skipped_offsets(count: i32, has_delete_horizon: bool, base_timestamp: i64) -> i64 {
-    if count == 0 && has_delete_horizon { base_timestamp.saturating_neg().max(0) } else { 0 }
+    let is_wide_gap = count == 0 && has_delete_horizon && base_timestamp < 0;
+    if is_wide_gap { base_timestamp.saturating_neg() } else { 0 }
 }
 
 /// Whether the bytes of a batch match its CRC-32C.

@@ -8,6 +8,9 @@
 //!
 //! A *handle* is the [`PartitionStore`] of one opening of a partition. A *journal* exists only in a cluster: other brokers keep a
 //! shard's newest writes until the bucket has them, so that these can be acknowledged sooner.
+//!
+//! A partition's *state* is a set of key-value entries that the log derives from the batches, such as the producers'
+//! sequence numbers. A *load* brings batches from the bucket into memory in the background.
 
 pub mod committed;
 #[cfg(any(test, feature = "testing"))]
@@ -109,15 +112,15 @@ pub struct LoadedLog {
 
 /// A record batch that is appended unchanged.
 pub struct NewBatch<'a> {
-    /// The log end. Offsets without records are appended as an empty batch.
+    /// The first offset, which has to equal the log end. To skip offsets, append an empty batch that covers them.
     pub base_offset: Offset,
     pub last_offset: Offset,
     /// Largest timestamp of its records, for the time index (milliseconds since 1970).
     pub max_timestamp: i64,
     /// The bytes of the batch in two parts: the head with the assigned offset, and the rest as received.
     pub parts: [&'a [u8]; 2],
-    /// The changes of state by this batch, for stores that write them atomically with it instead of replaying batches. Called at
-    /// most once.
+    /// Builds the state entries that this batch changes. A store that writes them atomically with the batch calls it
+    /// once. A store that relies on replaying batches does not call it.
     pub delta: &'a dyn Fn() -> Vec<StateEntry>,
 }
 
@@ -172,8 +175,8 @@ pub struct FileRange {
 #[derive(Clone, Debug, Default)]
 pub struct BatchSlice {
     pub pieces: Vec<ByteSource>,
-    /// Where the next read starts: after the last batch, or after a gap that follows it. The start of the read if the slice is
-    /// empty.
+    /// Where the next read starts: after the last batch, or after a gap that follows it. If the slice is empty, this is
+    /// the offset at which the read started.
     pub next_offset: Offset,
 }
 
@@ -201,9 +204,10 @@ pub struct ReadRange {
 }
 
 impl ReadRange {
-    /// Whether a batch of `batch_bytes` may follow `len` bytes.
-    pub fn fits(&self, len: usize, batch_bytes: usize) -> bool {
-        len + batch_bytes <= self.max_bytes || (len == 0 && self.at_least_one)
+    /// Whether a batch of `batch_bytes` may be added to a result that already has `result_bytes`.
+    pub fn fits(&self, result_bytes: usize, batch_bytes: usize) -> bool {
+        let is_first_batch = result_bytes == 0;
+        result_bytes + batch_bytes <= self.max_bytes || (is_first_batch && self.at_least_one)
     }
 }
 
@@ -211,11 +215,11 @@ impl ReadRange {
 #[derive(Debug)]
 pub struct BufferedRead {
     pub slice: BatchSlice,
-    /// What is known of the batches that follow, if they come from a bucket.
+    /// How far the batches after `slice` are loaded, if they come from a bucket.
     pub cold: Option<ColdRead>,
 }
 
-/// What follows the slice of a [`BufferedRead`].
+/// How far the batches after the slice of a [`BufferedRead`] are loaded from the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColdRead {
     /// Whether the next batch is not loaded yet. Otherwise it is loaded, but did not fit.
@@ -305,8 +309,8 @@ pub trait PartitionStore: Send + Sync + 'static {
     /// Appends a batch. After an error other than `Rejected` and `Full`, the handle no longer works.
     fn append(&self, batch: NewBatch<'_>, flush: FlushTiming) -> Result<(), StoreError>;
 
-    /// Applies back pressure to a produce request with this many bytes. It may append at once with `None`, and otherwise
-    /// when the future is ready. Requests take turns, so the future has to be polled without pauses.
+    /// Applies back pressure to a produce request with this many bytes. Returns a future to await before the append, or
+    /// `None` if the request need not wait. Keep polling the future: later requests queue behind it.
     fn throttle(&self, _bytes: usize) -> Option<BoxFuture<'static, ()>> {
         None
     }
@@ -326,7 +330,7 @@ pub trait PartitionStore: Send + Sync + 'static {
 
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>>;
 
-    /// Reads only what is in memory. If batches are missing, `loaded` is notified when their load has ended. Stores whose
+    /// Reads only batches in memory. If some are missing, `loaded` is notified when their load has ended. Stores whose
     /// [`read`](Self::read) needs no network return `None`.
     fn read_buffered(&self, _read: ReadRange, _loaded: &Arc<Notify>) -> Option<Result<BufferedRead, StoreError>> {
         None
@@ -350,7 +354,7 @@ pub trait PartitionStore: Send + Sync + 'static {
         false
     }
 
-    /// Limit for the segments of one replacement (bytes), which the store may hold in memory.
+    /// The most bytes of segments to merge in one [`replace`](Self::replace), because the store may hold them in memory.
     fn max_segment_bytes(&self) -> u64 {
         u64::MAX
     }

@@ -1,4 +1,7 @@
-//! What the log needs from a store whose partitions move between shards.
+//! The interface between the log and a store whose partitions move between shards.
+//!
+//! A *shard* is a database in the bucket that holds many partitions. The *catalog*, the cluster's metadata, records each
+//! move. In a move, the source shard *seals* the partition: it accepts no more appends for it.
 
 use futures_util::future::BoxFuture;
 
@@ -12,20 +15,22 @@ pub type MoveNumber = u32;
 pub struct PartitionMove {
     pub id: PartitionId,
     pub number: MoveNumber,
+    /// The number of the shard that the partition leaves.
     pub source: u32,
+    /// The number of the shard that the partition moves to.
     pub target: u32,
 }
 
 /// What the catalog says about a partition in its shard. The default is for one that has never moved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionPlacement {
-    /// The partition's last finished move.
+    /// The partition's last finished move, or 0 if it has never moved.
     pub last_move: MoveNumber,
     /// The partition's leader epoch is that of the shard plus this.
     pub epoch_offset: i32,
 }
 
-/// One opening of a shard.
+/// An open shard. A shard that is reopened is another instance.
 pub trait ShardStore: Send + Sync + 'static {
     fn number(&self) -> u32;
 
@@ -39,13 +44,14 @@ pub trait ShardStore: Send + Sync + 'static {
         placement: PartitionPlacement,
     ) -> BoxFuture<'_, Result<OpenPartition, StoreError>>;
 
-    /// Calls `release` for each partition that takes no more appends. Returns a result for each move, when the seals are durable.
+    /// Seals the partitions of `moves`, and calls `release` for each one once it accepts no more appends. Returns a
+    /// result for each move, when the seals are durable.
     fn seal<'a>(
         &'a self,
         moves: &'a [PartitionMove],
         release: &'a (dyn Fn(&PartitionMove) + Sync),
     ) -> BoxFuture<'a, Vec<Result<(), StoreError>>>;
 
-    /// Deletes all rows and loans of the partition.
+    /// Deletes all data of the partition in this shard, including batches that it left behind when it moved away.
     fn delete(&self, id: PartitionId) -> BoxFuture<'_, Result<(), StoreError>>;
 }
