@@ -117,9 +117,11 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
                 () = open_and_serve(&self, ownership) => {}
             }
 
+            // The partitions are closed first. Otherwise a task that gives up its retries could still append to them,
+            // and store a transaction as complete although it lacks a marker.
             let runtime = self.runtime();
-            runtime.tasks.close();
             self.refuse_waiting(runtime.partitions.close());
+            runtime.tasks.close();
             runtime.tasks.wait().await;
         })
     }

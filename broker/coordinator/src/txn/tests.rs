@@ -304,6 +304,23 @@ async fn next_transaction_waits_for_markers_of_previous_one() {
     fixture.wait_for_status(TransactionStatus::Ongoing).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn marker_that_is_missing_at_a_stop_is_written_by_the_next_coordinator() {
+    let fixture = CoordinatorFixture::new().await;
+    let producer = fixture.init().await.unwrap();
+    fixture.add(producer, 1, 2).await.unwrap();
+    *fixture.markers.blocked.lock() = true;
+    fixture.end(producer, true, 2).await.unwrap();
+
+    fixture.stop.cancel();
+    fixture.coordinator.runtime.tasks.wait().await;
+
+    *fixture.markers.blocked.lock() = false;
+    let fixture = fixture.restart().await;
+    fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
+    assert_eq!(fixture.commits(), [true]);
+}
+
 #[tokio::test]
 async fn init_aborts_open_transaction_of_previous_producer() {
     let fixture = CoordinatorFixture::new().await;
