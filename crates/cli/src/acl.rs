@@ -121,6 +121,7 @@ impl ResourceArgs {
 }
 
 impl FilterArgs {
+    /// Combines these flags and the resource's flags into one filter.
     fn filter(self, resource: &ResourceArgs) -> AclFilter {
         let (resource_type, resource_name) = resource.named().unzip();
         AclFilter {
@@ -227,6 +228,7 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
     ))
 }
 
+/// Creates the ACLs and prints those that were created. Then fails if any was refused.
 async fn create(admin: &Admin, acls: Vec<Acl>, output: Output) -> CliResult {
     let mut failures = ItemErrors::default();
     let results = admin.create_acls(&acls).await?;
@@ -244,6 +246,7 @@ async fn create(admin: &Admin, acls: Vec<Acl>, output: Output) -> CliResult {
     failures.into_result()
 }
 
+/// Deletes the ACLs that match the filter, after a confirmation, and prints them.
 async fn delete(admin: &Admin, filter: AclFilter, yes: bool, output: Output) -> CliResult {
     let matching = admin.list_acls(&filter).await?;
     if matching.is_empty() {
@@ -254,7 +257,9 @@ async fn delete(admin: &Admin, filter: AclFilter, yes: bool, output: Output) -> 
     let mut failures = ItemErrors::default();
     let mut deleted = Vec::new();
     for result in admin.delete_acls(&[filter]).await? {
-        deleted.extend(failures.collect("ACLs", result).unwrap_or_default());
+        if let Some(acls) = failures.collect("ACLs", result) {
+            deleted.extend(acls);
+        }
     }
 
     if output.is_json() || !deleted.is_empty() {
@@ -263,13 +268,14 @@ async fn delete(admin: &Admin, filter: AclFilter, yes: bool, output: Output) -> 
     failures.into_result()
 }
 
+/// The ACL as a phrase, such as `Allow Read on Topic orders to User:alice`.
 pub(super) fn describe(acl: &Acl) -> String {
     let Acl { principal, operation, permission, resource_type, resource_name, .. } = acl;
     format!("{permission} {operation} on {resource_type} {resource_name} to {principal}")
 }
 
 pub(super) fn table(acls: &[Acl]) -> Table {
-    // A column may be left out only if all ACLs have its default.
+    // A narrow terminal may leave out a column in which all ACLs have the default value.
     let mut optional = Vec::new();
     if acls.iter().all(|acl| acl.permission == AclPermission::Allow) {
         optional.push("PERMISSION");

@@ -3,14 +3,16 @@
 //! `produce` runs two loops at once: [`send`] passes records to the producer, and [`acknowledge`] awaits their
 //! acknowledgements. `consume` reads up to the end offsets that the topic had at the start.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use krafka::consumer::Consumer;
 use krafka::producer::{DeliveryHandle, Producer, Record};
 use krafka::{CloseOptions, ConsumerRecord};
-use lockgate_client::Partitioner;
 use lockgate_client::admin::{OffsetSpec, TopicPartition};
+use lockgate_client::{Admin, Partitioner};
 use rand::RngCore;
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -32,6 +34,7 @@ const STALLED: Duration = Duration::from_secs(30);
 const RECORDS_PER_YIELD: u64 = 1024;
 /// The progress bar advances in steps of this many records.
 const PROGRESS_STEP: u64 = 1000;
+const BYTES_PER_MIB: f64 = 1024.0 * 1024.0;
 
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
@@ -87,7 +90,7 @@ impl BenchResult {
             bytes,
             seconds,
             records_per_second: records as f64 / seconds,
-            mib_per_second: bytes as f64 / f64::from(1 << 20) / seconds,
+            mib_per_second: bytes as f64 / BYTES_PER_MIB / seconds,
             latency,
         }
     }
@@ -136,19 +139,25 @@ async fn produce(args: &ProduceBenchArgs, connection: &ConnectionArgs, output: O
 
     let write_error = |error| CliError::from(admin.krafka_error(&format!("writing to {}", args.topic), &error));
     let record_bytes = u64::from(args.record_size);
-    let (records, histogram) = match ack_result {
-        Ok(measurements) => measurements,
+    let Acknowledgements { records, latencies } = match ack_result {
+        Ok(acknowledgements) => acknowledgements,
         Err(error) => return Err(explain_refusal(&admin, &args.topic, "a record", record_bytes, &error).await),
     };
     send_result.map_err(write_error)?;
     close_result.map_err(write_error)?;
-    Ok(BenchResult::new(records, records * record_bytes, elapsed, Some(histogram.latency())))
+    Ok(BenchResult::new(records, records * record_bytes, elapsed, Some(latencies.latency())))
 }
 
 /// A record whose acknowledgement is awaited.
 struct InFlight {
     sent_at: Instant,
     handle: DeliveryHandle,
+}
+
+/// How many records were acknowledged, and how long each took.
+struct Acknowledgements {
+    records: u64,
+    latencies: Histogram,
 }
 
 /// Sends all records. Ends early on Ctrl-C, or when a record was refused.
@@ -163,10 +172,11 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, in_flight: mpsc::Sen
     let start = Instant::now();
     for index in 0..args.count {
         if let Some(rate) = args.throughput {
-            let due = start + Duration::from_secs_f64(index as f64 / rate as f64);
-            if due > Instant::now() {
+            // Keep to the rate: each record has its own time on an even schedule.
+            let send_at = start + Duration::from_secs_f64(index as f64 / rate as f64);
+            if send_at > Instant::now() {
                 tokio::select! {
-                    () = tokio::time::sleep_until(due.into()) => {}
+                    () = tokio::time::sleep_until(send_at.into()) => {}
                     _ = &mut interrupt => return Ok(()),
                 }
             }
@@ -184,7 +194,7 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, in_flight: mpsc::Sen
             return Ok(());
         }
 
-        // Without this, a producer that never waits would block the signal and the acknowledgements.
+        // Yield now and then. If `enqueue` never has to wait, Ctrl-C and `acknowledge` would otherwise not be polled.
         if index % RECORDS_PER_YIELD == 0 {
             tokio::select! {
                 biased;
@@ -198,19 +208,18 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, in_flight: mpsc::Sen
 
 /// Waits for acknowledgements in the order of sending. Batches of a partition are acknowledged in order, so the
 /// latencies are accurate as long as all partitions are equally fast.
-/// Returns the number of records and their latencies.
-async fn acknowledge(mut in_flight: mpsc::Receiver<InFlight>, progress: &Progress) -> krafka::Result<(u64, Histogram)> {
-    let mut histogram = Histogram::new();
+async fn acknowledge(mut in_flight: mpsc::Receiver<InFlight>, progress: &Progress) -> krafka::Result<Acknowledgements> {
+    let mut latencies = Histogram::new();
     let mut records = 0;
     while let Some(InFlight { sent_at, handle }) = in_flight.recv().await {
         let _metadata = handle.await?;
-        histogram.record(sent_at.elapsed());
+        latencies.record(sent_at.elapsed());
         records += 1;
         if records % PROGRESS_STEP == 0 {
             progress.advance(PROGRESS_STEP);
         }
     }
-    Ok((records, histogram))
+    Ok(Acknowledgements { records, latencies })
 }
 
 async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: Output) -> CliResult<BenchResult> {
@@ -221,25 +230,13 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
 
     let start_offsets = offsets(&admin, &partitions, OffsetSpec::Earliest).await?;
     let end_offsets = offsets(&admin, &partitions, OffsetSpec::Latest).await?;
-    let offset_count: i64 =
-        end_offsets.iter().map(|(partition, end)| end - start_offsets.get(partition).copied().unwrap_or(0)).sum();
-    let available_records = u64::try_from(offset_count).unwrap_or(0);
+    let available_records = count_offsets(&start_offsets, &end_offsets);
     let wanted_records = args.count.unwrap_or(available_records).min(available_records);
     if wanted_records == 0 {
         return Err(CliError::Text(format!("The topic {} has no records to read.", args.topic)));
     }
 
-    let read_error = |error| CliError::from(admin.krafka_error(&format!("reading {}", args.topic), &error));
-    let builder = admin.kafka().await?.consumer_without_group().enable_auto_commit(false).metrics_push(false);
-    // High limits, so that they do not hold the throughput back.
-    let builder = builder.max_poll_records(10_000).max_buffered_records(100_000);
-    let consumer = builder.build().await.map_err(read_error)?;
-
-    let indexes = partitions.iter().map(|partition| partition.partition).collect();
-    consumer.assign(&args.topic, indexes).await.map_err(read_error)?;
-    for (TopicPartition { topic, partition }, offset) in &start_offsets {
-        consumer.seek(topic, *partition, *offset).await.map_err(read_error)?;
-    }
+    let consumer = start_consumer(&admin, &args.topic, &partitions, &start_offsets).await?;
 
     let progress = Progress::records(wanted_records, output.is_json());
     let start = Instant::now();
@@ -253,7 +250,7 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     // at the end offsets.
     while records < wanted_records && last_batch_at.elapsed() < STALLED && !at_end(&consumer, &end_offsets).await {
         let batch = tokio::select! {
-            batch = consumer.poll(POLL_TIMEOUT) => batch.map_err(read_error)?,
+            batch = consumer.poll(POLL_TIMEOUT) => batch.map_err(|error| read_error(&admin, &args.topic, &error))?,
             _ = &mut interrupt => break,
         };
         if batch.is_empty() {
@@ -269,8 +266,43 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
 
     let elapsed = last_batch_at - start;
     progress.finish();
-    consumer.close().await.map_err(read_error)?;
+    consumer.close().await.map_err(|error| read_error(&admin, &args.topic, &error))?;
     Ok(BenchResult::new(records, bytes, elapsed, None))
+}
+
+/// The number of offsets between start and end, summed over all partitions.
+fn count_offsets(start_offsets: &BTreeMap<TopicPartition, i64>, end_offsets: &BTreeMap<TopicPartition, i64>) -> u64 {
+    let mut count: i64 = 0;
+    for (partition, end_offset) in end_offsets {
+        let start_offset = start_offsets.get(partition).copied().unwrap_or(0);
+        count += end_offset - start_offset;
+    }
+    u64::try_from(count).unwrap_or(0)
+}
+
+/// Creates a consumer without a group that reads the partitions from `start_offsets`.
+async fn start_consumer(
+    admin: &Admin,
+    topic: &str,
+    partitions: &[TopicPartition],
+    start_offsets: &BTreeMap<TopicPartition, i64>,
+) -> CliResult<Consumer> {
+    let to_cli_error = |error| read_error(admin, topic, &error);
+    let builder = admin.kafka().await?.consumer_without_group().enable_auto_commit(false).metrics_push(false);
+    // High limits, so that they do not hold the throughput back.
+    let builder = builder.max_poll_records(10_000).max_buffered_records(100_000);
+    let consumer = builder.build().await.map_err(to_cli_error)?;
+
+    let indexes = partitions.iter().map(|partition| partition.partition).collect();
+    consumer.assign(topic, indexes).await.map_err(to_cli_error)?;
+    for (TopicPartition { topic, partition }, offset) in start_offsets {
+        consumer.seek(topic, *partition, *offset).await.map_err(to_cli_error)?;
+    }
+    Ok(consumer)
+}
+
+fn read_error(admin: &Admin, topic: &str, error: &krafka::KrafkaError) -> CliError {
+    admin.krafka_error(&format!("reading {topic}"), error).into()
 }
 
 fn key_and_value_bytes(record: &ConsumerRecord) -> u64 {

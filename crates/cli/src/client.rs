@@ -17,7 +17,7 @@ use super::{CliResult, Output};
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Rows that `--watch` shows. More would push the first ones out of a terminal.
 const WATCHED_ROWS: usize = 20;
-/// A group counts as *unsettled* if it has had this many causes of rebalances within [`UNSETTLED_SECONDS`].
+/// A group counts as *unsettled* if brokers have recorded this many rebalances of it within [`UNSETTLED_SECONDS`].
 const UNSETTLED_REBALANCES: usize = 3;
 const UNSETTLED_SECONDS: u64 = 900;
 /// Moves a terminal's cursor to the top, and clears the screen.
@@ -92,9 +92,12 @@ impl ClientFilter {
             return false;
         }
 
-        self.principal.as_deref().is_none_or(|principal| name.principal == principal || user == Some(principal))
-            && self.client_id.as_deref().is_none_or(|text| name.client_id.to_lowercase().contains(&text.to_lowercase()))
-            && self.address.is_none_or(|address| name.address.parse() == Ok(address))
+        let principal_matches =
+            self.principal.as_deref().is_none_or(|principal| name.principal == principal || user == Some(principal));
+        let client_id_matches =
+            self.client_id.as_deref().is_none_or(|text| name.client_id.to_lowercase().contains(&text.to_lowercase()));
+        let address_matches = self.address.is_none_or(|address| name.address.parse() == Ok(address));
+        principal_matches && client_id_matches && address_matches
     }
 }
 
@@ -119,7 +122,8 @@ pub(super) async fn run(command: ClientCommand, admin: &Admin, output: Output) -
 pub(super) async fn note_rebalances(admin: &Admin, group: &str) {
     // An error is ignored, because Apache Kafka and earlier releases keep no causes.
     let response = admin.clients(&ClientsRequest::Rebalances { group: group.to_owned() }).await.unwrap_or_default();
-    // The newest cause comes first.
+
+    // The list begins with the newest rebalance. So if the n-th one is recent, at least n are.
     let is_unsettled =
         response.rebalances.get(UNSETTLED_REBALANCES - 1).is_some_and(|cause| cause.seconds_ago < UNSETTLED_SECONDS);
     if is_unsettled {
@@ -132,8 +136,9 @@ pub(super) async fn note_rebalances(admin: &Admin, group: &str) {
     }
 }
 
-/// What the counts of the clients cover.
+/// The time that the clients' counts of requests, bytes and errors cover.
 enum Counts {
+    /// The running totals, as the brokers report them.
     Totals,
     /// The counts of an interval of this length. They are printed as rates.
     Interval(Duration),
@@ -151,27 +156,30 @@ async fn list(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
 
 /// Prints rates again and again. Brokers report totals, so the rates come from the difference between two responses.
 async fn watch(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
-    let mut earlier = admin.clients(&ClientsRequest::List).await?;
+    let mut previous_response = admin.clients(&ClientsRequest::List).await?;
     loop {
-        let started = Instant::now();
+        let interval_start = Instant::now();
         tokio::time::sleep(WATCH_INTERVAL).await;
-        let current = admin.clients(&ClientsRequest::List).await?;
-        let mut clients = current.clients.clone();
-        subtract_counts(&mut clients, &earlier.clients);
+        let response = admin.clients(&ClientsRequest::List).await?;
+        let mut clients = response.clients.clone();
+        subtract_counts(&mut clients, &previous_response.clients);
 
-        // Skip this round if a broker has left or come back: its totals would look like the traffic of one interval.
-        if current.missing_brokers.len() == earlier.missing_brokers.len() {
-            print(clients, args, Counts::Interval(started.elapsed()), output)?;
+        // Print only if equally many brokers answered both times. The totals of a broker that has come back would look
+        // like the traffic of one interval.
+        if response.missing_brokers.len() == previous_response.missing_brokers.len() {
+            print(clients, args, Counts::Interval(interval_start.elapsed()), output)?;
         }
+
         // Name the missing brokers, but keep watching.
-        super::report(require_all_brokers(&current.missing_brokers));
-        earlier = current;
+        super::report(require_all_brokers(&response.missing_brokers));
+        previous_response = response;
     }
 }
 
 /// Turns the totals of `clients` into their counts since `earlier`, which is sorted by name.
 fn subtract_counts(clients: &mut [ClientStatus], earlier: &[ClientStatus]) {
     for client in clients {
+        // A new client has no earlier totals to subtract.
         let Ok(index) = earlier.binary_search_by(|other| other.name.cmp(&client.name)) else { continue };
         for (name, count) in &mut client.counts {
             *count = count.saturating_sub(earlier[index].count(name));
@@ -192,9 +200,7 @@ fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, counts: Counts, output
 
     let mut title = String::new();
     if let Counts::Interval(interval) = counts {
-        for count in clients.iter_mut().flat_map(|client| client.counts.values_mut()) {
-            *count = (*count as f64 / interval.as_secs_f64()).ceil() as u64;
-        }
+        convert_to_rates(&mut clients, interval);
         title = format!("Rates per second, {} clients\n", clients.len());
         if stdout().is_terminal() && !output.is_json() {
             title.insert_str(0, CLEAR_SCREEN);
@@ -207,6 +213,14 @@ fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, counts: Counts, output
     output.print(&clients, || title + &table.text(layout))
 }
 
+/// Turns the counts of an interval into rates per second, rounded up.
+fn convert_to_rates(clients: &mut [ClientStatus], interval: Duration) {
+    for count in clients.iter_mut().flat_map(|client| client.counts.values_mut()) {
+        *count = (*count as f64 / interval.as_secs_f64()).ceil() as u64;
+    }
+}
+
+/// A table for scripts: all columns, always in the same order.
 fn plain_table(clients: &[ClientStatus]) -> Table {
     let columns = ClientStatus::columns();
     let headings = Vec::from_iter(columns.iter().map(|column| column.to_uppercase()));
@@ -237,6 +251,7 @@ fn append_missing<'a>(columns: &mut Vec<&'a str>, more: &[&'a str]) {
     }
 }
 
+/// A table with the most useful columns first. A narrow terminal may leave out all but the [`leading_columns`].
 fn terminal_table(clients: &[ClientStatus], args: &ListArgs) -> Table {
     let mut columns = leading_columns(args);
     let leading_count = columns.len();

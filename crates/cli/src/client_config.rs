@@ -84,6 +84,7 @@ pub(super) async fn run(args: ClientConfigArgs, connection: &ConnectionArgs, out
         Format::Java => ClientFormat::Java,
         Format::Librdkafka => ClientFormat::Librdkafka,
     };
+    // JSON output does not use the text form, so an error in building that form must not fail it.
     let text = if output.is_json() { String::new() } else { config.text(format)? };
     output.print(&ConfigView { properties: config.properties(format).into_iter().collect() }, || text)?;
 
@@ -106,8 +107,9 @@ fn warn_of_own_tls_settings(settings: &Settings) {
     }
 }
 
-/// Resolves the connection. It falls back to the CA and the addresses alone, because developers may read `public/`
-/// under the cluster's URL, but not the administrator's password.
+/// Resolves the connection settings. If that fails, it tries a profile without a login, from only the CA and the
+/// addresses in `public/` under the cluster's URL: developers may read those, but not the administrator's password.
+/// If they cannot be read either, the first error is returned.
 async fn profile_of(settings: Settings) -> CliResult<Profile> {
     let profile_error = match Profile::from_settings(settings.clone()).await {
         Ok(profile) => return Ok(profile),
@@ -129,16 +131,7 @@ async fn profile_of(settings: Settings) -> CliResult<Profile> {
 /// authentication, its mechanism is returned unchecked, with a warning.
 async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secret) -> CliResult<SaslMechanism> {
     let mut first_refusal = None;
-    for mechanism in SaslMechanism::BY_STRENGTH {
-        let should_try = match args.mechanism {
-            Some(chosen) => chosen == mechanism,
-            // PLAIN shows the password to the network unless there is TLS.
-            None => mechanism != SaslMechanism::Plain || profile.has_tls(),
-        };
-        if !should_try {
-            continue;
-        }
-
+    for mechanism in mechanisms_to_try(profile, args) {
         let login = SaslSettings {
             mechanism: Some(LoginMechanism::Password(mechanism)),
             username: Some(args.user.clone()),
@@ -148,7 +141,9 @@ async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secre
         match Admin::connect(profile.with_user(&login)?).await {
             Ok(_) => return Ok(mechanism),
             Err(error @ Error::Authentication { .. }) => {
-                first_refusal.get_or_insert(error);
+                if first_refusal.is_none() {
+                    first_refusal = Some(error);
+                }
             }
             Err(error) if first_refusal.is_none() => {
                 eprintln!("lockgate: warning: the password is not checked. {error}");
@@ -161,37 +156,57 @@ async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secre
     Err(first_refusal.expect("one mechanism was tried").into())
 }
 
+/// The mechanism of `--mechanism`, or else all that are safe on this connection, the strongest one first.
+fn mechanisms_to_try(profile: &Profile, args: &ClientConfigArgs) -> Vec<SaslMechanism> {
+    let mut mechanisms = SaslMechanism::BY_STRENGTH.to_vec();
+    if let Some(chosen_mechanism) = args.mechanism {
+        mechanisms.retain(|mechanism| *mechanism == chosen_mechanism);
+    } else if !profile.has_tls() {
+        // Without TLS, PLAIN would show the password to the network.
+        mechanisms.retain(|mechanism| *mechanism != SaslMechanism::Plain);
+    }
+    mechanisms
+}
+
 /// Chooses a mechanism by the user's stored credentials. It never fails: the config is still useful where the brokers
 /// cannot be reached, or do not describe the user.
 async fn look_up_mechanism(profile: &Profile, args: &ClientConfigArgs) -> SaslMechanism {
+    let stored_mechanisms = stored_mechanisms(profile, &args.user).await;
+    let strongest_of_user =
+        SaslMechanism::BY_STRENGTH.into_iter().find(|mechanism| stored_mechanisms.contains(&mechanism.name()));
+    let strongest_of_all = SaslMechanism::BY_STRENGTH[0];
+    args.mechanism.or(strongest_of_user).unwrap_or(strongest_of_all)
+}
+
+/// The names of the mechanisms for which the user is known to have credentials. The brokers are asked only if the
+/// profile has a user name to log in with. Warns if the user does not exist.
+async fn stored_mechanisms(profile: &Profile, user: &str) -> Vec<&'static str> {
     let admin = Admin::new(profile.clone());
-    let user = args.user.as_str();
-    let description = match profile.username() {
-        Some(_) => admin.describe_users(Some(&[user])).await.ok().and_then(|mut users| users.remove(user)),
-        None => None,
-    };
-    let stored_mechanisms = match description {
-        Some(Ok(credentials)) => credentials.iter().map(|credential| credential.mechanism.name()).collect(),
-        Some(Err(error)) if error.is_not_found() => {
-            eprintln!("lockgate: warning: the user {user:?} does not exist; `lockgate user create` creates it");
+    if profile.username().is_none() {
+        return Vec::new();
+    }
+    let Ok(mut descriptions) = admin.describe_users(Some(&[user])).await else { return Vec::new() };
+    let Some(description) = descriptions.remove(user) else { return Vec::new() };
+
+    match description {
+        Ok(credentials) => credentials.iter().map(|credential| credential.mechanism.name()).collect(),
+        Err(error) => {
+            if error.is_not_found() {
+                eprintln!("lockgate: warning: the user {user:?} does not exist; `lockgate user create` creates it");
+            }
             Vec::new()
         }
-        Some(Err(_)) | None => Vec::new(),
-    };
-
-    let strongest =
-        SaslMechanism::BY_STRENGTH.into_iter().find(|mechanism| stored_mechanisms.contains(&mechanism.name()));
-    args.mechanism.or(strongest).unwrap_or(SaslMechanism::BY_STRENGTH[0])
+    }
 }
 
 /// Writes the CA certificate, and returns the file's absolute path. It never replaces other content.
 fn write_ca(file: &Path, pem: &str) -> CliResult<String> {
-    let failed = |error| CliError::File(format!("The CA file {} cannot be written", file.display()), error);
-    let path = std::path::absolute(file).map_err(failed)?;
+    let write_error = |error| CliError::File(format!("The CA file {} cannot be written", file.display()), error);
+    let path = std::path::absolute(file).map_err(write_error)?;
 
     match std::fs::File::create_new(&path) {
         Ok(mut new_file) => {
-            new_file.write_all(pem.as_bytes()).map_err(failed)?;
+            new_file.write_all(pem.as_bytes()).map_err(write_error)?;
             eprintln!("Note: wrote the CA certificate to {}.", path.display());
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
@@ -203,7 +218,7 @@ fn write_ca(file: &Path, pem: &str) -> CliResult<String> {
                 )));
             }
         }
-        Err(error) => return Err(failed(error)),
+        Err(error) => return Err(write_error(error)),
     }
 
     match path.to_str() {

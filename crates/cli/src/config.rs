@@ -61,11 +61,13 @@ pub struct ResourceArgs {
 
 impl ResourceArgs {
     fn resource(&self) -> ConfigResource {
-        match (&self.topic, &self.group) {
-            (Some(topic), _) => ConfigResource::Topic(topic.clone()),
-            (None, Some(group)) => ConfigResource::Group(group.clone()),
-            // With `--all-brokers`, there is no broker id.
-            (None, None) => ConfigResource::Broker(self.broker),
+        if let Some(topic) = &self.topic {
+            ConfigResource::Topic(topic.clone())
+        } else if let Some(group) = &self.group {
+            ConfigResource::Group(group.clone())
+        } else {
+            // With `--all-brokers` the id is `None`, which stands for all brokers.
+            ConfigResource::Broker(self.broker)
         }
     }
 }
@@ -110,7 +112,7 @@ pub(super) fn key_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Like [`key_value`], but a list of policies may have the brackets that `kafka-configs.sh` needs.
+/// Like [`key_value`], but also accepts `cleanup.policy=[compact,delete]`, the form that `kafka-configs.sh` needs.
 fn config_entry(text: &str) -> Result<(String, String), String> {
     let (key, value) = key_value(text)?;
     if key.ends_with("cleanup.policy")
@@ -143,11 +145,11 @@ pub(super) async fn run(command: ConfigCommand, connection: &ConnectionArgs, out
     }
 }
 
-async fn describe(admin: &Admin, resource: ConfigResource, all: bool, output: Output) -> CliResult {
+async fn describe(admin: &Admin, resource: ConfigResource, with_defaults: bool, output: Output) -> CliResult {
     let results = admin.describe_configs(&[resource]).await?;
     let entries_by_resource = ItemErrors::all(results.into_iter().collect())?;
     let entries = entries_by_resource.into_values().flatten();
-    let views: Vec<_> = entries.filter(|entry| all || !entry.is_default()).map(ConfigView::from).collect();
+    let views: Vec<_> = entries.filter(|entry| with_defaults || !entry.is_default()).map(ConfigView::from).collect();
     output.print(&views, || table(&views))
 }
 

@@ -9,8 +9,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use clap::Args;
-use lockgate_client::Error;
 use lockgate_client::transfer::{TopicRestore, TopicRestoreReport};
+use lockgate_client::{Admin, Error};
 use lockgate_common::extensions::{
     CopyOptions, CopyReport, DamageProgress, DamageReport, DamageRequest, DamageTask, DamagedObject, DamagedShard,
     NoticedDamage, RestoreOptions, RestorePointStatus, RestoreReport,
@@ -28,16 +28,22 @@ pub type CliFuture<'a, T> = Pin<Box<dyn Future<Output = CliResult<T>> + 'a>>;
 /// Operations directly on the bucket at a cluster's URL. They need the broker's storage code, which this crate does not
 /// depend on, so the caller of this crate implements them.
 pub trait BucketAccess {
-    /// A value that tells a cluster's bucket from its copies.
+    /// A value that distinguishes a cluster's bucket from its copies.
     fn fingerprint<'a>(&self, url: &'a str) -> CliFuture<'a, String>;
     /// Runs a check or repair without a broker.
     fn run<'a>(&self, url: &'a str, task: DamageTask) -> CliFuture<'a, DamageReport>;
+    /// Lists the restore points of the cluster or backup at `url`.
     fn list_points<'a>(&self, url: &'a str) -> CliFuture<'a, Vec<RestorePointStatus>>;
+    /// Deletes the restore point `id` in the backup at `url`.
     fn delete_copy<'a>(&self, url: &'a str, id: &'a str) -> CliFuture<'a, ()>;
+    /// Checks that restore points have all their objects. With `checksums`, it also verifies the objects' content.
     fn verify_points<'a>(&self, transfer: &'a Transfer, checksums: bool) -> CliFuture<'a, Vec<RestorePointStatus>>;
+    /// Copies a restore point to the backup at the URL `to`.
     fn copy_point<'a>(&self, transfer: &'a Transfer, to: &'a str, options: CopyOptions) -> CliFuture<'a, CopyReport>;
+    /// Builds a new cluster at the URL `to` from a restore point.
     fn restore<'a>(&self, transfer: &'a Transfer, to: &'a str, options: RestoreOptions)
     -> CliFuture<'a, RestoreReport>;
+    /// Writes the records that one topic has in a restore point into a new topic of a running cluster.
     fn restore_topic<'a>(&self, restore: &'a TopicRestore) -> CliFuture<'a, TopicRestoreReport>;
     /// Says what to do about each of these damaged points. `cluster` is the URL that a backup may be mended from.
     fn advise<'a>(
@@ -120,7 +126,7 @@ pub(super) async fn repair(
     if failures.is_empty() { print_result } else { Err(CliError::Items(failures)) }
 }
 
-/// Has a broker run the check or repair. Uses the bucket directly if no broker answers for it.
+/// Asks a broker to run the check or repair. Uses the bucket directly with `--direct`, or if no broker can run it.
 async fn run(
     args: &CheckArgs,
     task: DamageTask,
@@ -144,27 +150,48 @@ async fn run(
         Err(error) => return Err(error),
     };
 
+    // With the fingerprint, the broker can check that the URL names its own bucket and not a copy.
+    let fingerprint = match &url {
+        Some(url) => Some(bucket.fingerprint(url).await?),
+        None => None,
+    };
+    match run_on_broker(&admin, task, fingerprint).await? {
+        BrokerOutcome::Done(report) => Ok(report),
+        BrokerOutcome::CannotRun { reason } => run_without_broker(&reason, url.as_deref(), task, bucket).await,
+    }
+}
+
+enum BrokerOutcome {
+    Done(DamageReport),
+    /// The broker uses another bucket, or does not support the request.
+    CannotRun {
+        reason: String,
+    },
+}
+
+/// Starts the task on a broker, and asks for its result until it is done.
+async fn run_on_broker(
+    admin: &Admin,
+    task: DamageTask,
+    bucket_fingerprint: Option<String>,
+) -> CliResult<BrokerOutcome> {
     // Each `RandomState` has a random seed, so its hash of any value is a random number.
-    let random_id = RandomState::new().hash_one(0);
-    let mut request = DamageRequest { id: random_id, start: Some(task), bucket: None };
-    if let Some(url) = &url {
-        request.bucket = Some(bucket.fingerprint(url).await?);
+    let task_id = RandomState::new().hash_one(0);
+    let start_request = DamageRequest { id: task_id, start: Some(task), bucket: bucket_fingerprint };
+    let poll_request = DamageRequest { id: task_id, start: None, bucket: None };
+
+    let mut response = admin.check_or_repair(&start_request).await;
+    if let Err(error @ Error::Unsupported { .. }) = &response {
+        return Ok(BrokerOutcome::CannotRun { reason: error.to_string() });
     }
 
-    // The first request starts the task, and the later ones ask for its result.
     loop {
-        match admin.check_or_repair(&request).await {
-            Ok(DamageProgress::Done(report)) => return Ok(report),
-            Ok(DamageProgress::Running) => {
-                request.start = None;
-                request.bucket = None;
-            }
+        match response {
+            Ok(DamageProgress::Running) => response = admin.check_or_repair(&poll_request).await,
+            Ok(DamageProgress::Done(report)) => return Ok(BrokerOutcome::Done(report)),
             Ok(DamageProgress::OtherBucket) => {
                 let reason = "The brokers use another bucket, so this is a copy.";
-                return run_without_broker(reason, url.as_deref(), task, bucket).await;
-            }
-            Err(error @ Error::Unsupported { .. }) if request.start.is_some() => {
-                return run_without_broker(&error.to_string(), url.as_deref(), task, bucket).await;
+                return Ok(BrokerOutcome::CannotRun { reason: reason.to_owned() });
             }
             Err(error) if error.is_denied() => {
                 return Err(CliError::Text(format!(
@@ -194,27 +221,7 @@ async fn run_without_broker(
 pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
     let mut text = String::new();
     for shard in &report.damaged {
-        let _ = match &shard.set_aside {
-            Some(folder) => writeln!(
-                text,
-                "Shard {} was repaired. {folder}/ has this report and the damaged objects.\n",
-                shard.shard
-            ),
-            None => writeln!(text, "Shard {} is damaged.\n", shard.shard),
-        };
-
-        let objects = objects(&shard.objects);
-        let records = if !shard.records.is_empty() {
-            records(shard).to_string()
-        } else if shard.consequences.is_empty() {
-            "No records are lost.\n".to_owned()
-        } else {
-            "No lost records can be named.\n".to_owned()
-        };
-        let _ = writeln!(text, "{objects}\n{records}");
-        for sentence in &shard.consequences {
-            let _ = writeln!(text, "{sentence}\n");
-        }
+        write_shard(&mut text, shard);
     }
 
     if report.damaged.is_empty() {
@@ -228,6 +235,30 @@ pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
         text += "The content of data objects was not verified; --checksums does that.\n";
     }
     text
+}
+
+/// Appends a damaged shard's part of the report: its objects, its lost records, and further consequences.
+fn write_shard(text: &mut String, shard: &DamagedShard) {
+    // Only a repair sets objects aside.
+    let _ = match &shard.set_aside {
+        Some(folder) => {
+            writeln!(text, "Shard {} was repaired. {folder}/ has this report and the damaged objects.\n", shard.shard)
+        }
+        None => writeln!(text, "Shard {} is damaged.\n", shard.shard),
+    };
+
+    let objects = objects(&shard.objects);
+    let records = if !shard.records.is_empty() {
+        records(shard).to_string()
+    } else if shard.consequences.is_empty() {
+        "No records are lost.\n".to_owned()
+    } else {
+        "No lost records can be named.\n".to_owned()
+    };
+    let _ = writeln!(text, "{objects}\n{records}");
+    for sentence in &shard.consequences {
+        let _ = writeln!(text, "{sentence}\n");
+    }
 }
 
 /// Names the damaged ones among these restore points, with their objects.
@@ -253,9 +284,10 @@ fn records(shard: &DamagedShard) -> Table {
     let equal_runs = shard.records.chunk_by(|a, b| {
         a.topic == b.topic && a.first_offset == b.first_offset && a.last_offset == b.last_offset && a.state == b.state
     });
-    for line in equal_runs.flat_map(|run| run.chunks(PARTITIONS_PER_LINE)) {
-        let first = &line[0];
-        let partitions = Vec::from_iter(line.iter().map(|records| records.partition));
+    for line_entries in equal_runs.flat_map(|run| run.chunks(PARTITIONS_PER_LINE)) {
+        // The entries differ only in their partition, so the first one supplies the other columns.
+        let first = &line_entries[0];
+        let partitions = Vec::from_iter(line_entries.iter().map(|entry| entry.partition));
         let offsets = match first.last_offset {
             Some(last) => format!("{}-{last}", first.first_offset),
             None => format!("from {}", first.first_offset),
@@ -265,7 +297,7 @@ fn records(shard: &DamagedShard) -> Table {
     table
 }
 
-/// The table of noticed damage that `lockgate cluster status` prints.
+/// The damage that running brokers have come across, as `lockgate cluster status` prints it.
 pub(super) fn status_text(noticed: &[NoticedDamage]) -> String {
     let mut table = Table::new(&["SHARD", "DAMAGE", "COUNT", "DETAIL"]);
     for damage in noticed {

@@ -52,9 +52,9 @@ pub(super) async fn list(admin: &Admin, output: Output) -> CliResult {
 }
 
 pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) -> CliResult {
-    let RestoreArgs { deleted: selection, name, dry_run, yes } = args;
+    let RestoreArgs { deleted: selection, name: requested_name, dry_run, yes } = args;
     let deleted_topic = selection.choose(admin.list_deleted_topics().await?)?;
-    let name = name.as_ref().map_or(deleted_topic.name.as_str(), TopicName::as_str);
+    let name = requested_name.as_ref().map_or(deleted_topic.name.as_str(), TopicName::as_str);
     if admin.list_topics().await?.iter().any(|topic| topic.name == name) {
         let sentence = format!("Topic {name} exists. Choose another name with --as, or delete that topic first.");
         return Err(CliError::Text(printable(&sentence)));
@@ -64,6 +64,7 @@ pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) ->
     let mut acls = admin.list_acls(&filter).await?;
     acls.retain(|acl| applies_to(acl, name));
 
+    // These two forms of the names are only for messages.
     let old_name = printable(&deleted_topic.name);
     let new_name = printable(name);
     if !output.is_json() {

@@ -17,6 +17,7 @@ use crate::acl::{describe, principal};
 use crate::config::warn;
 use crate::failure::{CliError, CliResult, ItemErrors};
 
+/// An ACL in the list, with its fields not yet parsed.
 #[derive(Deserialize)]
 pub(super) struct Entry {
     principal: String,
@@ -92,6 +93,7 @@ fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
     Ok(wanted)
 }
 
+/// Works out the changes, checks them all, and then makes them unless this is a dry run.
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
     let mut wanted_states = wanted_states(list)?;
     let existing_acls = BTreeSet::from_iter(admin.list_acls(&AclFilter::default()).await?);
@@ -104,10 +106,12 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
     warn(wanted_states.keys().flat_map(LiteralStar::in_acl).map(|star| star.to_string()).collect());
     let to_create: Vec<Acl> = wanted_states.into_keys().filter(|acl| !existing_acls.contains(acl)).collect();
 
+    // Only Lockgate is known to refuse these ACLs, so other brokers get to decide for themselves.
     let refusals: Vec<_> = to_create.iter().filter_map(refusal).collect();
     if !refusals.is_empty() && admin.is_lockgate().await? {
         return Err(CliError::Items(refusals));
     }
+
     let changed_acls = to_create.iter().chain(to_delete.iter().copied()).collect();
     check_rights(admin, changed_acls).await?;
 
@@ -140,28 +144,45 @@ fn acls_to_delete<'a>(
 ) -> Vec<&'a Acl> {
     let mut to_delete = Vec::new();
     for acl in existing_acls {
-        let has_prefix = args.remove_unlisted.as_ref().is_some_and(|prefix| acl.resource_name.starts_with(prefix));
-        let is_covered_by_removal = has_prefix && acl.resource_type != AclResourceType::Cluster;
         match wanted_states.get(acl) {
             Some(State::Present) => {}
             Some(State::Absent) => to_delete.push(acl),
-            None if !is_covered_by_removal => {
-                // A user who lists the operation All as absent may expect that to delete this ACL too.
-                let with_operation_all = Acl { operation: AclOperation::All, ..acl.clone() };
-                if wanted_states.get(&with_operation_all) == Some(&State::Absent) {
-                    warn(vec![format!("All is an operation of its own, so this stays: {}.", name(acl))]);
+            None if is_covered_by_remove_unlisted(acl, args) => match reason_to_spare(acl, caller_principals) {
+                Some(reason) => {
+                    report.spared.insert(name(acl), reason);
                 }
-            }
-            None if acl.permission == AclPermission::Deny => {
-                report.spared.insert(name(acl), "Deny");
-            }
-            None if caller_principals.contains(&acl.principal) => {
-                report.spared.insert(name(acl), "own right");
-            }
-            None => to_delete.push(acl),
+                None => to_delete.push(acl),
+            },
+            None => warn_if_operation_all_is_absent(acl, wanted_states),
         }
     }
     to_delete
+}
+
+/// Whether the ACL's resource has the prefix of `--remove-unlisted`. ACLs on the cluster itself are never covered.
+fn is_covered_by_remove_unlisted(acl: &Acl, args: &ApplyArgs) -> bool {
+    let Some(prefix) = &args.remove_unlisted else { return false };
+    acl.resource_name.starts_with(prefix) && acl.resource_type != AclResourceType::Cluster
+}
+
+/// The report's reason for keeping an unlisted ACL, or `None` if the ACL may be deleted.
+fn reason_to_spare(acl: &Acl, caller_principals: &[String]) -> Option<&'static str> {
+    if acl.permission == AclPermission::Deny {
+        Some("Deny")
+    } else if caller_principals.contains(&acl.principal) {
+        Some("own right")
+    } else {
+        None
+    }
+}
+
+/// A user who lists the operation All as absent may expect that to delete the ACLs for single operations too. Warns that
+/// `acl` stays, if it is one of those.
+fn warn_if_operation_all_is_absent(acl: &Acl, wanted_states: &BTreeMap<Acl, State>) {
+    let with_operation_all = Acl { operation: AclOperation::All, ..acl.clone() };
+    if wanted_states.get(&with_operation_all) == Some(&State::Absent) {
+        warn(vec![format!("All is an operation of its own, so this stays: {}.", name(acl))]);
+    }
 }
 
 /// Fails if the caller may not change all of these ACLs. Without Alter on the cluster, the caller can change only Allow
@@ -171,16 +192,7 @@ async fn check_rights(admin: &Admin, changed_acls: Vec<&Acl>) -> CliResult {
         return Ok(());
     }
 
-    let own_namespaces = if admin.is_lockgate().await? { admin.identity().await?.namespaces } else { Vec::new() };
-    let mut own_prefixes = Vec::new();
-    for prefix in own_namespaces {
-        let request = NamespaceRequest::List { prefix: Some(prefix), with_violations: false };
-        for status in admin.namespaces(&request).await? {
-            own_prefixes.extend(status.dead_letter_prefix);
-            own_prefixes.push(status.namespace.prefix);
-        }
-    }
-
+    let own_prefixes = own_prefixes(admin).await?;
     let mut refusals = Vec::new();
     for acl in changed_acls {
         let is_in_own_namespace = own_prefixes.iter().any(|prefix| acl.resource_name.starts_with(prefix));
@@ -189,6 +201,24 @@ async fn check_rights(admin: &Admin, changed_acls: Vec<&Acl>) -> CliResult {
         }
     }
     if refusals.is_empty() { Ok(()) } else { Err(CliError::Items(refusals)) }
+}
+
+/// The name prefixes of the caller's namespaces and of their dead-letter topics. Only Lockgate has namespaces.
+async fn own_prefixes(admin: &Admin) -> CliResult<Vec<String>> {
+    if !admin.is_lockgate().await? {
+        return Ok(Vec::new());
+    }
+
+    let own_namespaces = admin.identity().await?.namespaces;
+    let mut own_prefixes = Vec::new();
+    for prefix in own_namespaces {
+        let request = NamespaceRequest::List { prefix: Some(prefix), with_violations: false };
+        for status in admin.namespaces(&request).await? {
+            own_prefixes.extend(status.dead_letter_prefix);
+            own_prefixes.push(status.namespace.prefix);
+        }
+    }
+    Ok(own_prefixes)
 }
 
 /// The text that identifies an ACL in the report and in messages.

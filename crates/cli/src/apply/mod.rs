@@ -58,16 +58,20 @@ enum ObjectState {
 
 #[derive(PartialEq, Serialize)]
 struct TopicState {
-    /// All configs of a new topic, or those that change in an existing one.
+    /// All configs of a new topic, or those that change in an existing one; `None` if none changes. A value of `None`
+    /// means that the config is not set on the topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     config: Option<BTreeMap<String, Option<String>>>,
+    /// `None` for a new topic whose entry has no number of partitions.
     partitions: Option<i32>,
 }
 
 /// The objects that change, by name.
 #[derive(Default, Serialize)]
 struct Report {
+    /// The old state of the objects that are altered or deleted.
     before: BTreeMap<String, ObjectState>,
+    /// The new state of the objects that are altered or created.
     after: BTreeMap<String, ObjectState>,
     /// The unlisted objects that stay, each with the reason.
     spared: BTreeMap<String, &'static str>,
@@ -80,10 +84,11 @@ pub(super) async fn run(args: ApplyArgs, connection: &ConnectionArgs, output: Ou
     };
 
     // Without `--json`, the report is one line of JSON with sorted keys.
-    let sorted = serde_json::to_value(&report).map_err(std::io::Error::from)?;
-    output.print_line(&report, &sorted.to_string())
+    let report_with_sorted_keys = serde_json::to_value(&report).map_err(std::io::Error::from)?;
+    output.print_line(&report, &report_with_sorted_keys.to_string())
 }
 
+/// Reads the list from standard input. Refuses a list with which `--remove-unlisted` would empty the whole prefix.
 fn read_list<T: ListEntry>(args: &ApplyArgs) -> CliResult<Vec<T>> {
     let list: Vec<T> = serde_json::from_reader(std::io::stdin().lock())
         .map_err(|error| CliError::Usage(format!("the list is invalid: {error}")))?;

@@ -19,6 +19,7 @@ use crate::failure::{CliError, CliResult, ItemErrors};
 /// Topics per DescribeConfigs request.
 const BATCH_SIZE: usize = 200;
 
+/// A topic in the list.
 #[derive(Deserialize)]
 pub(super) struct Entry {
     name: String,
@@ -30,6 +31,7 @@ pub(super) struct Entry {
     #[serde(default)]
     reset_unlisted: bool,
     state: State,
+    /// Forbids deleting the topic, and resetting a config if that would lose records.
     deletion_protection: bool,
 }
 
@@ -63,6 +65,16 @@ struct Plan {
     report: Report,
 }
 
+/// How the configs of an existing topic differ from its entry.
+#[derive(Default)]
+struct ConfigDiff {
+    changes: Vec<(String, ConfigChange)>,
+    /// The value of each changed config before the change, or `None` if it is not set.
+    old_values: BTreeMap<String, Option<String>>,
+    /// The value of each changed config after the change, or `None` if it is reset.
+    new_values: BTreeMap<String, Option<String>>,
+}
+
 /// What the cluster is to do with a plan.
 #[derive(PartialEq)]
 enum Pass {
@@ -71,15 +83,9 @@ enum Pass {
 }
 
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
-    let mut names = BTreeSet::new();
-    for entry in &list {
-        let is_new = names.insert(entry.name.as_str());
-        if !is_new {
-            return Err(CliError::Usage(format!("topic {} is listed twice", entry.name)));
-        }
-    }
-
+    let names = unique_names(&list)?;
     let existing_topics = describe(admin, &Vec::from_iter(names.iter().copied())).await?;
+
     let mut plan = Plan::default();
     for entry in &list {
         match (entry.state, existing_topics.get(&entry.name)) {
@@ -119,14 +125,27 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
     Ok(plan.report)
 }
 
-async fn warn_about_creation(admin: &Admin, created: &[NewTopic]) {
-    warn(Vec::from_iter(admin.creation_warning(created).await));
+/// The names of the listed topics. Fails if a topic is listed twice.
+fn unique_names(list: &[Entry]) -> CliResult<BTreeSet<&str>> {
+    let mut names = BTreeSet::new();
+    for entry in list {
+        let is_new = names.insert(entry.name.as_str());
+        if !is_new {
+            return Err(CliError::Usage(format!("topic {} is listed twice", entry.name)));
+        }
+    }
+    Ok(names)
+}
 
-    // Only Lockgate has this list, and only for administrators.
+/// Prints the warnings about new topics, including one for each that has the name of a restorable deleted topic.
+async fn warn_about_creation(admin: &Admin, new_topics: &[NewTopic]) {
+    warn(Vec::from_iter(admin.creation_warning(new_topics).await));
+
+    // An error is ignored, because only Lockgate lists deleted topics, and only for administrators.
     let Ok(deleted_topics) = admin.list_deleted_topics().await else { return };
-    for deleted in deleted_topics {
-        let name = deleted.name;
-        if created.iter().any(|new| new.name == name) {
+    for deleted_topic in deleted_topics {
+        let name = deleted_topic.name;
+        if new_topics.iter().any(|topic| topic.name == name) {
             warn(vec![format!(
                 "The new topic is empty. The deleted one can be restored: lockgate topic restore {name}"
             )]);
@@ -173,14 +192,48 @@ fn warn_about_replication_factor(entry: &Entry, topic: &Existing) {
     }
 }
 
+fn diff_configs(entry: &Entry, topic: &Existing) -> ConfigDiff {
+    let mut wanted_configs = entry.config.clone();
+    if entry.reset_unlisted {
+        for config in topic.configs.iter().filter(|config| !config.read_only) {
+            wanted_configs.entry(config.name.clone()).or_insert(None);
+        }
+    }
+
+    let mut diff = ConfigDiff::default();
+    for (key, wanted_value) in wanted_configs {
+        let current_config = topic.configs.iter().find(|config| config.name == key);
+        let is_as_wanted = match &wanted_value {
+            Some(value) => current_config.is_some_and(|config| config.has_value(value)),
+            None => current_config.is_none(),
+        };
+        if is_as_wanted {
+            continue;
+        }
+
+        let change = match &wanted_value {
+            Some(value) => ConfigChange::Set(value.clone()),
+            None => ConfigChange::Delete,
+        };
+        diff.changes.push((key.clone(), change));
+        diff.old_values.insert(key.clone(), current_config.and_then(|config| config.value.clone()));
+        diff.new_values.insert(key, wanted_value);
+    }
+    diff
+}
+
 impl Plan {
     /// Plans the creation of a topic.
     fn create(&mut self, entry: &Entry) {
         let Entry { name, partitions, replication_factor, config, .. } = entry;
+        // A new topic has nothing to reset, so configs without a value are left out.
         let configs = config.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
-        let new =
-            NewTopic { name: name.clone(), partitions: *partitions, replication_factor: *replication_factor, configs };
-        self.created.push(new);
+        self.created.push(NewTopic {
+            name: name.clone(),
+            partitions: *partitions,
+            replication_factor: *replication_factor,
+            configs,
+        });
 
         let mut set_configs = config.clone();
         set_configs.retain(|_, value| value.is_some());
@@ -193,32 +246,17 @@ impl Plan {
         let name = &entry.name;
         warn_about_replication_factor(entry, topic);
 
-        let mut wanted_configs = entry.config.clone();
-        if entry.reset_unlisted {
-            for config in topic.configs.iter().filter(|config| !config.read_only) {
-                wanted_configs.entry(config.name.clone()).or_insert(None);
-            }
+        let ConfigDiff { changes, old_values, new_values } = diff_configs(entry, topic);
+        let wanted_partitions = entry.partitions.unwrap_or(topic.partitions);
+        if changes.is_empty() && wanted_partitions == topic.partitions {
+            return;
         }
 
-        let wanted_partitions = entry.partitions.unwrap_or(topic.partitions);
         let mut before = TopicState { config: None, partitions: Some(topic.partitions) };
         let mut after = TopicState { config: None, partitions: Some(wanted_partitions) };
-        let mut changes = Vec::new();
-        for (key, value) in &wanted_configs {
-            let old = topic.configs.iter().find(|config| config.name == *key);
-            let change = match (old, value) {
-                (None, None) => continue,
-                (Some(old), Some(value)) if old.has_value(value) => continue,
-                (Some(_), None) => ConfigChange::Delete,
-                (_, Some(value)) => ConfigChange::Set(value.clone()),
-            };
-            changes.push((key.clone(), change));
-            before.config.get_or_insert_default().insert(key.clone(), old.and_then(|old| old.value.clone()));
-            after.config.get_or_insert_default().insert(key.clone(), value.clone());
-        }
-
-        if before == after {
-            return;
+        if !changes.is_empty() {
+            before.config = Some(old_values);
+            after.config = Some(new_values);
         }
         self.report.before.insert(name.clone(), ObjectState::Topic(before));
         self.report.after.insert(name.clone(), ObjectState::Topic(after));
@@ -265,7 +303,8 @@ impl Plan {
             ItemErrors::all(admin.create_partitions(&self.grown, validate_only).await?)?;
         }
         if !self.altered.is_empty() {
-            ItemErrors::all(admin.alter_configs(&self.altered, validate_only).await?.into_iter().collect())?;
+            let results = admin.alter_configs(&self.altered, validate_only).await?;
+            ItemErrors::all(results.into_iter().collect())?;
         }
 
         if !self.deleted.is_empty() {

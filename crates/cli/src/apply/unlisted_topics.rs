@@ -8,40 +8,48 @@ use super::Report;
 use super::topics::{Existing, describe};
 use crate::failure::{CliError, CliResult};
 
-/// Returns the topics to delete, and adds the spared ones to the report.
+/// Returns the topics to delete: those that have the prefix, are not listed and are not spared. Adds the spared ones to
+/// the report.
 pub(super) async fn find(
     admin: &Admin,
     prefix: &str,
-    listed: &BTreeSet<&str>,
+    listed_names: &BTreeSet<&str>,
     report: &mut Report,
 ) -> CliResult<Vec<String>> {
     let all_topics = admin.list_topics().await?;
     let names = all_topics.iter().filter(|topic| !topic.internal).map(|topic| topic.name.as_str());
-    let unlisted: Vec<_> = names.clone().filter(|name| name.starts_with(prefix) && !listed.contains(name)).collect();
+    let unlisted_names: Vec<_> =
+        names.clone().filter(|name| name.starts_with(prefix) && !listed_names.contains(name)).collect();
 
     // MirrorMaker creates `SOURCE.checkpoints.internal`, and names its copies `SOURCE.TOPIC`.
     let mirror_maker_prefixes: Vec<_> = names.filter_map(|name| name.strip_suffix("checkpoints.internal")).collect();
-    let mut mirrored = BTreeSet::new();
-    if admin.is_lockgate().await? {
-        let mirrors = admin.list_mirrors().await.map_err(|error| {
-            CliError::Text(format!("To spare mirrored topics, remove_unlisted needs Describe on the cluster. {error}"))
-        })?;
-        mirrored.extend(mirrors.into_iter().flat_map(|mirror| mirror.topics).map(|topic| topic.name));
-    }
+    let mirrored_names = mirrored_topics(admin).await?;
 
-    let mut deleted = Vec::new();
-    for (name, topic) in describe(admin, &unlisted).await? {
-        if mirrored.contains(&name) || mirror_maker_prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+    let mut to_delete = Vec::new();
+    for (name, topic) in describe(admin, &unlisted_names).await? {
+        if mirrored_names.contains(&name) || mirror_maker_prefixes.iter().any(|prefix| name.starts_with(prefix)) {
             report.spared.insert(name, "mirrored");
-        } else if retried_topic(&name).is_some_and(|topic| listed.contains(topic)) {
+        } else if retried_topic(&name).is_some_and(|main_topic| listed_names.contains(main_topic)) {
             report.spared.insert(name, "retries");
         } else if let Some(reason) = reason_to_spare(&name, &topic) {
             report.spared.insert(name, reason);
         } else {
-            deleted.push(name);
+            to_delete.push(name);
         }
     }
-    Ok(deleted)
+    Ok(to_delete)
+}
+
+/// The names of the topics of Lockgate's own mirrors.
+async fn mirrored_topics(admin: &Admin) -> CliResult<BTreeSet<String>> {
+    if !admin.is_lockgate().await? {
+        return Ok(BTreeSet::new());
+    }
+
+    let mirrors = admin.list_mirrors().await.map_err(|error| {
+        CliError::Text(format!("To spare mirrored topics, remove_unlisted needs Describe on the cluster. {error}"))
+    })?;
+    Ok(mirrors.into_iter().flat_map(|mirror| mirror.topics).map(|topic| topic.name).collect())
 }
 
 /// If `name` is a retry topic of Spring, the name of its main topic. Spring appends `-retry`, and then a delay, an index
@@ -52,6 +60,7 @@ fn retried_topic(name: &str) -> Option<&str> {
     if numbers.is_empty() || is_numbered { Some(topic) } else { None }
 }
 
+/// The report's reason for keeping a topic whose name or configs show that a program created it for itself.
 fn reason_to_spare(name: &str, topic: &Existing) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let ends_with = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));
@@ -63,7 +72,8 @@ fn reason_to_spare(name: &str, topic: &Existing) -> Option<&'static str> {
         return Some("internal");
     }
 
-    if ends_with(&["-changelog", "-repartition"]) || (name.contains("-subscription-") && name.ends_with("-topic")) {
+    let is_foreign_key_join_topic = name.contains("-subscription-") && name.ends_with("-topic");
+    if ends_with(&["-changelog", "-repartition"]) || is_foreign_key_join_topic {
         return Some("Kafka Streams");
     }
 

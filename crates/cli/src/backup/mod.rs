@@ -30,6 +30,7 @@ use crate::{CliError, CliResult, ConnectionArgs, Output};
 
 /// How long the command waits for a new point, which is longer than a broker tries to create one.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(150);
+/// Interval between the progress lines, or *notices*, of a long transfer.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 /// How many topics, users or ACLs the report of a restore lists at most.
 const LISTED: usize = 50;
@@ -131,7 +132,7 @@ pub struct PointArgs {
 }
 
 impl BackupCommand {
-    /// With `--from`, most commands use only buckets, with the user's own credentials.
+    /// Whether the command needs the connection settings to find the points. With `--from`, it finds them at that URL.
     pub(super) fn needs_cluster(&self) -> bool {
         match self {
             Self::Create { .. } => true,
@@ -142,6 +143,7 @@ impl BackupCommand {
     }
 }
 
+/// Parses a duration such as `12h`. [`TimeArgument`] reads that form as "12 hours ago".
 fn duration_ms(text: &str) -> Result<u64, &'static str> {
     match text.parse() {
         Ok(TimeArgument::Ago(ms)) => Ok(ms.unsigned_abs()),
@@ -166,37 +168,18 @@ pub(super) async fn run(
         }
         BackupCommand::Delete { id, from, yes } => {
             confirm(&format!("Delete the restore point {id}?"), yes)?;
-            match &from {
-                Some(url) => bucket.delete_copy(url, &id).await?,
-                None => {
-                    ask_broker(connection.resolved()?, &BackupRequest::Delete { id: id.clone() }).await?;
-                }
-            }
-            output.print_line(&Deleted { deleted: &id }, &format!("Deleted the restore point {id}."))
+            delete(id, from, connection, bucket, output).await
         }
         BackupCommand::Verify { point, checksums } => verify(point, checksums, connection, bucket, output).await,
         BackupCommand::Copy { point, to, keep, checksums, notify_cluster } => {
             let transfer = point.resolve(connection)?;
             let options = CopyOptions { keep: keep.map(|keep| keep as usize), checksums, notify_cluster };
-            let report = with_notices(&transfer, bucket.copy_point(&transfer, &to, options)).await?;
-
-            let mut line = format!("Copied the restore point {}: {}.", report.point.id, counts(report.copied));
-            if !report.deleted.is_empty() {
-                line += &format!(" Deleted in the backup: {}.", report.deleted.join(", "));
-            }
-            output.print_line(&report, &line)
+            copy(&transfer, &to, options, bucket, output).await
         }
         BackupCommand::Restore { point, to, disable_retention, dry_run } => {
             let transfer = point.resolve(connection)?;
             let options = RestoreOptions { dry_run, disable_retention };
-            let report = with_notices(&transfer, bucket.restore(&transfer, &to, options)).await?;
-
-            let print_result = output.print(&report, || restore_text(&report, options));
-            // Damage is reported even if printing has failed.
-            if report.point.is_damaged() {
-                return Err(damaged_restore_error(&report, &to, dry_run));
-            }
-            print_result
+            restore(&transfer, &to, options, bucket, output).await
         }
         BackupCommand::RestoreTopic(args) => restore_topic::run(args, connection, bucket, output).await,
     }
@@ -206,10 +189,61 @@ async fn create(retention_ms: Option<u64>, connection: &ConnectionArgs, output: 
     let mut settings = connection.resolved()?;
     settings.request_timeout.get_or_insert(CREATE_TIMEOUT);
     let request = BackupRequest::Create { retention_ms };
+    // The response lists only the new point.
     let point = ask_broker(settings, &request).await?.pop().unwrap_or_default();
 
     let until = or_dash(point.expires_ms.map(format_time));
     output.print_line(&point, &format!("Created the restore point {}. It is kept until {until}.", point.id))
+}
+
+/// Deletes a point in the backup at `backup_url`, or else in the cluster.
+async fn delete(
+    id: String,
+    backup_url: Option<String>,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
+    match &backup_url {
+        Some(url) => bucket.delete_copy(url, &id).await?,
+        None => {
+            ask_broker(connection.resolved()?, &BackupRequest::Delete { id: id.clone() }).await?;
+        }
+    }
+    output.print_line(&Deleted { deleted: &id }, &format!("Deleted the restore point {id}."))
+}
+
+async fn copy(
+    transfer: &Transfer,
+    target_url: &str,
+    options: CopyOptions,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
+    let report = with_notices(transfer, bucket.copy_point(transfer, target_url, options)).await?;
+
+    let mut line = format!("Copied the restore point {}: {}.", report.point.id, counts(report.copied));
+    if !report.deleted.is_empty() {
+        line += &format!(" Deleted in the backup: {}.", report.deleted.join(", "));
+    }
+    output.print_line(&report, &line)
+}
+
+async fn restore(
+    transfer: &Transfer,
+    target_url: &str,
+    options: RestoreOptions,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
+    let report = with_notices(transfer, bucket.restore(transfer, target_url, options)).await?;
+
+    let print_result = output.print(&report, || restore_text(&report, options));
+    // Damage is reported even if printing has failed.
+    if report.point.is_damaged() {
+        return Err(damaged_restore_error(&report, target_url, options.dry_run));
+    }
+    print_result
 }
 
 async fn verify(
@@ -228,6 +262,8 @@ async fn verify(
     let hint = if checksums { "" } else { "The content of objects was not verified; --checksums does that.\n" };
     let print_result = output
         .print(&points, || format!("{}{}{hint}", table(&points).text(output.layout()), damage::points_text(&points)));
+
+    // Damage is reported even if printing has failed.
     let damaged_points = Vec::from_iter(points.into_iter().filter(RestorePointStatus::is_damaged));
     if damaged_points.is_empty() {
         return print_result;
@@ -278,6 +314,7 @@ async fn ask_broker(settings: Settings, request: &BackupRequest) -> CliResult<Ve
 }
 
 impl PointArgs {
+    /// Turns the flags into a transfer whose source is `--from`, or else the cluster's URL.
     fn resolve(self, connection: &ConnectionArgs) -> CliResult<Transfer> {
         let from = match self.from {
             Some(url) => Some(url),
@@ -297,15 +334,16 @@ async fn with_notices<T>(transfer: &Transfer, work: impl Future<Output = T>) -> 
 }
 
 async fn print_notices(transfer: &Transfer) -> ! {
-    let mut began = Instant::now();
+    let mut transfer_started_at = Instant::now();
     loop {
         tokio::time::sleep(NOTICE_INTERVAL).await;
         let progress = *transfer.progress.borrow();
-        // The total is 0 until the objects are listed. That time must not count in the estimate of the time left.
+        // The total is 0 while the objects are being listed. Restart the clock, so that the listing does not distort the
+        // estimate of the time left.
         if progress.total_bytes == 0 {
-            began = Instant::now();
+            transfer_started_at = Instant::now();
         }
-        eprintln!("{}", notice(progress, began.elapsed()));
+        eprintln!("{}", notice(progress, transfer_started_at.elapsed()));
     }
 }
 

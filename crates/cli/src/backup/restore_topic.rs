@@ -43,6 +43,7 @@ pub(super) async fn run(
         cluster: connection.resolved()?.cluster,
     };
 
+    // The timeout only interrupts the wait, to print the progress. The restore continues in the next round.
     let mut work = bucket.restore_topic(&restore);
     let report = loop {
         match tokio::time::timeout(NOTICE_INTERVAL, &mut work).await {
@@ -57,6 +58,8 @@ pub(super) async fn run(
             failures.push(format!("partition {}: {error}", partition.partition));
         }
     }
+
+    // Failed partitions are reported even if printing has failed.
     let print_result = output.print(&report, || text(&report, restore.dry_run));
     if failures.is_empty() {
         return print_result;
@@ -67,6 +70,7 @@ pub(super) async fn run(
     Err(CliError::Items(failures))
 }
 
+/// A line about the progress. The total is 0 until the restore point has been read.
 fn notice(TransferProgress { done_bytes, total_bytes, .. }: TransferProgress) -> String {
     if total_bytes == 0 {
         return "Reading the restore point.".to_owned();

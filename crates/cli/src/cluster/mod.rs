@@ -198,12 +198,16 @@ pub(super) async fn wait_for_status(
     let started_at = Instant::now();
     let mut admin = None;
     let mut has_printed_notice = false;
-    let failure_reader = StartFailureReader::new(&connection.resolved()?);
-    let mut next_failure_check = started_at + NOTICE_DELAY;
-    let mut last_failure: Option<String> = None;
+    let mut start_failures = StartFailureReporter {
+        reader: StartFailureReader::new(&connection.resolved()?),
+        next_read_at: started_at + NOTICE_DELAY,
+        last_message: None,
+    };
 
     loop {
-        let reason = match fetch_status(connection, &mut admin).await {
+        let status_result = fetch_status(connection, &mut admin).await;
+        let is_reachable = status_result.is_ok();
+        let reason = match status_result {
             Ok(status) => match reason_to_wait(&status) {
                 None => return Ok(status),
                 Some(reason) => reason,
@@ -220,22 +224,12 @@ pub(super) async fn wait_for_status(
             Err(error) => return Err(error),
         };
 
-        // A broker that failed to start may explain the wait.
-        if Instant::now() >= next_failure_check {
-            next_failure_check = Instant::now() + FAILURE_INTERVAL;
-            let is_unreachable = admin.is_none();
-            if let Some(failure) = newest_start_failure(&failure_reader, started_at + timeout, is_unreachable).await
-                && last_failure.as_ref() != Some(&failure)
-            {
-                eprintln!("{failure}");
-                last_failure = Some(failure);
-            }
-        }
+        start_failures.print_newest_if_due(started_at + timeout, is_reachable).await;
 
         if started_at.elapsed() + POLL_INTERVAL > timeout {
             // Keep this format: `lockgate fleet` takes the reason from after the colon.
             let mut message = format!("Timed out after {} s: {reason}", timeout.as_secs());
-            if let Some(failure) = last_failure {
+            if let Some(failure) = start_failures.last_message {
                 message += &format!("\n{failure}");
             }
             return Err(CliError::Text(message));
@@ -244,14 +238,35 @@ pub(super) async fn wait_for_status(
     }
 }
 
-/// Describes the newest failed start of a broker. An old failure counts only while the cluster is unreachable.
-async fn newest_start_failure(reader: &StartFailureReader, deadline: Instant, is_unreachable: bool) -> Option<String> {
-    let failures = timeout_at(deadline, reader.read()).await.unwrap_or_default();
-    let newest = failures.first()?;
-    if is_unreachable || newest.time_ms > SystemClock.now_ms() - RECENT_FAILURE_MS {
-        Some(format!("Last failed start of a broker, at {}: {newest}", format_time(newest.time_ms)))
-    } else {
-        None
+/// Tells a waiting user about brokers that failed to start, since that may explain the wait. Brokers leave these failures
+/// in the bucket.
+struct StartFailureReporter {
+    reader: StartFailureReader,
+    next_read_at: Instant,
+    /// The message that was printed last. It is not printed twice in a row.
+    last_message: Option<String>,
+}
+
+impl StartFailureReporter {
+    /// Reads the failures if it is time to, and prints the newest one. The read is given up at `deadline`.
+    async fn print_newest_if_due(&mut self, deadline: Instant, is_cluster_reachable: bool) {
+        if Instant::now() < self.next_read_at {
+            return;
+        }
+        self.next_read_at = Instant::now() + FAILURE_INTERVAL;
+
+        let failures = timeout_at(deadline, self.reader.read()).await.unwrap_or_default();
+        let Some(newest) = failures.first() else { return };
+        let is_old = newest.time_ms <= SystemClock.now_ms() - RECENT_FAILURE_MS;
+        if is_cluster_reachable && is_old {
+            return;
+        }
+
+        let message = format!("Last failed start of a broker, at {}: {newest}", format_time(newest.time_ms));
+        if self.last_message.as_ref() != Some(&message) {
+            eprintln!("{message}");
+            self.last_message = Some(message);
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use lockgate_client::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
 use crate::output::{Layout, Table, dash_if_empty, join_list, or_dash};
 use crate::{damage, rebalance};
 
-/// Tables of the cluster, its brokers, and its shards if there are any.
+/// The whole status: tables of the cluster and its brokers, and then each further section that has content.
 pub(super) fn text(status: &ClusterStatus, layout: Layout) -> String {
     let mut text = summary(status).text(layout);
     let _ = write!(text, "\n{}", brokers(status).text(layout));
@@ -28,15 +28,12 @@ pub(super) fn text(status: &ClusterStatus, layout: Layout) -> String {
         let _ = write!(text, "\n{}", journal_waits(status).text(layout));
     }
     if status.waits_for_running_member() {
+        // Such a wait does not time out, so tell the user how to end it.
         let _ = writeln!(text, "\n{}", JournalMemberStatus::WAY_OUT);
     }
 
     if !status.differing_settings.is_empty() {
-        let mut table = Table::new(&["DIFFERING SETTING", "VALUE", "BROKERS"]);
-        for row in &status.differing_settings {
-            table.add_row(vec![row.setting.clone(), row.value.clone(), row.brokers.join(", ")]);
-        }
-        let _ = write!(text, "\n{}", table.text(layout));
+        let _ = write!(text, "\n{}", differing_settings(status).text(layout));
     }
     for default in &status.remembered_defaults {
         let _ = writeln!(text, "\nRemembered topic default: {default}");
@@ -77,9 +74,10 @@ fn brokers(status: &ClusterStatus) -> Table {
 
     for broker in &status.brokers {
         let shards = status.shards_of(broker.id);
+        let problem_mark = if broker.problems.is_empty() { "" } else { "(!)" };
         let mut row = vec![
             broker.id.to_string(),
-            state(broker, &shards).to_owned() + if broker.problems.is_empty() { "" } else { "(!)" },
+            state(broker, &shards).to_owned() + problem_mark,
             dash_if_empty(&join_list(&shards)),
             dash_if_empty(&broker.zone),
             broker.release.clone(),
@@ -139,18 +137,34 @@ fn shards(status: &ClusterStatus) -> Table {
     table
 }
 
-/// The journal members that shards are waiting for, and when each wait will end.
+/// The settings on which the brokers disagree, with a row for each value.
+fn differing_settings(status: &ClusterStatus) -> Table {
+    let mut table = Table::new(&["DIFFERING SETTING", "VALUE", "BROKERS"]);
+    for row in &status.differing_settings {
+        table.add_row(vec![row.setting.clone(), row.value.clone(), row.brokers.join(", ")]);
+    }
+    table
+}
+
+/// The journal members that shards are waiting for, and when each wait will end. A journal member is a broker that keeps
+/// a shard's newest writes until the bucket has them.
 fn journal_waits(status: &ClusterStatus) -> Table {
     let mut table = Table::new(&["SHARD", "WAITS FOR JOURNAL MEMBER", "STATE", "WAITED", "COUNTS AS LOST"]);
     for shard in &status.shards {
         for member in &shard.waits_for {
-            let lost = match member.lost_in_ms {
+            let when_lost = match member.lost_in_ms {
                 Some(left_ms) => format!("in {}", duration(left_ms.div_ceil(1_000))),
                 None if member.state == "running" => "never while it runs".to_owned(),
                 None => format!("after `lockgate broker forget {}`", member.address),
             };
             let waited = duration(member.waited_ms / 1_000);
-            table.add_row(vec![shard.shard.to_string(), member.address.clone(), member.state.clone(), waited, lost]);
+            table.add_row(vec![
+                shard.shard.to_string(),
+                member.address.clone(),
+                member.state.clone(),
+                waited,
+                when_lost,
+            ]);
         }
     }
     table

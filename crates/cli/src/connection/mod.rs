@@ -22,7 +22,7 @@ pub struct ConnectionArgs {
     #[arg(long, global = true, hide_short_help = true, value_name = "URL")]
     cluster: Option<String>,
     /// Servers to try, as host:port,host:port [env: LOCKGATE_BOOTSTRAP_SERVERS]
-    // Also as Kafka's own tools call it.
+    // The aliases accept the flag of Kafka's own tools.
     #[arg(long, aliases = ["bootstrap-server", "bootstrap"], global = true, hide_short_help = true, value_name = "SERVERS")]
     bootstrap_servers: Option<String>,
     /// Config file of a Java or librdkafka client with the connection settings
@@ -64,7 +64,7 @@ impl ConnectionArgs {
         *self != Self::default()
     }
 
-    /// The resolved connection.
+    /// Turns the settings into the servers, CA and login to connect with. This may read them under the cluster's URL.
     pub(super) async fn profile(&self) -> CliResult<Profile> {
         Ok(Profile::from_settings(self.resolved()?).await?)
     }
@@ -91,6 +91,7 @@ impl ConnectionArgs {
             let missing = format!("{} has no bootstrap.servers: add it, or give --bootstrap-servers.", path.display());
             return Err(CliError::Text(missing));
         }
+        // Without `--sasl-username`, the login was expected in the file, so the error for a missing one names the file.
         if let Some(sasl) = &settings.sasl
             && self.sasl.sasl_username.is_none()
         {
@@ -123,23 +124,27 @@ impl ConnectionArgs {
         if tunnel == SshTunnel::default() { None } else { Some(tunnel) }
     }
 
-    /// Each flag overrides the same setting of the properties file.
+    /// Applies the TLS flags to `tls`, which holds the TLS settings of the properties file, if it has any.
     fn add_tls(&self, tls: &mut Option<TlsSettings>) {
         let has_tls_settings = self.tls_ca_file.is_some()
             || self.tls_system_ca
             || self.tls_client_cert_file.is_some()
             || self.tls_client_key_file.is_some()
             || self.tls_server_name.is_some();
-        if !has_tls_settings {
-            // --tls alone turns TLS on with defaults. If the environment has a CA, `tls` stays unset instead, so that the
-            // environment's TLS settings apply.
-            if self.tls && tls.is_none() && !environment_has_ca() {
-                *tls = Some(TlsSettings::default());
-            }
+        if has_tls_settings {
+            self.override_tls(tls.get_or_insert_default());
             return;
         }
 
-        let tls = tls.get_or_insert_default();
+        // --tls alone turns TLS on with defaults. If the environment has a CA, `tls` stays unset instead, so that the
+        // environment's TLS settings apply.
+        if self.tls && tls.is_none() && !environment_has_ca() {
+            *tls = Some(TlsSettings::default());
+        }
+    }
+
+    /// Each flag overrides the same setting of the properties file, whether that was given as a file or as PEM text.
+    fn override_tls(&self, tls: &mut TlsSettings) {
         if self.tls_system_ca {
             tls.system_ca = true;
             tls.ca_file = None;

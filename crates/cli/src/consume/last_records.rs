@@ -28,34 +28,37 @@ impl LogReader {
         &mut self,
         count: i64,
         log_starts: &Offsets,
-        ends: Offsets,
+        end_offsets: Offsets,
     ) -> CliResult<Offsets> {
-        let mut starts = Offsets::new();
+        // Each partition starts at its log start offset, unless a search finds a later offset.
+        let mut start_offsets = Offsets::new();
         let mut searches = BTreeMap::new();
-        for (partition, end) in ends {
+        for (partition, end_offset) in end_offsets {
             let log_start = log_starts.get(&partition).copied().unwrap_or(0);
-            if end - log_start > count {
-                searches.insert(partition.clone(), Search::new(log_start..end, count));
+            let may_have_more_than_wanted = end_offset - log_start > count;
+            if may_have_more_than_wanted {
+                searches.insert(partition.clone(), Search::new(log_start..end_offset, count));
             }
-            starts.insert(partition, log_start);
+            start_offsets.insert(partition, log_start);
         }
 
         // Pause all partitions. `read_windows` resumes only those that are searched.
-        self.pause_at(&starts).await?;
+        self.pause_at(&start_offsets).await?;
         while !searches.is_empty() {
             self.read_windows(&mut searches).await?;
 
-            let mut unfinished = BTreeMap::new();
+            let mut unfinished_searches = BTreeMap::new();
             for (partition, mut search) in searches {
-                if let Some(start) = search.finish_window() {
-                    starts.insert(partition, start);
+                let search_result = search.finish_window();
+                if let Some(start_offset) = search_result {
+                    start_offsets.insert(partition, start_offset);
                 } else {
-                    unfinished.insert(partition, search);
+                    unfinished_searches.insert(partition, search);
                 }
             }
-            searches = unfinished;
+            searches = unfinished_searches;
         }
-        Ok(starts)
+        Ok(start_offsets)
     }
 
     /// Reads the current window of every search, and pauses each partition at the end of its window.
@@ -72,17 +75,21 @@ impl LogReader {
                 }
             }
 
-            for (key, search) in &*searches {
-                if unread_windows.contains_key(key)
-                    && let Some(position) = self.consumer.position(&key.topic, key.partition).await
-                    && position >= search.window.end
-                {
-                    self.pause_at(&Offsets::from([(key.clone(), search.window.end)])).await?;
-                    unread_windows.remove(key);
+            for (partition, search) in searches.iter() {
+                let window_end = search.window.end;
+                if unread_windows.contains_key(partition) && self.has_reached(partition, window_end).await {
+                    self.pause_at(&Offsets::from([(partition.clone(), window_end)])).await?;
+                    unread_windows.remove(partition);
                 }
             }
         }
         Ok(())
+    }
+
+    /// Whether the consumer's position in the partition is at or after `offset`.
+    async fn has_reached(&self, partition: &TopicPartition, offset: i64) -> bool {
+        let position = self.consumer.position(&partition.topic, partition.partition).await;
+        position.is_some_and(|position| position >= offset)
     }
 }
 
@@ -90,6 +97,7 @@ impl LogReader {
 struct Search {
     /// The log start offset, where the search ends at the latest.
     first: i64,
+    /// The offsets that are being read now.
     window: Range<i64>,
     /// How many records are still needed after the windows that were read so far.
     missing: usize,
@@ -98,6 +106,7 @@ struct Search {
 }
 
 impl Search {
+    /// Starts a search for the last `count` records among the offsets `log`.
     fn new(log: Range<i64>, count: i64) -> Self {
         let window = (log.end - count - SPARE_OFFSETS).max(log.start)..log.end;
         Self { first: log.start, window, missing: usize::try_from(count).unwrap_or(usize::MAX), found: VecDeque::new() }
@@ -117,16 +126,25 @@ impl Search {
     fn finish_window(&mut self) -> Option<i64> {
         self.missing -= self.found.len();
         if self.missing == 0 {
+            // The oldest remembered record is the first of the wanted ones.
             return self.found.front().copied();
         }
         if self.window.start == self.first {
+            // The whole log has fewer records than wanted.
             return Some(self.first);
         }
 
-        let length = (self.window.end - self.window.start).saturating_mul(WINDOW_GROWTH);
-        self.window = (self.window.start - length).max(self.first)..self.window.start;
-        self.found.clear();
+        self.move_window_back();
         None
+    }
+
+    /// Replaces the window by a longer one that ends where the current one starts.
+    fn move_window_back(&mut self) {
+        let length = (self.window.end - self.window.start).saturating_mul(WINDOW_GROWTH);
+        let new_end = self.window.start;
+        let new_start = (new_end - length).max(self.first);
+        self.window = new_start..new_end;
+        self.found.clear();
     }
 }
 

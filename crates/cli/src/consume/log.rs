@@ -44,16 +44,24 @@ impl LogReader {
         read_check: ReadCheck,
         partitions: Vec<TopicPartition>,
     ) -> CliResult<Self> {
-        let end = match isolation {
+        let end_spec = match isolation {
             IsolationLevel::ReadCommitted => OffsetSpec::LastStable,
             IsolationLevel::ReadUncommitted => OffsetSpec::Latest,
         };
-        let first_ends = if args.exit_at_end { Some(offsets(&admin, &partitions, end).await?) } else { None };
+        let first_ends = if args.exit_at_end { Some(offsets(&admin, &partitions, end_spec).await?) } else { None };
         let consumer = consumer(args, isolation, &admin).await?;
-        let mut reader =
-            Self { admin, consumer, read_check, partitions, end, period, first_ends, period_ends: Offsets::new() };
+        let mut reader = Self {
+            admin,
+            consumer,
+            read_check,
+            partitions,
+            end: end_spec,
+            period,
+            first_ends,
+            period_ends: Offsets::new(),
+        };
 
-        // The member of a group gets its partitions and start offsets from the group.
+        // Without a group, the reader chooses its partitions and start offsets itself. A member gets them from its group.
         if args.group.is_none() {
             reader.assign().await?;
             let starts = reader.starts(args).await?;
@@ -79,13 +87,22 @@ impl LogReader {
 
     /// The start offset of each partition.
     async fn starts(&mut self, args: &ConsumeArgs) -> CliResult<Offsets> {
-        match (args.offset, self.period.since) {
+        match args.offset {
             // A negative offset asks for the last records of each partition.
-            (Some(offset), _) if offset < 0 => self.starts_of_last_records(offset.saturating_neg()).await,
-            (Some(offset), _) => self.starts_nearest_to(offset).await,
-            (None, Some(since)) => self.offsets(OffsetSpec::AtTime(since)).await,
-            (None, None) if args.from_beginning || args.until.is_some() => self.offsets(OffsetSpec::Earliest).await,
-            (None, None) => self.offsets(OffsetSpec::Latest).await,
+            Some(offset) if offset < 0 => self.starts_of_last_records(offset.saturating_neg()).await,
+            Some(offset) => self.starts_nearest_to(offset).await,
+            None => self.offsets(self.start_spec(args)).await,
+        }
+    }
+
+    /// Where reading starts without `--offset`.
+    fn start_spec(&self, args: &ConsumeArgs) -> OffsetSpec {
+        if let Some(since) = self.period.since {
+            OffsetSpec::AtTime(since)
+        } else if args.from_beginning || args.until.is_some() {
+            OffsetSpec::Earliest
+        } else {
+            OffsetSpec::Latest
         }
     }
 
@@ -110,6 +127,7 @@ impl LogReader {
         Ok(starts)
     }
 
+    /// Asks the brokers for this kind of offset in all of the reader's partitions.
     async fn offsets(&self, spec: OffsetSpec) -> CliResult<Offsets> {
         offsets(&self.admin, &self.partitions, spec).await
     }
@@ -168,6 +186,7 @@ impl LogReader {
             };
         }
 
+        // With `--until`, a partition may have no end yet. Reading goes on until each has one, and has reached it.
         let mut ends = self.first_ends.clone().unwrap_or_default();
         keep_lower(&mut ends, &self.period_ends);
         let are_all_ends_known = ends.len() == self.partitions.len();
@@ -183,6 +202,7 @@ impl LogReader {
             }
             Ok(records) => Ok(records),
             Err(KrafkaError::NoOffset { partitions }) => {
+                // The positions in these partitions no longer exist.
                 self.skip_deleted(partitions).await?;
                 Ok(Vec::new())
             }
@@ -227,6 +247,7 @@ impl RecordSource for LogReader {
     }
 }
 
+/// Whether the record is before the end of its partition. That is also the case if the partition has no end yet.
 fn is_before_end(record: &ConsumerRecord, ends: &Offsets) -> bool {
     ends.is_empty() || ends.get(&partition_of(record)).is_none_or(|end| record.offset < *end)
 }
@@ -249,7 +270,7 @@ fn keep_lower(offsets: &mut Offsets, others: &Offsets) {
 }
 
 async fn consumer(args: &ConsumeArgs, isolation: IsolationLevel, admin: &Admin) -> CliResult<Consumer> {
-    let failed = |error| CliError::from(admin.krafka_error("starting the consumer", &error));
+    let start_error = |error| CliError::from(admin.krafka_error("starting the consumer", &error));
     let isolation = match isolation {
         IsolationLevel::ReadUncommitted => krafka::consumer::IsolationLevel::ReadUncommitted,
         IsolationLevel::ReadCommitted => krafka::consumer::IsolationLevel::ReadCommitted,
@@ -259,13 +280,13 @@ async fn consumer(args: &ConsumeArgs, isolation: IsolationLevel, admin: &Admin) 
     let Some(group) = &args.group else {
         // No reset policy, so that krafka reports deleted records as `NoOffset`, which `LogReader::poll` handles.
         let builder = kafka.consumer_without_group().auto_offset_reset(AutoOffsetReset::None).enable_auto_commit(false);
-        return builder.isolation_level(isolation).metrics_push(false).build().await.map_err(failed);
+        return builder.isolation_level(isolation).metrics_push(false).build().await.map_err(start_error);
     };
 
     let reset = if args.from_beginning { AutoOffsetReset::Earliest } else { AutoOffsetReset::Latest };
     let builder = kafka.consumer(group).auto_offset_reset(reset).enable_auto_commit(true);
-    let consumer = builder.isolation_level(isolation).metrics_push(false).build().await.map_err(failed)?;
-    consumer.subscribe(&args.topics).await.map_err(failed)?;
+    let consumer = builder.isolation_level(isolation).metrics_push(false).build().await.map_err(start_error)?;
+    consumer.subscribe(&args.topics).await.map_err(start_error)?;
     Ok(consumer)
 }
 

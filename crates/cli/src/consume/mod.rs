@@ -145,6 +145,7 @@ async fn prepare<'a>(
 impl ConsumeArgs {
     /// Whether the runtime must have only one worker thread. With more, krafka's share consumer may fetch again while a
     /// poll ends. It would acquire records beyond `--max-messages`, which counts against their delivery limit.
+    /// The kind of the group is not known before connecting, so this applies to every group.
     pub(super) fn needs_one_thread(&self) -> bool {
         self.group.is_some() && self.max_messages.is_some()
     }
@@ -155,11 +156,12 @@ enum Reader {
     Share(ShareReader),
 }
 
-/// The group, if it is a share group or is to become one.
+/// The name of `--group`, if that is a share group or is to become one. Refuses flags that do not fit the group's kind.
 async fn share_group<'a>(args: &'a ConsumeArgs, admin: &Admin) -> CliResult<Option<&'a str>> {
     let Some(group) = args.group.as_deref() else { return Ok(None) };
     let existing_kind = group_kind(admin, group, args.share).await?;
     let is_share = existing_kind == Some(GroupKind::Share) || args.share;
+
     if is_share && args.isolation_level.is_some() {
         return Err(CliError::Usage(format!(
             "a share group has one isolation level for all members; set it with `lockgate config set --group {group} \
@@ -179,7 +181,7 @@ trait RecordSource {
     async fn settle(&self, printed: &[ConsumerRecord], unprinted: &[ConsumerRecord]) -> CliResult;
 }
 
-/// Prints records until there are enough.
+/// Decodes records and prints them to standard output.
 struct Printer<'a> {
     args: &'a ConsumeArgs,
     decoder: RecordDecoder<'a>,
@@ -194,19 +196,20 @@ impl<'a> Printer<'a> {
         Self { args, decoder, output, left: args.max_messages.unwrap_or(u64::MAX) }
     }
 
-    /// Prints records until they end, their number is reached, the output is closed, or the user presses Ctrl-C.
+    /// Prints records until the source is finished, `--max-messages` is reached, the output is closed, or the user presses
+    /// Ctrl-C.
     async fn print_all(mut self, reader: &mut impl RecordSource) -> CliResult {
         let interrupt = tokio::signal::ctrl_c();
         tokio::pin!(interrupt);
 
         while self.left > 0 && !is_stdout_closed() {
-            let records = tokio::select! {
-                records = reader.next_records() => records?,
-                _ = &mut interrupt => None,
+            let next_records = tokio::select! {
+                result = reader.next_records() => result?,
+                _ = &mut interrupt => break,
             };
-            let Some(mut records) = records else { break };
+            let Some(mut records) = next_records else { break };
 
-            // If printing fails, all of these records count as unprinted.
+            // The source is told even if printing fails. All of these records then count as unprinted.
             let print_result = self.print(&mut records).await;
             let printed_count = print_result.as_ref().copied().unwrap_or(0);
             let (printed, unprinted) = records.split_at(printed_count);

@@ -1,6 +1,10 @@
 //! Reads as a member of a share group, and acknowledges what was printed.
 //!
 //! A share group has a *start offset* in each partition: the group is done with all records before it.
+//! A member *acquires* the records that it fetches: they are locked for it until it acknowledges them or the lock expires.
+//!
+//! Other members may get some of the records, so this one cannot tell by itself when `--exit-at-end` is reached. It
+//! regularly asks the broker for the group's start offsets instead.
 
 use std::time::{Duration, Instant};
 
@@ -44,6 +48,7 @@ pub(super) struct ShareReader {
     acknowledgement: Acknowledgement,
     /// The end offsets when the command started. `None` without `--exit-at-end`.
     ends: Option<Offsets>,
+    /// When to ask the broker again whether the group has reached `ends`.
     next_end_check: Instant,
     /// Since when this member has had partitions and got no record.
     idle_since: Instant,
@@ -71,9 +76,9 @@ impl ShareReader {
             builder = builder.acquire_mode(AcquireMode::RecordLimit).max_poll_records(count.into());
         }
 
-        let failed = |error| CliError::from(admin.krafka_error("joining the share group", &error));
-        let consumer = builder.build().await.map_err(failed)?;
-        consumer.subscribe(&args.topics).await.map_err(failed)?;
+        let join_error = |error| CliError::from(admin.krafka_error("joining the share group", &error));
+        let consumer = builder.build().await.map_err(join_error)?;
+        consumer.subscribe(&args.topics).await.map_err(join_error)?;
 
         let now = Instant::now();
         Ok(Self {
@@ -122,26 +127,37 @@ impl ShareReader {
         let commit_results = self.consumer.commit().await.map_err(|error| to_client_error(&error))?;
         errors.extend(commit_results.into_values().filter_map(Result::err));
 
-        match errors.first().map(to_client_error) {
-            Some(error) if error.is_denied() => return Err(error.into()),
-            // A lock has expired or a leader has changed, which at-least-once delivery allows for.
-            Some(error) => eprintln!("lockgate: warning: printed records may be delivered again: {error}"),
-            None => {}
+        if let Some(error) = errors.first().map(to_client_error) {
+            if error.is_denied() {
+                return Err(error.into());
+            }
+            // Other errors, such as an expired lock or a changed leader, only cause another delivery, so reading goes on.
+            eprintln!("lockgate: warning: printed records may be delivered again: {error}");
         }
         Ok(())
     }
 
     /// Asks the broker whether the whole group is done with the records before `ends`.
     async fn is_at_end(&self, ends: &Offsets) -> CliResult<bool> {
-        let starts = match self.admin.share_group_offsets(&self.group).await {
+        let group_offsets = match self.admin.share_group_offsets(&self.group).await {
+            Ok(group_offsets) => group_offsets,
             Err(error) if error.is_transient() => return Ok(false),
-            starts => starts?,
+            Err(error) => return Err(error.into()),
         };
-        Ok(ends.iter().all(|(partition, end)| match starts.get(partition) {
-            Some(Ok(offset)) => offset.start >= *end || offset.lag == Some(0),
-            Some(Err(_)) => false,
-            None => *end == 0 || self.idle_since.elapsed() >= IDLE_WITHOUT_START,
-        }))
+
+        for (partition, &end_offset) in ends {
+            let is_done = match group_offsets.get(partition) {
+                Some(Ok(offset)) => offset.start >= end_offset || offset.lag == Some(0),
+                // The broker cannot report this partition now. The next check asks again.
+                Some(Err(_)) => false,
+                // The group has no start offset in this partition yet.
+                None => end_offset == 0 || self.idle_since.elapsed() >= IDLE_WITHOUT_START,
+            };
+            if !is_done {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 
@@ -162,6 +178,7 @@ impl RecordSource for ShareReader {
         let poll_result = poll_task.await.expect("a poll does not panic");
         let records = poll_result.map_err(|error| self.admin.krafka_error("reading", &error))?;
 
+        // Waiting for an assignment does not count as being idle.
         if !records.is_empty() || self.consumer.assignment().is_empty() {
             self.idle_since = Instant::now();
         }
@@ -199,17 +216,19 @@ async fn follow_leaders(client: AdminClient, consumer: ShareConsumer) {
 /// Sets the group's start offset to the log start offset, in the partitions where it has none. Unlike a member of a
 /// consumer group, a member of a share group has no reset policy of its own.
 async fn start_at_beginning(admin: &Admin, group: &str, partitions: &[TopicPartition]) -> CliResult {
-    let starts = match admin.share_group_offsets(group).await {
+    let group_offsets = match admin.share_group_offsets(group).await {
+        Ok(group_offsets) => group_offsets,
+        // A group that does not exist yet has no start offsets.
         Err(error) if error.is_not_found() => Default::default(),
-        starts => starts?,
+        Err(error) => return Err(error.into()),
     };
-    let without_start: Vec<_> =
-        partitions.iter().filter(|partition| !starts.contains_key(partition)).cloned().collect();
-    if without_start.is_empty() {
+    let partitions_without_start: Vec<_> =
+        partitions.iter().filter(|partition| !group_offsets.contains_key(partition)).cloned().collect();
+    if partitions_without_start.is_empty() {
         return Ok(());
     }
 
-    let log_starts = offsets(admin, &without_start, OffsetSpec::Earliest).await?;
+    let log_starts = offsets(admin, &partitions_without_start, OffsetSpec::Earliest).await?;
     match admin.set_group_offsets(group, GroupKind::Share, &log_starts).await {
         Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => eprintln!(
             "lockgate: warning: --from-beginning has no effect while the share group {group} has members; its config \

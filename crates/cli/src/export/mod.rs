@@ -73,6 +73,7 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
     folder.check(&FILES)?;
 
     let settings = connection.resolved()?;
+    // The Terraform provider that the exported folder will use.
     let provider = FolderProvider::of(folder.path());
     let provider_file = provider_block::provider_file(&settings, provider.source())?;
 
@@ -86,7 +87,8 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
     };
     let pages = export_pages(&admin, &registry, &folder).await?;
 
-    let mut files: Vec<_> = pages.iter().flat_map(|page| page.attachments.clone()).collect();
+    // The name and the text of each file to write.
+    let mut files: Vec<(String, String)> = pages.iter().flat_map(|page| page.attachments.clone()).collect();
     files.extend(pages.iter().map(|page| (page.file.to_owned(), page.to_string())));
     files.push((provider_block::FILE.to_owned(), provider_file));
     files.push((IMPORTS_FILE.to_owned(), export::imports(&pages)));
@@ -125,6 +127,7 @@ async fn export_pages(admin: &Admin, registry: &Registry, folder: &OutputFolder)
     Ok(pages)
 }
 
+/// Whether the file exists and has the heading that exports write.
 fn was_exported_before(folder: &OutputFolder, file: &str) -> bool {
     std::fs::read_to_string(folder.path().join(file)).is_ok_and(|text| text.contains(HEADING))
 }
@@ -140,24 +143,24 @@ fn print_summary(pages: &[ExportFile], folder: OutputFolder, output: Output) -> 
         eprintln!("lockgate: not exported to {note}");
     }
 
-    let count = |name: &str| pages.iter().find(|page| page.file.starts_with(name)).map_or(0, |page| page.blocks.len());
     let summary = ExportSummary {
         folder: folder.path().to_owned(),
-        topics: count("topics"),
-        acls: count("acls"),
-        users: count("users"),
-        quotas: count("quotas"),
-        schemas: count("schemas"),
-        configs: count("configs"),
-        mirrors: count("mirrors"),
-        namespaces: count("namespaces"),
+        topics: count_resources(pages, "topics"),
+        acls: count_resources(pages, "acls"),
+        users: count_resources(pages, "users"),
+        quotas: count_resources(pages, "quotas"),
+        schemas: count_resources(pages, "schemas"),
+        configs: count_resources(pages, "configs"),
+        mirrors: count_resources(pages, "mirrors"),
+        namespaces: count_resources(pages, "namespaces"),
         not_exported,
     };
 
     let mut optional_counts = String::new();
-    for name in ["schemas", "configs", "mirrors", "namespaces"] {
-        if count(name) > 0 {
-            optional_counts += &format!(" {} {name},", count(name));
+    for kind in ["schemas", "configs", "mirrors", "namespaces"] {
+        let count = count_resources(pages, kind);
+        if count > 0 {
+            optional_counts += &format!(" {count} {kind},");
         }
     }
     let ExportSummary { topics, acls, users, quotas, .. } = &summary;
@@ -166,4 +169,9 @@ fn print_summary(pages: &[ExportFile], folder: OutputFolder, output: Output) -> 
         folder.path().display()
     );
     output.print_line(&summary, &line)
+}
+
+/// The number of Terraform resources on the page for `kind`, such as `topics.tf` for `topics`.
+fn count_resources(pages: &[ExportFile], kind: &str) -> usize {
+    pages.iter().find(|page| page.file.starts_with(kind)).map_or(0, |page| page.blocks.len())
 }

@@ -1,6 +1,6 @@
 //! Writes `provider.tf`: the connection to the exported cluster, without secrets.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use lockgate_client::bucket::AwsIdentity;
 use lockgate_client::{LoginMechanism, SaslSettings, Settings, SshTunnel, TlsSettings};
@@ -10,6 +10,7 @@ use super::super::failure::{CliError, CliResult};
 
 pub(super) const FILE: &str = "provider.tf";
 
+/// The start of the file. `SOURCE` is replaced by the provider's source address.
 const HEAD: &str = r#"# Written by lockgate export terraform. The one file that names the cluster.
 
 terraform {
@@ -36,23 +37,25 @@ const SSH_PASSPHRASE: &str = "# The passphrase of the SSH key comes from the env
 pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<String> {
     let mut comments = String::new();
     let mut attributes = Vec::new();
-    let mut attribute = |name: &str, value| attributes.push((name.to_owned(), value));
 
     if let Some(url) = &settings.cluster {
-        attribute("cluster", HclExpression::Text(url.clone()));
+        attributes.push(("cluster".to_owned(), HclExpression::Text(url.clone())));
     }
     if let Some(servers) = &settings.bootstrap_servers {
-        attribute("bootstrap_servers", HclExpression::Texts(servers.clone()));
+        attributes.push(("bootstrap_servers".to_owned(), HclExpression::Texts(servers.clone())));
     }
 
     if let Some(tls) = &settings.tls {
-        match tls_object(tls)? {
-            Some(object) => attribute("tls", object),
-            None => comments.push_str(PEM),
+        if has_pem_text(tls) {
+            // A key is a secret, so PEM text is not written. The CA, certificate and key must share one source, so all of
+            // them have to come from the environment.
+            comments.push_str(PEM);
+        } else {
+            attributes.push(("tls".to_owned(), tls_object(tls)?));
         }
     }
     if let Some(sasl) = &settings.sasl {
-        attribute("sasl", sasl_object(sasl)?);
+        attributes.push(("sasl".to_owned(), sasl_object(sasl)?));
         if sasl.needs_password() {
             comments.push_str(PASSWORD);
         }
@@ -62,10 +65,10 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
     }
 
     if settings.aws != AwsIdentity::default() {
-        attribute("aws", aws_object(&settings.aws));
+        attributes.push(("aws".to_owned(), aws_object(&settings.aws)));
     }
     if let Some(ssh) = &settings.ssh {
-        attribute("ssh", ssh_object(ssh)?);
+        attributes.push(("ssh".to_owned(), ssh_object(ssh)?));
         if ssh.settings.private_key.is_some() {
             comments.push_str(SSH_KEY);
         }
@@ -78,53 +81,45 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
     Ok(format!("{}{comments}{block}", HEAD.replace("SOURCE", source)))
 }
 
-/// The `tls` attribute, which names files. Returns `None` if a certificate or key is given as PEM text. All of them then
-/// have to come from the environment, because a key is a secret and they must share one source.
-fn tls_object(tls: &TlsSettings) -> CliResult<Option<HclExpression>> {
-    if tls.ca_pem.is_some() || tls.client_cert_pem.is_some() || tls.client_key_pem.is_some() {
-        return Ok(None);
-    }
+/// Whether a certificate or key is given as PEM text and not as a file.
+fn has_pem_text(tls: &TlsSettings) -> bool {
+    tls.ca_pem.is_some() || tls.client_cert_pem.is_some() || tls.client_key_pem.is_some()
+}
 
-    let mut attributes = Vec::new();
-    for (name, file) in [
-        ("ca_file", &tls.ca_file),
-        ("client_cert_file", &tls.client_cert_file),
-        ("client_key_file", &tls.client_key_file),
-    ] {
-        if let Some(file) = file {
-            attributes.push((name, absolute(file)?));
-        }
-    }
-    if let Some(name) = &tls.server_name {
-        attributes.push(("server_name", name.clone()));
-    }
+/// The `tls` attribute, which names the files of the certificates and the key.
+fn tls_object(tls: &TlsSettings) -> CliResult<HclExpression> {
+    let texts = [
+        ("ca_file", absolute_if_set(tls.ca_file.as_deref())?),
+        ("client_cert_file", absolute_if_set(tls.client_cert_file.as_deref())?),
+        ("client_key_file", absolute_if_set(tls.client_key_file.as_deref())?),
+        ("server_name", tls.server_name.clone()),
+    ];
 
-    let mut attributes = text_attributes(attributes);
+    let mut attributes = text_attributes(without_unset(texts));
     if tls.system_ca {
         attributes.push(("system_ca".to_owned(), HclExpression::Bare("true".to_owned())));
     }
-    Ok(Some(HclExpression::Object(attributes)))
+    Ok(HclExpression::Object(attributes))
 }
 
 /// The `sasl` attribute. It omits the password, and the token command, which may contain a secret.
 fn sasl_object(sasl: &SaslSettings) -> CliResult<HclExpression> {
-    // With nothing but the mechanism, the provider takes the rest from the environment.
+    // The token command has to come from the environment. The provider looks there if `sasl` has only the mechanism.
     if sasl.token_command.is_some() {
         return Ok(object([("mechanism", LoginMechanism::OauthBearer.name().to_owned())]));
     }
 
-    let path = |file: &Option<PathBuf>| file.as_deref().map(absolute).transpose();
     let texts = [
         ("mechanism", sasl.mechanism.map(|mechanism| mechanism.name().to_owned())),
         ("username", sasl.username.clone()),
-        ("token_file", path(&sasl.token_file)?),
+        ("token_file", absolute_if_set(sasl.token_file.as_deref())?),
         ("token_endpoint", sasl.token_endpoint.clone()),
-        ("token_endpoint_ca_file", path(&sasl.token_endpoint_ca_file)?),
+        ("token_endpoint_ca_file", absolute_if_set(sasl.token_endpoint_ca_file.as_deref())?),
         ("scope", sasl.scope.clone()),
         ("cloud_identity", sasl.cloud_identity.map(|cloud| cloud.name().to_owned())),
         ("audience", sasl.audience.clone()),
         ("aws_region", sasl.aws_region.clone()),
-        ("keytab_file", path(&sasl.keytab_file)?),
+        ("keytab_file", absolute_if_set(sasl.keytab_file.as_deref())?),
         ("service_name", sasl.service_name.clone()),
     ];
 
@@ -154,7 +149,7 @@ fn without_unset<'a>(
     attributes.into_iter().filter_map(|(name, text)| Some((name, text?)))
 }
 
-/// The `ssh` attribute, with what the command line and its variables can set, except for secrets.
+/// The `ssh` attribute: the host and the key's file. The key's text and its passphrase are secrets, and are left out.
 fn ssh_object(ssh: &SshTunnel) -> CliResult<HclExpression> {
     let mut attributes = Vec::new();
     if let Some(address) = &ssh.address {
@@ -172,6 +167,10 @@ fn absolute(file: &Path) -> CliResult<String> {
     path.to_str().map(str::to_owned).ok_or_else(|| {
         CliError::Text(format!("The path {} is not UTF-8, so no Terraform file can name it.", path.display()))
     })
+}
+
+fn absolute_if_set(file: Option<&Path>) -> CliResult<Option<String>> {
+    file.map(absolute).transpose()
 }
 
 fn text_attributes<'a>(attributes: impl IntoIterator<Item = (&'a str, String)>) -> Vec<(String, HclExpression)> {

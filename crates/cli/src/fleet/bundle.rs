@@ -28,15 +28,15 @@ pub(super) async fn write(fleet: &Fleet, archive: Option<PathBuf>, output: Outpu
         return Err(exists(&path));
     }
 
-    let bundle = fleet.support_bundle(&*watch(output, Watched::Reading)).await;
-    let bundle = bundle.map_err(|error| into_cli_error(error, output))?;
+    let result = fleet.support_bundle(&*watch(output, Watched::Reading)).await;
+    let bundle = result.map_err(|error| into_cli_error(error, output))?;
     create(&path, &bundle)?;
 
-    let written = SupportBundle { file: &path, bytes: bundle.len() };
+    let summary = SupportBundle { file: &path, bytes: bundle.len() };
     if output.is_json() {
-        print_json_line(&written)
+        print_json_line(&summary);
     } else {
-        output.print_line(&written, &format!("Wrote {}. Read it before you send it to anyone.", path.display()))?
+        output.print_line(&summary, &format!("Wrote {}. Read it before you send it to anyone.", path.display()))?;
     }
     Ok(())
 }
@@ -48,8 +48,8 @@ fn default_name(now_ms: i64) -> PathBuf {
 
 fn create(path: &Path, content: &[u8]) -> CliResult {
     // Only the owner may read it, because logs name users, topics and addresses.
-    let opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    match opened.and_then(|mut file| file.write_all(content)) {
+    let open_result = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    match open_result.and_then(|mut file| file.write_all(content)) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(exists(path)),
         Err(error) => Err(CliError::File(format!("The file {} cannot be written", path.display()), error)),

@@ -134,11 +134,11 @@ pub(super) fn run(args: FleetArgs, output: Output) -> ExitCode {
 }
 
 async fn run_until_interrupted(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
-    let is_continued = args.command.is_continued();
+    let can_be_continued = args.command.is_continued();
     tokio::select! {
         outcome = run_command(args, output) => outcome,
         _ = tokio::signal::ctrl_c() => {
-            if is_continued {
+            if can_be_continued {
                 eprintln!("\nInterrupted. Run the command again to continue.");
             }
             Err(CliError::Interrupted)
@@ -156,8 +156,8 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
         return Err(CliError::Usage(reason.to_owned()));
     }
 
-    let failed = |error| into_cli_error(error, output);
-    let fleet = open(&file).map_err(failed)?;
+    let to_cli_error = |error| into_cli_error(error, output);
+    let fleet = open(&file).map_err(to_cli_error)?;
     if matches!(command, FleetCommand::Plan { .. } | FleetCommand::Apply { .. } | FleetCommand::Upgrade)
         && fleet.uploads_program()
     {
@@ -168,15 +168,15 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
         FleetCommand::Plan { detailed_exitcode } => return print_plan(&fleet, detailed_exitcode, output).await,
         FleetCommand::Apply { yes } => apply(&fleet, yes, output).await?,
         FleetCommand::Upgrade => {
-            let changes = fleet.upgrade(&*watch(output, Watched::Changing)).await.map_err(failed)?;
+            let changes = fleet.upgrade(&*watch(output, Watched::Changing)).await.map_err(to_cli_error)?;
             print_changed(&changes, Details::Show, output)?;
         }
         FleetCommand::Restart => {
-            fleet.restart(&*watch(output, Watched::Changing)).await.map_err(failed)?;
+            fleet.restart(&*watch(output, Watched::Changing)).await.map_err(to_cli_error)?;
             print_sentence("All brokers have been restarted.", output);
         }
         FleetCommand::Remove { host } => {
-            fleet.remove(&host, &*watch(output, Watched::Changing)).await.map_err(failed)?;
+            fleet.remove(&host, &*watch(output, Watched::Changing)).await.map_err(to_cli_error)?;
             let file = file.display();
             let sentence =
                 format!("The broker on {host} is stopped. Remove the host from {file}, or apply starts it again.");
@@ -184,7 +184,7 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
         }
         FleetCommand::Stop { yes } => {
             ask("Stop all brokers?".to_owned(), yes).await?;
-            fleet.stop(&*watch(output, Watched::Changing)).await.map_err(failed)?;
+            fleet.stop(&*watch(output, Watched::Changing)).await.map_err(to_cli_error)?;
             print_sentence("All brokers are stopped.", output);
         }
         FleetCommand::Backup(archive) => run_archive(&fleet, ArchiveAction::Backup, &archive, output).await?,
@@ -214,21 +214,11 @@ async fn print_plan(fleet: &Fleet, detailed_exitcode: bool, output: Output) -> C
 
 /// Loads the fleet's file, and takes the SSH secrets and the jump host from the environment.
 fn open(file: &Path) -> Result<Fleet, FleetError> {
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let jump_address = match variable("LOCKGATE_SSH").map(|text| text.parse()) {
-        Some(Ok(address)) => Some(address),
-        Some(Err(reason)) => return Err(FleetError::Definition(vec![format!("The variable LOCKGATE_SSH: {reason}.")])),
-        None => None,
-    };
-
+    let jump_host = jump_host_from_environment()?;
     let secrets = FleetSecrets {
-        private_key: variable("LOCKGATE_SSH_PRIVATE_KEY").map(Into::into),
-        passphrase: variable("LOCKGATE_SSH_PASSPHRASE").map(Into::into),
-        jump_host: jump_address.map(|address| DefaultJumpHost {
-            address,
-            private_key_file: variable("LOCKGATE_SSH_PRIVATE_KEY_FILE").map(Into::into),
-            known_hosts_file: variable("LOCKGATE_SSH_KNOWN_HOSTS_FILE").map(Into::into),
-        }),
+        private_key: non_empty_variable("LOCKGATE_SSH_PRIVATE_KEY").map(Into::into),
+        passphrase: non_empty_variable("LOCKGATE_SSH_PASSPHRASE").map(Into::into),
+        jump_host,
         ..FleetSecrets::default()
     };
 
@@ -237,12 +227,30 @@ fn open(file: &Path) -> Result<Fleet, FleetError> {
     Fleet::new(FleetDefinition::load(file)?, secrets, program)
 }
 
+/// The jump host that `LOCKGATE_SSH` names, if that variable is set.
+fn jump_host_from_environment() -> Result<Option<DefaultJumpHost>, FleetError> {
+    let Some(address_text) = non_empty_variable("LOCKGATE_SSH") else { return Ok(None) };
+    let address = address_text
+        .parse()
+        .map_err(|reason| FleetError::Definition(vec![format!("The variable LOCKGATE_SSH: {reason}.")]))?;
+
+    Ok(Some(DefaultJumpHost {
+        address,
+        private_key_file: non_empty_variable("LOCKGATE_SSH_PRIVATE_KEY_FILE").map(Into::into),
+        known_hosts_file: non_empty_variable("LOCKGATE_SSH_KNOWN_HOSTS_FILE").map(Into::into),
+    }))
+}
+
+fn non_empty_variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
 async fn print_status(fleet: &Fleet, check: bool, output: Output) -> CliResult {
-    let failed = |error| into_cli_error(error, output);
-    status::print(&fleet.status().await.map_err(failed)?, output)?;
+    let fleet_status = fleet.status().await.map_err(|error| into_cli_error(error, output))?;
+    status::print(&fleet_status, output)?;
 
     if check {
-        let report = fleet.check().await.map_err(failed)?;
+        let report = fleet.check().await.map_err(|error| into_cli_error(error, output))?;
         print_warnings(&report.warnings);
         if !report.problems.is_empty() {
             return Err(CliError::Items(report.problems.iter().map(HostProblem::describe).collect()));
@@ -252,9 +260,9 @@ async fn print_status(fleet: &Fleet, check: bool, output: Output) -> CliResult {
 }
 
 async fn apply(fleet: &Fleet, yes: bool, output: Output) -> CliResult {
-    let failed = |error| into_cli_error(error, output);
+    let to_cli_error = |error| into_cli_error(error, output);
     if !yes {
-        let plan = fleet.plan(&*watch(output, Watched::Reading)).await.map_err(failed)?;
+        let plan = fleet.plan(&*watch(output, Watched::Reading)).await.map_err(to_cli_error)?;
         if !plan.is_empty() {
             // The plan goes to standard error, like the question: with --json, standard output is for programs.
             eprint!("{}", plan::text(&plan));
@@ -263,7 +271,7 @@ async fn apply(fleet: &Fleet, yes: bool, output: Output) -> CliResult {
     }
 
     // The apply runs even without changes: an interrupted run may have left a broker that is not ready yet.
-    let changes = fleet.apply(&*watch(output, Watched::Changing)).await.map_err(failed)?;
+    let changes = fleet.apply(&*watch(output, Watched::Changing)).await.map_err(to_cli_error)?;
     // Without --yes, the plan has shown the details already.
     let details = if yes { Details::Show } else { Details::Omit };
     print_changed(&changes, details, output)
@@ -296,7 +304,7 @@ enum Details {
     Omit,
 }
 
-/// Prints what has changed.
+/// Prints the changes that were made, with their warnings and a summary.
 fn print_changed(changes: &FleetPlan, details: Details, output: Output) -> CliResult {
     print_warnings(&changes.warnings);
     if output.is_json() {

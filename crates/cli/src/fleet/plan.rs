@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use lockgate_fleet::{Change, FleetPlan, HostPlan, HostState};
 
-/// What will change, and a summary.
+/// The text of a plan that is not applied yet: the changes of each host, and a summary.
 pub(super) fn text(plan: &FleetPlan) -> String {
     let mut text = changes_text(plan);
     let _ = writeln!(text, "{}", summary(plan));
@@ -71,6 +71,7 @@ fn host_text(host: &HostPlan) -> String {
 
     let mut text = action.to_owned();
     for change in &host.changes {
+        // The action names the start already.
         if *change != Change::Start {
             let _ = write!(text, "\n    {}", change_text(change));
         }
@@ -89,22 +90,22 @@ fn change_text(change: &Change) -> String {
 }
 
 fn summary(plan: &FleetPlan) -> String {
-    let changed = plan.hosts.values().filter(|host| is_changed(host)).count();
-    if changed == 0 {
+    let changed_count = plan.hosts.values().filter(|host| is_changed(host)).count();
+    if changed_count == 0 {
         return unchanged(plan);
     }
 
-    let all = count(plan.hosts.len(), "host");
+    let all_hosts = count(plan.hosts.len(), "host");
     match plan.hosts.values().filter(|host| host.restart).count() {
-        0 => format!("{changed} of {all} will change. No running broker will be restarted."),
-        1 => format!("{changed} of {all} will change. One running broker will be restarted."),
+        0 => format!("{changed_count} of {all_hosts} will change. No running broker will be restarted."),
+        1 => format!("{changed_count} of {all_hosts} will change. One running broker will be restarted."),
         restarts => format!(
-            "{changed} of {all} will change. {restarts} running brokers will be restarted, one after the other."
+            "{changed_count} of {all_hosts} will change. {restarts} running brokers will be restarted, one after the other."
         ),
     }
 }
 
-/// What has changed, in one sentence.
+/// The summary of a plan that has been applied, in one sentence.
 pub(super) fn summary_after(applied_plan: &FleetPlan) -> String {
     match applied_plan.hosts.values().filter(|host| is_changed(host)).count() {
         0 => unchanged(applied_plan),
@@ -112,6 +113,7 @@ pub(super) fn summary_after(applied_plan: &FleetPlan) -> String {
     }
 }
 
+/// The summary of a plan without changes.
 fn unchanged(plan: &FleetPlan) -> String {
     match plan.hosts.len() {
         1 => "Nothing to change on the host.".to_owned(),
@@ -119,6 +121,7 @@ fn unchanged(plan: &FleetPlan) -> String {
     }
 }
 
-fn count(number: usize, thing: &str) -> String {
-    format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
+/// A number with its noun: `1 host`, `2 hosts`.
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

@@ -1,4 +1,4 @@
-//! Shows what an operation does: one line for each host on a terminal, plain lines elsewhere, JSON for programs.
+//! Shows an operation's progress: one line for each host on a terminal, plain lines elsewhere, JSON for programs.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -67,7 +67,7 @@ impl Progress for PlainLines {
     }
 }
 
-/// Leaves out what a log does not need.
+/// Decides which steps get a line in a log.
 #[derive(Default)]
 struct StepFilter {
     /// The last line of each host.
@@ -80,8 +80,9 @@ impl StepFilter {
         let host = event.host.as_deref().unwrap_or(FLEET);
         let text = match &event.step {
             Step::Connecting | Step::Checking => return None,
+            // A host without an earlier line had only routine steps, so its end is not worth a line either.
             Step::Done if !self.last.contains_key(host) => return None,
-            // The count is left out, because it changes all the time.
+            // Without the byte count, all events of one upload give the same line, which is printed once.
             Step::Uploading { .. } => "uploading".to_owned(),
             step => step_text(step),
         };
@@ -95,6 +96,7 @@ impl StepFilter {
 /// One line for each host, which shows its current step.
 struct HostBars {
     watched: Watched,
+    /// Draws the bars of all hosts together.
     all: MultiProgress,
     hosts: Mutex<BTreeMap<String, HostBar>>,
 }
@@ -111,6 +113,7 @@ impl HostBars {
         Self { watched, all, hosts: Mutex::default() }
     }
 
+    /// Starts to draw a new bar for the host.
     fn add(&self, host: &str) -> HostBar {
         let bar = self.all.add(ProgressBar::new_spinner());
         let style = ProgressStyle::with_template("{spinner} {prefix}: {wide_msg}");
@@ -174,9 +177,9 @@ fn step_text(step: &Step) -> String {
 }
 
 /// The text of a waiting step. The reason comes from a host, so its control characters are replaced.
-fn waiting(what: &str, reason: &str) -> String {
+fn waiting(condition: &str, reason: &str) -> String {
     let reason = reason.trim().replace(char::is_control, " ");
-    if reason.is_empty() { format!("waiting {what}") } else { format!("waiting {what}: {reason}") }
+    if reason.is_empty() { format!("waiting {condition}") } else { format!("waiting {condition}: {reason}") }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
