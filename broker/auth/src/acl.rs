@@ -32,14 +32,14 @@ const fn bit(operation: Operation) -> u32 {
 /// The operations that an allow entry may name to allow this one. As in Kafka, Read, Write, Delete and Alter imply
 /// Describe, and AlterConfigs implies DescribeConfigs.
 const fn sufficient_operations(operation: Operation) -> u32 {
-    let implied = match operation {
+    let implying_operations = match operation {
         Operation::Describe => {
             bit(Operation::Read) | bit(Operation::Write) | bit(Operation::Delete) | bit(Operation::Alter)
         }
         Operation::DescribeConfigs => bit(Operation::AlterConfigs),
         _ => 0,
     };
-    implied | bit(operation) | bit(Operation::All)
+    implying_operations | bit(operation) | bit(Operation::All)
 }
 
 impl OperationMasks {
@@ -57,6 +57,11 @@ impl OperationMasks {
 
     fn denies(self, operation: Operation) -> bool {
         self.denied & (bit(operation) | bit(Operation::All)) != 0
+    }
+
+    /// Whether an allow entry names the operation or All. Denials and implied operations are not considered.
+    fn has_allow_entry(self, operation: Operation) -> bool {
+        self.allowed & (bit(operation) | bit(Operation::All)) != 0
     }
 
     fn allows(self, operation: Operation) -> bool {
@@ -113,7 +118,8 @@ impl PatternAcls {
         }
 
         let groups = principal.groups();
-        // A person may have hundreds of groups, and a pattern thousands of principals: search with the shorter list.
+        // Find the entries of the principal's groups. A person may have hundreds of groups, and a pattern thousands of
+        // principals, so go through the shorter list and look each name up in the longer one.
         if groups.len() <= self.principals.len() {
             for hosts in groups.iter().filter_map(|group| self.principals.get(group)) {
                 masks.merge(hosts.for_host(host));
@@ -128,6 +134,7 @@ impl PatternAcls {
     }
 }
 
+/// The ACLs of one resource type, by pattern.
 #[derive(Debug, Default)]
 struct ResourceTypeAcls {
     wildcard: PatternAcls,
@@ -153,7 +160,16 @@ impl ResourceTypeAcls {
     /// All prefixed patterns that match the name.
     fn prefixes<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a PatternAcls> {
         let lengths = self.prefix_lengths.iter().take_while(|length| **length <= name.len());
-        lengths.filter_map(|length| self.prefixed.get(name.get(..*length)?))
+        lengths.filter_map(|&length| {
+            // A length that ends inside a character gives no prefix.
+            let prefix = name.get(..length)?;
+            self.prefixed.get(prefix)
+        })
+    }
+
+    /// Whether a prefixed pattern that matches the name denies the operation.
+    fn is_denied_by_prefix(&self, principal: &Principal, host: IpAddr, operation: Operation, name: &str) -> bool {
+        self.prefixes(name).any(|pattern| pattern.masks_for(principal, host).denies(operation))
     }
 
     fn masks_for(&self, principal: &Principal, host: IpAddr, name: &str) -> OperationMasks {
@@ -198,8 +214,8 @@ impl AclIndex {
             },
         };
 
-        let pattern =
-            self.types[type_index(binding.resource_type)].pattern(binding.pattern_type, binding.resource_name.as_str());
+        let type_acls = &mut self.types[type_index(binding.resource_type)];
+        let pattern = type_acls.pattern(binding.pattern_type, binding.resource_name.as_str());
         let hosts = match binding.principal.as_str() {
             ANY_USER => &mut pattern.any_user,
             principal => pattern.principals.entry(principal.into()).or_default(),
@@ -208,7 +224,8 @@ impl AclIndex {
     }
 
     /// Whether ACLs allow the operation to `principal`, or one of its groups, on `host`. One of the resources has to allow it, and none
-    /// may deny it.
+    /// may deny it. There are several resources if one object falls under several ACLs, as a schema's subject also falls under
+    /// those of its topic.
     pub fn allows_together(
         &self,
         principal: &Principal,
@@ -248,26 +265,24 @@ impl AclIndex {
         resource: ResourceType,
     ) -> bool {
         let host = host.to_canonical();
-        let resources = &self.types[type_index(resource)];
-        let operation_bits = bit(operation) | bit(Operation::All);
-        let allows = |pattern: &PatternAcls| pattern.masks_for(principal, host).allowed & operation_bits != 0;
-        let denies = |pattern: &PatternAcls| pattern.masks_for(principal, host).denies(operation);
+        let type_acls = &self.types[type_index(resource)];
 
-        if denies(&resources.wildcard) {
+        let wildcard_masks = type_acls.wildcard.masks_for(principal, host);
+        if wildcard_masks.denies(operation) {
             return false;
         }
-        if allows(&resources.wildcard) {
+        if wildcard_masks.has_allow_entry(operation) {
             return true;
         }
 
-        // `prefixes(name)` includes the prefix that equals `name`, so a prefixed pattern needs no separate call of `denies`.
-        let is_denied_by_prefix = |name: &str| resources.prefixes(name).any(denies);
-        let allows_a_literal = resources
-            .literal
-            .iter()
-            .any(|(name, pattern)| allows(pattern) && !denies(pattern) && !is_denied_by_prefix(name));
-        allows_a_literal
-            || resources.prefixed.iter().any(|(name, pattern)| allows(pattern) && !is_denied_by_prefix(name))
+        // An allow entry is covered completely by a denial on its own pattern, or on a prefix of its name.
+        let mut named_patterns = type_acls.literal.iter().chain(&type_acls.prefixed);
+        named_patterns.any(|(name, pattern)| {
+            let masks = pattern.masks_for(principal, host);
+            masks.has_allow_entry(operation)
+                && !masks.denies(operation)
+                && !type_acls.is_denied_by_prefix(principal, host, operation, name)
+        })
     }
 }
 

@@ -19,10 +19,10 @@ use parking_lot::Mutex;
 use super::Session;
 use super::token_bucket::{BucketRate, TokenBucket};
 
-/// The limit for the entries of one principal on one host: 20 at once, then one per second.
+/// The limit for the refusals of one source: 20 at once, then one per second.
 const SOURCE_RATE: BucketRate = BucketRate { per_second: 1.0, burst_seconds: 20.0 };
-/// The limit for logins of one principal on one host, and for its commits to a group without being a
-/// member: 5 at once, then one in 50 s.
+/// The limit for the *routine* entries of one source: 5 at once, then one in 50 s. These are its logins, and its offset
+/// commits to a group of which it is not a member.
 const ROUTINE_RATE: BucketRate = BucketRate { per_second: 0.02, burst_seconds: 250.0 };
 /// The limit for the entries of all sources together: 500 at once, then 50 per second.
 /// Without it, a client could fill the disk by claiming a new name for each attempt.
@@ -33,7 +33,8 @@ const MAX_SOURCES: usize = 10_000;
 const SWEEP_MS: i64 = 1000;
 /// Maximum number of characters of a name in an entry; clients choose the user name that they claim.
 const NAME_CHARACTERS: usize = 256;
-/// Maximum number of characters of a reason. It may hold two names from a certificate, and the command that creates a better one.
+/// Maximum number of characters of a reason, or of a changed resource. The reason for refusing a certificate is long: it may
+/// hold two names, and the command that creates a valid certificate.
 const REASON_CHARACTERS: usize = 1000;
 
 /// The result of a change that may or may not have been stored.
@@ -69,9 +70,11 @@ struct AuditLimits {
 pub struct AuditLog {
     clock: Arc<dyn Clock>,
     hasher: RandomState,
+    /// The limits for denied operations, failed authentications and failed changes.
     refusals: Mutex<AuditLimits>,
     /// Routine entries such as logins are limited apart from refusals, so that neither kind suppresses the other.
     routine: Mutex<AuditLimits>,
+    /// The number of denied operations since the start.
     denied: AtomicU64,
     authentication_failures: AtomicU64,
 }
@@ -79,16 +82,11 @@ pub struct AuditLog {
 impl AuditLog {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let now_ms = clock.now_ms();
-        let total = TokenBucket::full(TOTAL_RATE, now_ms);
-        let limits = |source_rate| {
-            Mutex::new(AuditLimits { source_rate, total, sources: HashMap::new(), suppressed: 0, swept_ms: now_ms })
-        };
-
         Self {
             clock,
             hasher: RandomState::new(),
-            refusals: limits(SOURCE_RATE),
-            routine: limits(ROUTINE_RATE),
+            refusals: Mutex::new(AuditLimits::new(SOURCE_RATE, now_ms)),
+            routine: Mutex::new(AuditLimits::new(ROUTINE_RATE, now_ms)),
             denied: AtomicU64::new(0),
             authentication_failures: AtomicU64::new(0),
         }
@@ -144,17 +142,20 @@ impl AuditLog {
         self.log_made(session, operation, resource, "ok");
     }
 
-    /// Logs a change that was made or has failed. Failures are limited like denials. A redirect is not a failure.
+    /// Logs a change that was made or has failed.
     pub fn log_result(&self, session: &Session, operation: &str, resource: &str, error: Option<ResponseError>) {
-        let Some(error) = error else { return self.log_change(session, operation, resource) };
-        if is_redirect(error) {
-            return;
+        match error {
+            None => self.log_change(session, operation, resource),
+            // The client is only told to try again, which is not a failure.
+            Some(error) if is_redirect(error) => {}
+            // The change may have been stored after the request gave up.
+            Some(ResponseError::RequestTimedOut) => self.log_made(session, operation, resource, UNKNOWN),
+            Some(error) => self.log_failed_change(session, operation, resource, error),
         }
-        // The change may have been stored after the request gave up.
-        if error == ResponseError::RequestTimedOut {
-            return self.log_made(session, operation, resource, UNKNOWN);
-        }
+    }
 
+    /// Logs a change that has failed. These entries are rate limited together with denials.
+    fn log_failed_change(&self, session: &Session, operation: &str, resource: &str, error: ResponseError) {
         let source = (session.principal.as_str(), session.host);
         let Some(suppressed) = self.admit_entry(&self.refusals, source) else { return };
         session_entry!(
@@ -168,12 +169,14 @@ impl AuditLog {
         );
     }
 
-    /// Begins the entry of a change whose request is cancelled when its client disconnects. The change is logged even then.
+    /// Returns a guard that logs a change when it is ended or dropped. So the change is logged even if its request is
+    /// cancelled because the client disconnects.
     pub fn begin<'a>(&'a self, session: &'a Session, operation: &'a str, resource: String) -> PendingChange<'a> {
         PendingChange { log: self, session, operation, resource: Some(resource) }
     }
 
-    /// Whether a frequent change of the resource `name` should be logged now. `true` counts against the rate limit.
+    /// Counts a frequent change of the resource `name` against the limit for routine entries. Returns whether it is within
+    /// the limit, so that the caller should log it.
     pub fn is_routine_change_due(&self, session: &Session, name: &str) -> bool {
         self.admit_entry(&self.routine, (&session.principal, session.host, name)).is_some()
     }
@@ -190,7 +193,7 @@ impl AuditLog {
         );
     }
 
-    /// Logs that an administrator has read what topic ACLs do not protect. These entries are never suppressed.
+    /// Logs that an administrator has read data that topic ACLs do not protect. These entries are never suppressed.
     pub fn log_read(&self, session: &Session, operation: &str) {
         session_entry!(info, session, operation, "read");
     }
@@ -216,12 +219,12 @@ impl AuditLog {
     /// Counts an entry against the rate limits. Returns `None` if it has to be suppressed, and otherwise the number of entries
     /// that were suppressed since the last written one.
     fn admit_entry(&self, limits: &Mutex<AuditLimits>, source: impl Hash) -> Option<u64> {
-        let source = self.hasher.hash_one(source);
+        let source_hash = self.hasher.hash_one(source);
         let now_ms = self.clock.now_ms();
         let mut limits = limits.lock();
         limits.sweep_idle_sources(now_ms);
 
-        let is_within_source_rate = limits.take_source_token(source, now_ms);
+        let is_within_source_rate = limits.take_source_token(source_hash, now_ms);
         if !is_within_source_rate {
             limits.suppressed += 1;
             return None;
@@ -238,6 +241,11 @@ impl AuditLog {
 }
 
 impl AuditLimits {
+    fn new(source_rate: BucketRate, now_ms: i64) -> Self {
+        let total = TokenBucket::full(TOTAL_RATE, now_ms);
+        Self { source_rate, total, sources: HashMap::new(), suppressed: 0, swept_ms: now_ms }
+    }
+
     /// Makes room if all buckets are in use. A bucket that has refilled belongs to an idle source, and is removed.
     fn sweep_idle_sources(&mut self, now_ms: i64) {
         if self.sources.len() >= MAX_SOURCES && now_ms.abs_diff(self.swept_ms) >= SWEEP_MS as u64 {
@@ -269,6 +277,7 @@ pub struct PendingChange<'a> {
 }
 
 impl PendingChange<'_> {
+    /// Logs the result of the change. `error` is `None` if it has succeeded.
     pub fn end(mut self, error: Option<ResponseError>) {
         if let Some(resource) = self.resource.take() {
             self.log.log_result(self.session, self.operation, &resource, error);

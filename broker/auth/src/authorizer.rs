@@ -16,8 +16,8 @@ pub struct Authorizer {
     indexed: ArcSwap<IndexedAcls>,
 }
 
-/// A set of ACLs and its index, which is built at the first use: super users need none, and may create thousands of
-/// ACLs in a row. Holding the `Arc` keeps its address in use, so equal addresses mean equal sets.
+/// A set of ACLs and its index. The index is built at its first use, because super users need none, and may create
+/// thousands of ACLs in a row.
 pub(super) struct IndexedAcls {
     acls: Arc<Acls>,
     index: OnceLock<AclIndex>,
@@ -59,15 +59,18 @@ impl Authorizer {
         }
     }
 
+    /// Returns the cached index if it is for these ACLs, and otherwise replaces it by a new one.
     fn index_of(&self, acls: &Arc<Acls>) -> Arc<IndexedAcls> {
-        let indexed = self.indexed.load();
-        if Arc::ptr_eq(&indexed.acls, acls) {
-            return indexed.clone();
+        // Comparing addresses is enough: the cache holds an `Arc` of its set, so no other set can have that address.
+        let cached_index = self.indexed.load();
+        if Arc::ptr_eq(&cached_index.acls, acls) {
+            return cached_index.clone();
         }
+
         // Concurrent requests may index the same set twice. Both indexes are equal, so either may be kept.
-        let indexed = Arc::new(IndexedAcls::new(acls.clone()));
-        self.indexed.store(indexed.clone());
-        indexed
+        let new_index = Arc::new(IndexedAcls::new(acls.clone()));
+        self.indexed.store(new_index.clone());
+        new_index
     }
 }
 

@@ -37,7 +37,9 @@ impl HttpCredentials {
         }
     }
 
-    /// Returns the principal, and when a token expires (ms since 1970). The result is written to the audit log.
+    /// Checks the credentials, and writes the result to the audit log with the host and listener of `peer`.
+    ///
+    /// Returns `None` if they are refused. Otherwise returns the principal and, for a token, its expiry (ms since 1970).
     pub async fn verify(
         &self,
         authenticator: &Arc<SaslAuthenticator>,
@@ -63,6 +65,7 @@ impl HttpCredentials {
                 audit.log_authentication_failure(failure.claimed.as_deref(), peer.host, &peer.listener, &reason);
                 None
             }
+            // This does not happen, because both mechanisms decide on the first message.
             SaslStep::Continue(_) => None,
         }
     }

@@ -49,7 +49,8 @@ pub struct Session {
     pub listener: Arc<str>,
 }
 
-/// What one session may do, by the ACLs of one catalog image.
+/// The permissions of one session, by one catalog image. An operation is allowed to a super user, by an ACL, or to an owner of
+/// the resource's namespace (a prefix of names).
 #[derive(Clone)]
 pub struct Access {
     session: Arc<Session>,
@@ -59,7 +60,7 @@ pub struct Access {
     audit: Arc<AuditLog>,
     /// Whether the groups of the session's token make it an owner of namespaces.
     owns_through_groups: bool,
-    /// Set by [`Self::watch_denials`].
+    /// The cell that receives the first denial. `None` until [`Self::watch_denials`] is called.
     first_denial: Option<Arc<OnceLock<Denial>>>,
 }
 
@@ -70,7 +71,8 @@ pub struct Denial {
 }
 
 impl Session {
-    /// A session for the changes that the broker makes for one of its parts, such as `Mirror:name`.
+    /// A session for changes that the broker makes by itself. The audit log shows `name`, such as `Mirror:name`, as the user,
+    /// and `part`, the part of the broker that acts, as the listener.
     pub fn internal(name: &str, part: &str) -> Self {
         Self { principal: Principal::parse(name), host: Ipv4Addr::UNSPECIFIED.into(), listener: part.into() }
     }
@@ -103,7 +105,7 @@ impl Access {
         allowed
     }
 
-    /// Like [`Self::allows`] without an audit entry, for lists that omit what the client may not see.
+    /// Like [`Self::allows`] without an audit entry, for lists that omit the resources that the client may not see.
     pub fn allows_unaudited(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         self.allows_together(operation, &[(resource, name)])
     }
@@ -113,7 +115,7 @@ impl Access {
         self.allows_unaudited(Operation::Describe, ResourceType::Topic, name)
     }
 
-    /// Like [`Self::allows_unaudited`], by the ACLs of several resources.
+    /// Like [`Self::allows_unaudited`], by the ACLs of several resources: one has to allow the operation, and none may deny it.
     pub fn allows_together(&self, operation: Operation, resources: &[(ResourceType, &str)]) -> bool {
         let principal = &self.session.principal;
         self.is_super_user()
@@ -127,8 +129,9 @@ impl Access {
 
     pub fn log_denied(&self, operation: Operation, resource: ResourceType, name: &str) {
         self.audit.log_denied(&self.session, operation, resource, name);
-        if let Some(first) = &self.first_denial {
-            first.get_or_init(|| Denial { resource, name: name.to_owned() });
+        if let Some(first_denial) = &self.first_denial {
+            // Fills the cell, unless it has an earlier denial.
+            first_denial.get_or_init(|| Denial { resource, name: name.to_owned() });
         }
     }
 
@@ -142,7 +145,9 @@ impl Access {
         let principal = &self.session.principal;
         self.is_super_user()
             || self.acls.index().allows_any(principal, self.session.host, operation, resource)
-            || self.own_namespaces().any(|own| self.allows_as_owner(operation, &[(resource, &own.spec.prefix)]))
+            || self
+                .own_namespaces()
+                .any(|namespace| self.allows_as_owner(operation, &[(resource, &namespace.spec.prefix)]))
     }
 
     pub fn is_super_user(&self) -> bool {

@@ -108,15 +108,20 @@ impl MappingRule {
     }
 
     fn apply(&self, subject: &str) -> Option<String> {
-        let Self::Replace { pattern, replacement, case } = self else { return Some(subject.to_owned()) };
-        let captures = pattern.captures(subject)?;
-        let mut name = String::new();
-        captures.expand(replacement, &mut name);
-        Some(case.apply(name))
+        match self {
+            Self::Default => Some(subject.to_owned()),
+            Self::Replace { pattern, replacement, case } => {
+                let captures = pattern.captures(subject)?;
+                let mut name = String::new();
+                captures.expand(replacement, &mut name);
+                Some(case.apply(name))
+            }
+        }
     }
 }
 
-/// An entry is one rule, or a list: with commas as in Kafka, or with spaces and line breaks as in Hadoop.
+/// Parses the entries of a setting with `parse`. An entry is one rule, or a list of rules: with commas as in Kafka, or with
+/// spaces and line breaks as in Hadoop.
 pub(crate) fn parse_rules<T, E>(entries: &[impl AsRef<str>], parse: fn(&str) -> Result<T, E>) -> Result<Vec<T>, E> {
     let mut rules = Vec::new();
     for entry in entries.iter().map(|entry| entry.as_ref().trim()) {
@@ -125,15 +130,26 @@ pub(crate) fn parse_rules<T, E>(entries: &[impl AsRef<str>], parse: fn(&str) -> 
             continue;
         }
 
-        // The entry is not a single rule, so split it where each further rule begins.
-        let mut start = 0;
-        let boundaries = entry.char_indices().map(|(at, _)| at).filter(|at| starts_next_rule(entry, *at));
-        for end in boundaries.chain([entry.len()]) {
-            rules.push(parse(entry[start..end].trim_end_matches(is_separator))?);
-            start = end;
+        // The entry is not a single rule, so try it as a list.
+        for rule_text in split_list(entry) {
+            rules.push(parse(rule_text)?);
         }
     }
     Ok(rules)
+}
+
+/// Splits a list where each further rule begins. Splitting at every separator would not do, as patterns contain them too.
+fn split_list(list: &str) -> Vec<&str> {
+    let mut rule_texts = Vec::new();
+    let mut rule_start = 0;
+    for (position, _) in list.char_indices() {
+        if starts_next_rule(list, position) {
+            rule_texts.push(list[rule_start..position].trim_end_matches(is_separator));
+            rule_start = position;
+        }
+    }
+    rule_texts.push(list[rule_start..].trim_end_matches(is_separator));
+    rule_texts
 }
 
 fn is_separator(character: char) -> bool {
@@ -153,6 +169,7 @@ fn starts_next_rule(list: &str, at: usize) -> bool {
     }
 }
 
+/// Compiles a pattern in Java's syntax that may match any part of a text.
 pub(crate) fn compile(java: &str) -> Result<Regex, regex::Error> {
     regex::RegexBuilder::new(&convert_pattern(java)).size_limit(MAX_COMPILED).build()
 }
@@ -164,6 +181,7 @@ pub fn compile_whole(java: &str) -> Result<Regex, regex::Error> {
 
 /// Whether a pattern from [`compile_whole`] matches no text that begins with the prefix. `None` if that cannot be decided.
 pub fn excludes_prefix(pattern: &Regex, prefix: &str) -> Option<bool> {
+    // Feed the prefix to the pattern's automaton, byte by byte.
     let automaton = DFA::new(pattern.as_str()).ok()?;
     let mut cache = automaton.create_cache();
     let mut state = automaton.start_state_forward(&mut cache, &prefix.into()).ok()?;
@@ -175,13 +193,14 @@ pub fn excludes_prefix(pattern: &Regex, prefix: &str) -> Option<bool> {
     Some(state.is_dead())
 }
 
-/// Replaces what only Java's syntax has: the quotes `\Q…\E` that Hadoop's tools write, and `\p{Alnum}`.
+/// Replaces two constructs that only Java's syntax has: the quotes `\Q…\E` that Hadoop's tools write, and `\p{Alnum}`.
 fn convert_pattern(java: &str) -> String {
     let mut pattern = String::new();
     let mut rest = java;
     while let Some((before, escaped)) = rest.split_once('\\') {
         pattern.push_str(before);
         if let Some(quoted) = escaped.strip_prefix('Q') {
+            // Without `\E`, the quote runs to the end of the pattern.
             let (text, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
             pattern.push_str(&regex::escape(text));
             rest = after;
@@ -199,7 +218,7 @@ fn convert_pattern(java: &str) -> String {
     pattern + rest
 }
 
-/// Splits at slashes. `\\/` is a plain slash; other escapes stay as they are.
+/// Splits at slashes. `\/` is a plain slash; other escapes stay as they are.
 fn split_unescaped(body: &str) -> Vec<String> {
     let mut parts = Vec::new();
     let mut part = String::new();
@@ -223,16 +242,19 @@ fn split_unescaped(body: &str) -> Vec<String> {
 /// number of an existing group, and a backslash quotes the next character. The regex crate reads `$1a` as a group named
 /// `1a`, so groups get braces. As in Kafka, a `$` before the number of a missing group is plain text.
 pub(crate) fn convert_replacement(java: &str, group_count: usize) -> String {
+    /// How the regex crate writes a plain `$` in a replacement.
+    const LITERAL_DOLLAR: &str = "$$";
+
     let mut replacement = String::new();
     let mut characters = java.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
             '$' => match take_group_number(&mut characters, group_count) {
                 Some(group) => replacement.push_str(&format!("${{{group}}}")),
-                None => replacement.push_str("$$"),
+                None => replacement.push_str(LITERAL_DOLLAR),
             },
             '\\' => match characters.next() {
-                Some('$') => replacement.push_str("$$"),
+                Some('$') => replacement.push_str(LITERAL_DOLLAR),
                 Some(plain) => replacement.push(plain),
                 None => {}
             },

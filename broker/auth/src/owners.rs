@@ -1,4 +1,7 @@
-//! The rights of a namespace's owners: all operations inside it that no ACL denies, and its ACLs.
+//! The rights of a namespace's owners.
+//!
+//! A *namespace* covers the resources whose names begin with its prefix. Its *owners* are users or groups. They may do every
+//! operation on these resources that no ACL denies, and may manage the ACLs inside the namespace.
 
 use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::namespaces::StoredNamespace;
@@ -10,9 +13,9 @@ impl Access {
     pub fn owns(&self, namespace: &StoredNamespace) -> bool {
         let principal = &self.session.principal;
         let owners = &namespace.spec.owners;
-        let is_named = owners.contains(principal.as_str())
+        let is_listed_as_owner = owners.contains(principal.as_str())
             || (self.owns_through_groups && owners.iter().any(|owner| self.is_in_group(owner)));
-        is_named && !self.is_denied(Operation::All, &[(ResourceType::Cluster, CLUSTER_NAME)])
+        is_listed_as_owner && !self.is_denied(Operation::All, &[(ResourceType::Cluster, CLUSTER_NAME)])
     }
 
     fn is_in_group(&self, name: &str) -> bool {
@@ -50,7 +53,8 @@ impl Access {
 
     /// Whether the session may do the operation on the cluster, or is an owner, which may do it inside its namespaces.
     pub fn allows_on_cluster_or_owns(&self, operation: Operation) -> bool {
-        self.own_namespaces().next().is_some() || self.allows(operation, ResourceType::Cluster, CLUSTER_NAME)
+        let owns_any_namespace = self.own_namespaces().next().is_some();
+        owns_any_namespace || self.allows(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
     /// Whether the session owns the namespace of the first resource, and no ACL denies the operation on any of the resources.

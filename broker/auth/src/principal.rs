@@ -10,7 +10,7 @@ use super::Proof;
 /// Longest name from an external source (bytes), the same as for SASL user names.
 const MAX_NAME: usize = 1024;
 
-/// What precedes the name of a group in ACLs.
+/// The prefix of a group's name in ACLs.
 pub const GROUP_TYPE: &str = "Group:";
 
 /// `User:name`. Anonymous connections are `User:ANONYMOUS`. Principals with the same name are equal, also with other
@@ -19,7 +19,7 @@ pub const GROUP_TYPE: &str = "Group:";
 pub struct Principal {
     text: Arc<str>,
     proof: Option<Arc<Proof>>,
-    /// The groups of the principal, sorted.
+    /// The groups of the principal, sorted. `None` instead of an empty list.
     groups: Option<Arc<[Box<str>]>>,
 }
 
@@ -77,7 +77,8 @@ impl Principal {
         self.groups.as_deref().unwrap_or_default()
     }
 
-    /// What this broker has authenticated the client with. `None` for anonymous clients, and for a principal that is only named.
+    /// The credential with which this broker has authenticated the client. `None` for anonymous clients, and for a principal
+    /// that was created from its name alone, such as one in the config.
     pub fn proof(&self) -> Option<&Proof> {
         self.proof.as_deref()
     }

@@ -1,5 +1,5 @@
-//! What a client was authenticated with. A Kafka connection outlives its password or certificate, as in Apache Kafka; a session of
-//! the console must not.
+//! The credential with which a client was authenticated. It is kept so that a session of the console can end when the credential
+//! changes, expires or is revoked. A Kafka connection outlives its password or certificate, as in Apache Kafka.
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ impl Proof {
         Some(Self::Certificate { ends_ms: parsed.validity().not_after.timestamp().saturating_mul(1000), is_revoked })
     }
 
-    /// Whether it is still valid. `current` are the credentials that the user has in the catalog.
-    pub fn is_valid(&self, current: Option<&Arc<UserCredentials>>, now_ms: i64) -> bool {
+    /// Whether the proof is still valid. `current_credentials` are those that the user has in the catalog now.
+    pub fn is_valid(&self, current_credentials: Option<&Arc<UserCredentials>>, now_ms: i64) -> bool {
         match self {
-            Self::Password(checked) => current == Some(checked),
+            Self::Password(credentials_at_login) => current_credentials == Some(credentials_at_login),
             Self::Certificate { is_revoked: Some(is_revoked), .. } if is_revoked() => false,
             Self::Token { ends_ms } | Self::Certificate { ends_ms, .. } => now_ms < *ends_ms,
         }

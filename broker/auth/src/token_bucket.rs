@@ -1,5 +1,5 @@
-//! A token bucket that may go into debt: a client gets what it asks for while tokens are left, and then waits until the
-//! debt is paid.
+//! A token bucket that may go into debt: a client may take more tokens than are left, and then waits until the refill has
+//! paid the debt.
 //!
 //! Client quotas, connection rates and the audit log use it. Every call has the rate as a parameter, since a broker's
 //! share of a quota changes while the bucket is in use.
@@ -18,12 +18,18 @@ impl BucketRate {
     fn capacity(self) -> f64 {
         self.per_second * self.burst_seconds
     }
+
+    /// The time in which the bucket gains this many tokens (ms).
+    fn refill_time_ms(self, tokens: f64) -> f64 {
+        tokens / self.per_second * 1000.0
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TokenBucket {
     /// Negative while the bucket is in debt.
     tokens: f64,
+    /// The time up to which `tokens` includes the refill.
     refilled_ms: i64,
     /// From this time on the bucket is full, and can be dropped.
     full_ms: i64,
@@ -47,24 +53,29 @@ impl TokenBucket {
     /// Takes `amount` tokens; a negative amount puts tokens back. Returns the time until the debt is paid (ms).
     pub(super) fn take(&mut self, rate: BucketRate, amount: f64, now_ms: i64) -> f64 {
         self.refill(rate, now_ms);
-        let max_debt = -rate.per_second * limits::QUOTA_DEBT_SECONDS;
-        self.tokens = (self.tokens - amount).clamp(max_debt, rate.capacity());
+        let max_debt = rate.per_second * limits::QUOTA_DEBT_SECONDS;
+        self.tokens = (self.tokens - amount).clamp(-max_debt, rate.capacity());
 
-        let missing = rate.capacity() - self.tokens;
-        self.full_ms = now_ms.saturating_add((missing / rate.per_second * 1000.0).ceil() as i64);
-        (-self.tokens / rate.per_second * 1000.0).max(0.0)
+        let until_full_ms = rate.refill_time_ms(rate.capacity() - self.tokens);
+        self.full_ms = now_ms.saturating_add(until_full_ms.ceil() as i64);
+
+        // While tokens are left, the debt is negative, and there is no wait.
+        let debt = -self.tokens;
+        rate.refill_time_ms(debt).max(0.0)
     }
 
     /// Takes one token without going into debt, or returns the time until there is one (ms).
     pub(super) fn take_one(&mut self, rate: BucketRate, now_ms: i64) -> Result<(), f64> {
         // The bucket has to hold at least one token, or it would never give any.
-        let rate = BucketRate { burst_seconds: rate.burst_seconds.max(1.0 / rate.per_second), ..rate };
+        let seconds_per_token = 1.0 / rate.per_second;
+        let rate = BucketRate { burst_seconds: rate.burst_seconds.max(seconds_per_token), ..rate };
+
         self.refill(rate, now_ms);
         if self.tokens >= 1.0 {
             self.take(rate, 1.0, now_ms);
             return Ok(());
         }
-        Err((1.0 - self.tokens) / rate.per_second * 1000.0)
+        Err(rate.refill_time_ms(1.0 - self.tokens))
     }
 }
 

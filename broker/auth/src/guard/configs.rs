@@ -19,6 +19,7 @@ pub struct DeniedConfigs {
     pub error: ResponseError,
 }
 
+/// Returns the denial if the session lacks the operation on the resource's configs, and `None` if it has it.
 /// Topics and groups have ACLs of their own. All other configs need the operation on the cluster.
 fn denied(access: &Access, operation: Operation, resource_type: i8, name: &StrBytes) -> Option<DeniedConfigs> {
     let (allowed, error) = match resource_type {
@@ -29,6 +30,7 @@ fn denied(access: &Access, operation: Operation, resource_type: i8, name: &StrBy
     if allowed { None } else { Some(DeniedConfigs { resource_type, resource_name: name.clone(), error }) }
 }
 
+/// Implements the check of requests with a list `resources`: denied resources are removed from it, and returned.
 macro_rules! guard_resources {
     ($($request:ty => $operation:expr),+ $(,)?) => {
         $(impl AuthorizeRequest for $request {

@@ -35,7 +35,10 @@ impl AuthorizeRequest for FindCoordinatorRequest {
             GROUP_KEY => (ResourceType::Group, ResponseError::GroupAuthorizationFailed),
             TRANSACTION_KEY => (ResourceType::TransactionalId, ResponseError::TransactionalIdAuthorizationFailed),
             // Only Kafka's brokers look for the coordinator of a share partition.
-            SHARE_KEY => return super::require_on_cluster(access, Operation::ClusterAction).map(|()| Vec::new()),
+            SHARE_KEY => {
+                super::require_on_cluster(access, Operation::ClusterAction)?;
+                return Ok(Vec::new());
+            }
             // The handler answers that the type is invalid.
             _ => return Ok(Vec::new()),
         };
@@ -46,7 +49,9 @@ impl AuthorizeRequest for FindCoordinatorRequest {
         if has_single_key && !may_describe(&self.key) {
             return Err(AuthorizationError(error));
         }
-        Ok(self.coordinator_keys.extract_if(.., |key| !may_describe(key)).map(|key| (key, error)).collect())
+
+        let denied_keys = self.coordinator_keys.extract_if(.., |key| !may_describe(key));
+        Ok(denied_keys.map(|key| (key, error)).collect())
     }
 }
 
@@ -70,6 +75,7 @@ fn has_hidden_topic<'a>(access: &Access, mut names: impl Iterator<Item = &'a str
     names.any(|name| !access.allows(Operation::Describe, ResourceType::Topic, name))
 }
 
+/// Heartbeats that subscribe to topics need Read on the group, and Describe on each topic.
 macro_rules! subscribing_heartbeats {
     ($($request:ty),+) => {
         $(impl AuthorizeRequest for $request {
@@ -189,6 +195,7 @@ impl AuthorizeRequest for ListGroupsRequest {
 }
 
 // Each row names a list of group ids in a request. Groups on which the session lacks the operation are removed from it.
+// `GroupId.0` is the group's name: the string that the type `GroupId` wraps.
 list_requests! {
     DescribeGroupsRequest.groups: GroupId.0 needs Describe on Group;
     ConsumerGroupDescribeRequest.group_ids: GroupId.0 needs Describe on Group;

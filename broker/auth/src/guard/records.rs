@@ -28,8 +28,9 @@ fn may_write(access: &Access, topic: &TopicProduceData) -> bool {
         return access.allows(Operation::Write, ResourceType::Topic, &topic.name);
     }
 
+    // A request without the topic's name identifies it by id.
     match access.image().topic_by_id(topic.topic_id) {
-        Some(found) => access.allows(Operation::Write, ResourceType::Topic, found.name.as_str()),
+        Some(catalog_topic) => access.allows(Operation::Write, ResourceType::Topic, catalog_topic.name.as_str()),
         // The handler answers that the id is unknown.
         None => true,
     }
@@ -44,8 +45,8 @@ impl AuthorizeRequest for InitProducerIdRequest {
             return require_write(access, id);
         }
 
-        let any_topic = access.allows_any(Operation::Write, ResourceType::Topic);
-        if any_topic || access.allows(Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER_NAME) {
+        let may_write_any_topic = access.allows_any(Operation::Write, ResourceType::Topic);
+        if may_write_any_topic || access.allows(Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER_NAME) {
             return Ok(());
         }
         Err(AuthorizationError(ResponseError::ClusterAuthorizationFailed))

@@ -13,7 +13,8 @@ use lockgate_messages::{
 use super::groups::require_on_group;
 use crate::{Access, AuthorizationError, AuthorizeRequest};
 
-/// The handler checks the topics, because a share session has more of them than its requests name.
+/// Requests of a share session need Read on the group. Their topics are checked by the handler, because the session
+/// also has the topics of earlier requests.
 macro_rules! session_requests {
     ($($request:ty),+) => {
         $(impl AuthorizeRequest for $request {
@@ -42,17 +43,18 @@ impl AuthorizeRequest for DescribeShareGroupOffsetsRequest {
     type Denied = DeniedShareOffsets;
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
-        let refused =
+        let mut denied = DeniedShareOffsets::default();
+        let denied_groups =
             self.groups.extract_if(.., |group| require_on_group(access, Operation::Describe, &group.group_id).is_err());
-        let mut denied = DeniedShareOffsets { groups: refused.map(|group| group.group_id).collect(), topics: vec![] };
+        denied.groups = denied_groups.map(|group| group.group_id).collect();
 
         for group in &mut self.groups {
             let Some(topics) = &mut group.topics else { continue };
-            let hidden: Vec<_> = topics
+            let denied_topics: Vec<_> = topics
                 .extract_if(.., |topic| !access.allows(Operation::Describe, ResourceType::Topic, &topic.topic_name))
                 .collect();
-            if !hidden.is_empty() {
-                denied.topics.push((group.group_id.clone(), hidden));
+            if !denied_topics.is_empty() {
+                denied.topics.push((group.group_id.clone(), denied_topics));
             }
         }
         Ok(denied)

@@ -19,10 +19,13 @@ impl AuthorizeRequest for MetadataRequest {
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         let Some(topics) = &mut self.topics else { return Ok(Vec::new()) };
 
-        // Java's client sends an id with an empty name.
-        // The name is removed here, so that the handler finds the topic that was checked.
-        for topic in topics.iter_mut().filter(|topic| !topic.topic_id.is_nil()) {
-            topic.name.take_if(|name| name.is_empty());
+        // To ask for a topic by id, Java's client sends an empty name instead of none. Remove that name, so that both the check
+        // and the handler look the topic up by its id.
+        for topic in topics.iter_mut() {
+            let has_empty_name = topic.name.as_ref().is_some_and(|name| name.is_empty());
+            if has_empty_name && !topic.topic_id.is_nil() {
+                topic.name = None;
+            }
         }
 
         Ok(topics.extract_if(.., |topic| !is_visible(access, topic)).collect())
@@ -99,20 +102,28 @@ impl AuthorizeRequest for DeleteTopicsRequest {
     }
 }
 
-/// The error for a topic that the session may not delete. It does not reveal whether a hidden topic exists.
+/// The error for a topic that the session may not delete, or `None` if the topic goes on to the handler. The error does not
+/// reveal whether a topic exists that the session may not describe.
 fn deletion_refusal(access: &Access, topic: &DeleteTopicState) -> Option<ResponseError> {
-    if let Some(name) = &topic.name {
-        if access.allows(Operation::Delete, ResourceType::Topic, name) {
-            return None;
-        }
-        if access.image().topic(name).is_none() && access.sees_topic(name) {
-            return Some(ResponseError::UnknownTopicOrPartition);
-        }
-        return Some(ResponseError::TopicAuthorizationFailed);
+    match &topic.name {
+        Some(name) => deletion_refusal_by_name(access, name),
+        None => deletion_refusal_by_id(access, topic.topic_id),
     }
+}
 
-    // The request identifies the topic by id. An unknown id is left to the handler.
-    let catalog_topic = access.image().topic_by_id(topic.topic_id)?;
+fn deletion_refusal_by_name(access: &Access, name: &str) -> Option<ResponseError> {
+    if access.allows(Operation::Delete, ResourceType::Topic, name) {
+        return None;
+    }
+    if access.image().topic(name).is_none() && access.sees_topic(name) {
+        return Some(ResponseError::UnknownTopicOrPartition);
+    }
+    Some(ResponseError::TopicAuthorizationFailed)
+}
+
+fn deletion_refusal_by_id(access: &Access, id: Uuid) -> Option<ResponseError> {
+    // An unknown id is not refused here. The handler answers that it is unknown.
+    let catalog_topic = access.image().topic_by_id(id)?;
     if !access.sees_topic(catalog_topic.name.as_str()) {
         return Some(ResponseError::UnknownTopicId);
     }

@@ -8,12 +8,13 @@ use kafka_protocol::messages::{
     TxnOffsetCommitRequest, WriteTxnMarkersRequest,
 };
 use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_messages::TaggedTopicId;
 
 use super::groups::{is_topic_denied, require_on_group};
 use super::require_on_cluster;
 use crate::{Access, AuthorizationError, AuthorizeRequest};
-use lockgate_messages::TaggedTopicId;
 
+/// Requires Write on the transactional id.
 pub(super) fn require_write(access: &Access, id: &str) -> Result<(), AuthorizationError> {
     super::require(
         access.allows(Operation::Write, ResourceType::TransactionalId, id),
@@ -24,13 +25,15 @@ pub(super) fn require_write(access: &Access, id: &str) -> Result<(), Authorizati
 impl AuthorizeRequest for AddPartitionsToTxnRequest {
     type Denied = ();
 
-    /// The batched form (version 4 and later) is for brokers. The handler checks the topics, because one denied topic
-    /// cancels the whole request.
+    /// A producer needs Write on its transactional id. The batched form (version 4 and later) is for brokers, and needs
+    /// ClusterAction. The handler checks the topics, because one denied topic cancels the whole request.
     fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
-        if self.transactions.is_empty() {
-            return require_write(access, &self.v3_and_below_transactional_id);
+        let is_batched = !self.transactions.is_empty();
+        if is_batched {
+            require_on_cluster(access, Operation::ClusterAction)
+        } else {
+            require_write(access, &self.v3_and_below_transactional_id)
         }
-        require_on_cluster(access, Operation::ClusterAction)
     }
 }
 

@@ -1,4 +1,7 @@
-//! Turns a Kerberos ticket into a principal: the keytab file, the rules for names, and the rule for super users.
+//! Turns a Kerberos ticket into a principal.
+//!
+//! The ticket is decrypted with the broker's keys from the keytab file, and [`NameRules`] map the client's name in it to a
+//! principal. A super user is refused unless `kerberos.allowed_super_users` lists it.
 
 mod rules;
 mod settings;
@@ -52,6 +55,7 @@ pub(crate) struct TicketError {
 pub struct KerberosVerifier(Arc<Mutex<VerifierState>>);
 
 struct VerifierState {
+    /// The path of the keytab file.
     path: PathBuf,
     settings: KerberosSettings,
     rules: NameRules,
@@ -61,7 +65,7 @@ struct VerifierState {
     acceptor: Acceptor,
     /// The last usable content of the file.
     keytab: Keytab,
-    /// The problem with the file that was logged last.
+    /// The last logged error in reading the file, so that it is not logged for each login. `None` while the file is usable.
     problem: Option<String>,
 }
 
@@ -74,20 +78,22 @@ impl KerberosVerifier {
         super_users: &[String],
         clock: Arc<dyn Clock>,
     ) -> Result<Self, KerberosError> {
-        let refused = super_users.iter().filter(|user| !settings.allowed_super_users.contains(user));
-        Ok(Self(Arc::new(Mutex::new(VerifierState {
+        let refused_super_users = super_users.iter().filter(|user| !settings.allowed_super_users.contains(user));
+        let state = VerifierState {
             path: path.to_owned(),
             settings: settings.clone(),
             rules: NameRules::parse(&settings.principal_to_local_rules).map_err(KerberosError::Rules)?,
-            refused: refused.map(|user| Principal::parse(user)).collect(),
+            refused: refused_super_users.map(|user| Principal::parse(user)).collect(),
             clock,
             acceptor: Acceptor::new(settings.clock_skew_seconds),
             keytab,
             problem: None,
-        }))))
+        };
+        Ok(Self(Arc::new(Mutex::new(state))))
     }
 
-    /// Checks a client's first token. One is checked at a time, so clients without a ticket can occupy only one thread.
+    /// Checks a client's first token on a blocking thread, and returns the principal and the accepted ticket. The lock admits
+    /// one check at a time, so that a flood of invalid tokens can occupy only one thread.
     pub(crate) async fn verify(&self, token: &[u8]) -> Result<(Principal, Accepted), TicketError> {
         let mut state = self.0.clone().lock_owned().await;
         let token = token.to_vec();
@@ -117,7 +123,8 @@ impl VerifierState {
     fn reload(&mut self) {
         match read_keytab(&self.path, &self.settings.service_name) {
             Ok(keytab) => {
-                let had_problem = self.problem.take().is_some();
+                let had_problem = self.problem.is_some();
+                self.problem = None;
                 if had_problem || keytab != self.keytab {
                     tracing::info!(names = %keytab.names(), versions = ?keytab.versions(), "keytab reloaded");
                     self.keytab = keytab;
@@ -133,9 +140,11 @@ impl VerifierState {
         }
     }
 
+    /// The principal for the ticket's client, or the reason why its name is refused.
     fn principal(&self, ticket: &Accepted) -> Result<Principal, String> {
         let default_realm = self.settings.default_realm.as_ref().unwrap_or(&ticket.service_realm);
-        let principal = Principal::from_external(&self.rules.apply(&ticket.client, default_realm)?)?;
+        let name = self.rules.apply(&ticket.client, default_realm)?;
+        let principal = Principal::from_external(&name)?;
         if self.refused.contains(&principal) {
             return Err(format!("{principal} is in super_users, but not in kerberos.allowed_super_users"));
         }

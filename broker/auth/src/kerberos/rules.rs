@@ -73,16 +73,13 @@ impl NameRules {
 
     /// The principal's name, or why there is none.
     pub fn apply(&self, client: &Name, default_realm: &str) -> Result<String, String> {
-        let mut parts = client.components.iter().chain([&client.realm]);
-        if !(1..=2).contains(&client.components.len()) || parts.any(|part| part.contains(SEPARATORS)) {
+        let is_user_or_service = matches!(client.components.len(), 1 | 2);
+        let has_separator = client.components.iter().chain([&client.realm]).any(|part| part.contains(SEPARATORS));
+        if !is_user_or_service || has_separator {
             return Err("the client's name is neither user@REALM nor service/host@REALM".to_owned());
         }
 
-        let name = self.0.iter().find_map(|rule| match rule {
-            Rule::Default => (client.realm == default_realm).then(|| client.components[0].clone()),
-            Rule::Custom(rule) => rule.apply(client),
-        });
-        match name {
+        match self.0.iter().find_map(|rule| rule.apply(client, default_realm)) {
             Some(name) if name.contains(SEPARATORS) => {
                 Err(format!("kerberos.principal_to_local_rules give {name}, but a result must have neither / nor @"))
             }
@@ -98,51 +95,25 @@ impl Rule {
     fn parse(text: &str) -> Result<Self, InvalidNameRule> {
         if text == "DEFAULT" { Ok(Self::Default) } else { CustomRule::parse(text).map(Self::Custom) }
     }
+
+    /// The principal's name, or `None` if the rule does not apply to the client.
+    fn apply(&self, client: &Name, default_realm: &str) -> Option<String> {
+        match self {
+            Self::Default if client.realm == default_realm => Some(client.components[0].clone()),
+            Self::Default => None,
+            Self::Custom(rule) => rule.apply(client),
+        }
+    }
 }
 
 impl CustomRule {
     /// Parses `RULE:[n:format](pattern)s/pattern/replacement/g/L`. All parts after the brackets are optional.
     fn parse(text: &str) -> Result<Self, InvalidNameRule> {
-        let form_error = || InvalidNameRule::Form(text.to_owned());
-        let pattern_error =
-            |error: regex::Error| InvalidNameRule::Pattern { rule: text.to_owned(), reason: error.to_string() };
-
-        // `[n:format]`
-        let (head, mut rest) =
-            text.strip_prefix("RULE:[").and_then(|rest| rest.split_once(']')).ok_or_else(form_error)?;
-        let (components, format) = head.split_once(':').ok_or_else(form_error)?;
-        let components: usize = components.parse().map_err(|_| form_error())?;
-        let mut pieces = format.split('$');
-        let prefix = pieces.next().unwrap_or_default().to_owned();
-        let parameters = pieces.map(|piece| parse_parameter(piece, components)).collect::<Option<_>>();
-        let parameters = parameters.ok_or_else(|| InvalidNameRule::Parameter(text.to_owned()))?;
-
-        // `(pattern)`
-        let mut filter = None;
-        if let Some(inner) = rest.strip_prefix('(') {
-            let end = filter_end(inner).ok_or_else(form_error)?;
-            // A filter that runs into another rule means that the text is a list. After this error, `parse_rules` splits it.
-            if inner[..end].contains("RULE:[") {
-                return Err(form_error());
-            }
-            filter = Some(compile_whole(&inner[..end]).map_err(pattern_error)?);
-            rest = &inner[end + 1..];
-        }
-
-        // `s/pattern/replacement/g`
-        let mut substitution = None;
-        if let Some(inner) = rest.strip_prefix("s/") {
-            let (pattern, inner) = inner.split_once('/').ok_or_else(form_error)?;
-            let (replacement, after) = inner.split_once('/').ok_or_else(form_error)?;
-            let pattern = compile(pattern).map_err(pattern_error)?;
-            // `captures_len` also counts the whole match.
-            let group_count = pattern.captures_len() - 1;
-            let replacement = convert_replacement(replacement, group_count);
-            substitution = Some(Substitution { pattern, replacement, is_global: after.starts_with('g') });
-            rest = after.strip_prefix('g').unwrap_or(after);
-        }
-
-        let case = CaseConversion::parse(rest.strip_prefix('/').unwrap_or(rest)).ok_or_else(form_error)?;
+        let mut parser = RuleParser { rule: text, rest: text };
+        let Format { components, prefix, parameters } = parser.take_format()?;
+        let filter = parser.take_filter()?;
+        let substitution = parser.take_substitution()?;
+        let case = parser.finish_with_case()?;
         Ok(Self { components, prefix, parameters, filter, substitution, case })
     }
 
@@ -161,11 +132,97 @@ impl CustomRule {
             return None;
         }
         if let Some(Substitution { pattern, replacement, is_global }) = &self.substitution {
-            // A limit of 0 replaces all matches.
-            let limit = if *is_global { 0 } else { 1 };
-            name = pattern.replacen(&name, limit, replacement.as_str()).into_owned();
+            let replaced_name = if *is_global {
+                pattern.replace_all(&name, replacement.as_str())
+            } else {
+                pattern.replace(&name, replacement.as_str())
+            };
+            name = replaced_name.into_owned();
         }
         Some(self.case.apply(name))
+    }
+}
+
+/// The part `[n:format]` of a rule. The fields are those of [`CustomRule`].
+struct Format {
+    components: usize,
+    prefix: String,
+    parameters: Vec<FormatParameter>,
+}
+
+/// Reads the parts of a custom rule from left to right.
+struct RuleParser<'a> {
+    /// The whole rule, for errors.
+    rule: &'a str,
+    /// The text that has not been read yet.
+    rest: &'a str,
+}
+
+impl RuleParser<'_> {
+    /// Reads `RULE:[n:format]`.
+    fn take_format(&mut self) -> Result<Format, InvalidNameRule> {
+        let after_bracket = self.rest.strip_prefix("RULE:[").ok_or_else(|| self.form_error())?;
+        let (in_brackets, rest) = after_bracket.split_once(']').ok_or_else(|| self.form_error())?;
+        let (count_text, format) = in_brackets.split_once(':').ok_or_else(|| self.form_error())?;
+        let components: usize = count_text.parse().map_err(|_| self.form_error())?;
+
+        let mut pieces = format.split('$');
+        let prefix = pieces.next().unwrap_or_default().to_owned();
+        let mut parameters = Vec::new();
+        for piece in pieces {
+            let Some(parameter) = parse_parameter(piece, components) else {
+                return Err(InvalidNameRule::Parameter(self.rule.to_owned()));
+            };
+            parameters.push(parameter);
+        }
+
+        self.rest = rest;
+        Ok(Format { components, prefix, parameters })
+    }
+
+    /// Reads `(pattern)`, if the rule has a filter.
+    fn take_filter(&mut self) -> Result<Option<Regex>, InvalidNameRule> {
+        let Some(after_parenthesis) = self.rest.strip_prefix('(') else { return Ok(None) };
+        let pattern_end = filter_end(after_parenthesis).ok_or_else(|| self.form_error())?;
+        let pattern_text = &after_parenthesis[..pattern_end];
+
+        // If the filter seems to contain another rule, the text is a list of rules. The error makes `parse_rules` split it.
+        if pattern_text.contains("RULE:[") {
+            return Err(self.form_error());
+        }
+
+        let filter = compile_whole(pattern_text).map_err(|error| self.pattern_error(&error))?;
+        self.rest = &after_parenthesis[pattern_end + ")".len()..];
+        Ok(Some(filter))
+    }
+
+    /// Reads `s/pattern/replacement/` and an optional `g`, if the rule has a substitution.
+    fn take_substitution(&mut self) -> Result<Option<Substitution>, InvalidNameRule> {
+        let Some(rest) = self.rest.strip_prefix("s/") else { return Ok(None) };
+        let (pattern_text, rest) = rest.split_once('/').ok_or_else(|| self.form_error())?;
+        let (replacement_text, rest) = rest.split_once('/').ok_or_else(|| self.form_error())?;
+        let is_global = rest.starts_with('g');
+        self.rest = rest.strip_prefix('g').unwrap_or(rest);
+
+        let pattern = compile(pattern_text).map_err(|error| self.pattern_error(&error))?;
+        // `captures_len` also counts the whole match.
+        let group_count = pattern.captures_len() - 1;
+        let replacement = convert_replacement(replacement_text, group_count);
+        Ok(Some(Substitution { pattern, replacement, is_global }))
+    }
+
+    /// Reads the end of the rule: an optional slash, and then `L`, `U` or nothing.
+    fn finish_with_case(self) -> Result<CaseConversion, InvalidNameRule> {
+        let letter = self.rest.strip_prefix('/').unwrap_or(self.rest);
+        CaseConversion::parse(letter).ok_or_else(|| self.form_error())
+    }
+
+    fn form_error(&self) -> InvalidNameRule {
+        InvalidNameRule::Form(self.rule.to_owned())
+    }
+
+    fn pattern_error(&self, error: &regex::Error) -> InvalidNameRule {
+        InvalidNameRule::Pattern { rule: self.rule.to_owned(), reason: error.to_string() }
     }
 }
 
@@ -178,11 +235,15 @@ fn filter_end(text: &str) -> Option<usize> {
     })
 }
 
-/// The number at the start of what follows a `$`, and the text after it.
+/// Parses the piece of a format that follows a `$`. `None` unless it begins with a number from 0 to `components`.
 fn parse_parameter(piece: &str, components: usize) -> Option<FormatParameter> {
-    let text = piece.trim_start_matches(|character: char| character.is_ascii_digit());
-    let number = piece[..piece.len() - text.len()].parse::<usize>().ok()?;
-    (number <= components).then(|| FormatParameter { number, text_after: text.to_owned() })
+    let digit_count = piece.bytes().take_while(u8::is_ascii_digit).count();
+    let (digits, text_after) = piece.split_at(digit_count);
+    let number: usize = digits.parse().ok()?;
+    if number > components {
+        return None;
+    }
+    Some(FormatParameter { number, text_after: text_after.to_owned() })
 }
 
 #[cfg(test)]

@@ -7,29 +7,36 @@ use lockgate_common::limits;
 use super::divider::QuotaId;
 use crate::token_bucket::TokenBucket;
 
-/// Minimum time between two searches for full buckets (milliseconds).
+/// Minimum time between two sweeps, which remove the buckets of idle clients (milliseconds).
 const SWEEP_MS: i64 = 10_000;
-/// Bucket of all clients that come when the map is full. No digest is zero in practice.
+/// The id of the bucket that all new clients share when the map has no room. Real ids are digests, so none is zero in practice.
 const SHARED_BUCKET: QuotaId = 0;
 
 /// The bucket of each quota. Clients choose names of any length, so the key is a digest of the names.
 #[derive(Debug, Default)]
 pub(super) struct QuotaBuckets {
     by_quota: HashMap<QuotaId, TokenBucket>,
+    /// The time of the last sweep.
     swept_ms: i64,
 }
 
 impl QuotaBuckets {
-    /// The bucket of a quota, or `new`. When the map is full, new clients share one bucket: made-up names do not get a
-    /// client more.
-    pub(super) fn get_or_insert(&mut self, quota: QuotaId, new: TokenBucket, now_ms: i64) -> &mut TokenBucket {
+    /// The bucket of a quota. If there is none yet, `new_bucket` is inserted. When the map has no room, new clients share one
+    /// bucket, so that a client gains nothing by inventing more names.
+    pub(super) fn get_or_insert(&mut self, quota: QuotaId, new_bucket: TokenBucket, now_ms: i64) -> &mut TokenBucket {
+        self.sweep_if_due(now_ms);
+
+        let has_room = self.by_quota.len() < limits::QUOTA_BUCKETS || self.by_quota.contains_key(&quota);
+        let bucket_id = if has_room { quota } else { SHARED_BUCKET };
+        self.by_quota.entry(bucket_id).or_insert(new_bucket)
+    }
+
+    /// Removes the buckets that have refilled completely. Nothing is lost, because a new bucket starts full.
+    fn sweep_if_due(&mut self, now_ms: i64) {
         if now_ms.abs_diff(self.swept_ms) >= SWEEP_MS as u64 {
             self.swept_ms = now_ms;
             self.by_quota.retain(|_, bucket| !bucket.is_full(now_ms));
         }
-
-        let has_room = self.by_quota.len() < limits::QUOTA_BUCKETS || self.by_quota.contains_key(&quota);
-        self.by_quota.entry(if has_room { quota } else { SHARED_BUCKET }).or_insert(new)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -1,4 +1,4 @@
-//! The rate at which a listener, or the whole broker, accepts connections. Others wait in the kernel's queue.
+//! Limits the rate at which a listener, or the whole broker, accepts connections. Excess connections wait in the kernel's queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +33,7 @@ impl ConnectionRateLimiter {
         }
     }
 
+    /// Takes the token for one connection, or returns the time until there is one (ms).
     fn take(&self) -> Result<(), f64> {
         self.bucket.lock().take_one(self.rate, self.clock.now_ms())
     }

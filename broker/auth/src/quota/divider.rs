@@ -1,6 +1,9 @@
 //! Divides the rate of a quota among the brokers that use it, in proportion to their use.
 //!
-//! The controller owns the divider. Its reports are a few seconds old at most, so a new controller starts without them.
+//! Each broker regularly *reports* to the controller how much of each rate it uses. The divider turns a report into a *weight*,
+//! and answers with the broker's *share*: its weight divided by the sum of all brokers' weights.
+//!
+//! Reports count only for a few seconds, so they are kept in memory, and a new controller starts without them.
 
 use std::collections::HashMap;
 
@@ -8,7 +11,7 @@ use lockgate_common::limits;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-/// Digest of a quota's key and its owner: the same number on every broker.
+/// A digest of the kind of a quota and of the user, client id or address that it limits. It is the same on every broker.
 pub(super) type QuotaId = u64;
 
 /// Age at which a broker's report no longer counts (ms).
@@ -16,8 +19,8 @@ const REPORT_MS: i64 = 3_000;
 /// A broker's weight is its use of the rate times one of these factors: the larger one if clients had to wait.
 const SATISFIED_FACTOR: f32 = 1.25;
 const THROTTLED_FACTOR: f32 = 1.5;
-/// Added to every weight, as a fraction of the rate. Small shares can grow, and shares of brokers that always need more
-/// become equal within seconds.
+/// Added to every weight, as a fraction of the rate. Without it, a broker with a tiny share could use little, and so would keep
+/// a tiny share. It also makes the shares of brokers that are all throttled equal within seconds.
 const BASE_WEIGHT: f32 = 0.1;
 
 /// How much of one rate a broker uses.
@@ -52,10 +55,17 @@ impl QuotaUsage {
     }
 }
 
+/// One broker's latest report about one quota.
 struct UsageReport {
     broker: Uuid,
     received_ms: i64,
     weight: f32,
+}
+
+impl UsageReport {
+    fn is_recent(&self, now_ms: i64) -> bool {
+        now_ms.saturating_sub(self.received_ms) < REPORT_MS
+    }
 }
 
 #[derive(Default)]
@@ -67,20 +77,23 @@ impl QuotaDivider {
     /// Stores the report of a broker's process, and returns its share of each rate.
     pub fn divide(&self, broker: Uuid, usages: &[QuotaUsage], now_ms: i64) -> Vec<QuotaShare> {
         let mut reports = self.reports.lock();
-        let is_recent = |report: &UsageReport| now_ms.saturating_sub(report.received_ms) < REPORT_MS;
+
+        // If the table might overflow, forget the quotas that no broker has reported recently.
         if reports.len() + usages.len() > limits::QUOTA_BUCKETS {
-            reports.retain(|_, quota_reports| quota_reports.iter().any(is_recent));
+            reports.retain(|_, quota_reports| quota_reports.iter().any(|report| report.is_recent(now_ms)));
         }
 
         let mut shares = Vec::with_capacity(usages.len());
         for usage in usages.iter().take(limits::QUOTA_REPORTED) {
-            if reports.len() >= limits::QUOTA_BUCKETS && !reports.contains_key(&usage.quota) {
+            let has_room = reports.len() < limits::QUOTA_BUCKETS || reports.contains_key(&usage.quota);
+            if !has_room {
+                // Without an assigned share, the broker uses the rate divided by the number of brokers.
                 continue;
             }
 
             // The new report replaces the broker's previous one.
             let quota_reports = reports.entry(usage.quota).or_default();
-            quota_reports.retain(|report| is_recent(report) && report.broker != broker);
+            quota_reports.retain(|report| report.is_recent(now_ms) && report.broker != broker);
             quota_reports.push(UsageReport { broker, received_ms: now_ms, weight: usage.weight() });
 
             let total_weight: f32 = quota_reports.iter().map(|report| report.weight).sum();

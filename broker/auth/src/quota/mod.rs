@@ -110,13 +110,15 @@ impl ClientQuotas {
         let mut applied_quotas = None;
         loop {
             let image = catalog.image();
-            if applied_quotas.as_ref().is_none_or(|quotas| !Arc::ptr_eq(quotas, &image.quotas)) {
+            let is_applied = applied_quotas.as_ref().is_some_and(|quotas| Arc::ptr_eq(quotas, &image.quotas));
+            if !is_applied {
                 self.apply(&image);
                 applied_quotas = Some(Arc::clone(&image.quotas));
             }
 
-            let Some(changed) = stop.run_until_cancelled(changes.changed()).await else { return };
-            if changed.is_err() {
+            let Some(watch_result) = stop.run_until_cancelled(changes.changed()).await else { return };
+            let is_catalog_closed = watch_result.is_err();
+            if is_catalog_closed {
                 return;
             }
         }
@@ -127,7 +129,7 @@ impl ClientQuotas {
         self.keys.load(Ordering::Relaxed) & key_bit(key) != 0
     }
 
-    /// This broker's share of the client's rate (per second).
+    /// This broker's share of the client's rate (per second). `None` if the client has no such quota.
     pub fn rate(&self, key: QuotaKey, client: QuotaClient<'_>) -> Option<f64> {
         if !self.is_set(key) {
             return None;
@@ -170,25 +172,22 @@ impl ClientQuotas {
     /// Takes `amount` from the client's bucket. Returns the time (ms) until the bucket is out of debt, without a cap.
     fn take(&self, key: QuotaKey, client: QuotaClient<'_>, amount: f64) -> f64 {
         let rules = self.rules.load();
-        let Some((owner, rate)) = rules.find(key, client.user, client.client_id) else { return 0.0 };
-        let (rate, burst_seconds) = match key {
-            QuotaKey::RequestPercentage => (rate * PROCESSOR_MS_PER_PERCENT, BURST_SECONDS),
-            QuotaKey::ControllerMutationRate => (rate, MUTATION_BURST_SECONDS),
-            _ => (rate, BURST_SECONDS),
-        };
+        let Some((owner, configured_rate)) = rules.find(key, client.user, client.client_id) else { return 0.0 };
+        let cluster_rate = bucket_rate(key, configured_rate);
 
         let quota = owner.quota_id(key);
         let now_ms = self.clock.now_ms();
-        let local_rate = BucketRate { per_second: rate * self.shares.fraction(quota, now_ms), burst_seconds };
-        let full = TokenBucket::full(local_rate, now_ms);
-        let wait_ms = self.buckets.lock().get_or_insert(quota, full, now_ms).take(local_rate, amount, now_ms);
+        let share = self.shares.fraction(quota, now_ms);
+        let local_rate = BucketRate { per_second: cluster_rate.per_second * share, ..cluster_rate };
+        let new_bucket = TokenBucket::full(local_rate, now_ms);
+        let wait_ms = self.buckets.lock().get_or_insert(quota, new_bucket, now_ms).take(local_rate, amount, now_ms);
 
         // Usage is reported relative to the whole cluster's rate.
-        self.shares.record_usage(quota, amount / rate, wait_ms, now_ms);
+        self.shares.record_usage(quota, amount / cluster_rate.per_second, wait_ms, now_ms);
         wait_ms
     }
 
-    /// Limits a wait to the longest one that clients accept, and counts it.
+    /// Limits a wait to the longest one that clients accept, adds it to the totals, and returns it in whole milliseconds.
     fn count_throttle(&self, key: QuotaKey, wait_ms: f64) -> i32 {
         let max_wait_ms = match key {
             QuotaKey::RequestPercentage => limits::REQUEST_THROTTLE_MS,
@@ -204,36 +203,33 @@ impl ClientQuotas {
         wait_ms
     }
 
-    /// Whether an address may connect now. Otherwise the connection is closed after the returned time, so that
-    /// reconnecting at once does not help the client.
+    /// Charges a new connection to its address's quota. If the quota is used up, returns the time for which to hold the
+    /// connection before closing it, so that reconnecting at once does not help the client.
     pub fn admit_connection(&self, address: IpAddr) -> Result<(), Duration> {
         let key = QuotaKey::ConnectionCreationRate;
         if !self.is_set(key) {
             return Ok(());
         }
-        let Some(rate) = self.rules.load().connection_rate(address) else { return Ok(()) };
+        let Some(cluster_rate) = self.rules.load().connection_rate(address) else { return Ok(()) };
 
         let quota = QuotaOwner::Address(address).quota_id(key);
         let now_ms = self.clock.now_ms();
-        let per_second = rate * self.shares.fraction(quota, now_ms);
+        let per_second = cluster_rate * self.shares.fraction(quota, now_ms);
         // The bucket has to hold one whole connection, however low the rate is.
         let local_rate = BucketRate { per_second, burst_seconds: BURST_SECONDS.max(1.0 / per_second) };
-        let full = TokenBucket::full(local_rate, now_ms);
-        let admission = self.buckets.lock().get_or_insert(quota, full, now_ms).take_one(local_rate, now_ms);
+        let new_bucket = TokenBucket::full(local_rate, now_ms);
+        let admission = self.buckets.lock().get_or_insert(quota, new_bucket, now_ms).take_one(local_rate, now_ms);
 
-        match admission {
-            Ok(()) => {
-                let wait_ms = 0.0;
-                self.shares.record_usage(quota, 1.0 / rate, wait_ms, now_ms);
-                Ok(())
-            }
-            Err(wait_ms) => {
-                let admitted_connections = 0.0;
-                self.shares.record_usage(quota, admitted_connections / rate, wait_ms, now_ms);
-                let hold_ms = self.count_throttle(key, wait_ms.min(LONGEST_CONNECTION_WAIT_MS));
-                Err(Duration::from_millis(hold_ms as u64))
-            }
+        // A refused connection uses none of the rate, but its wait tells the controller that this broker needs more.
+        let admitted_connections = if admission.is_ok() { 1.0 } else { 0.0 };
+        let wait_ms = admission.err().unwrap_or(0.0);
+        self.shares.record_usage(quota, admitted_connections / cluster_rate, wait_ms, now_ms);
+        if admission.is_ok() {
+            return Ok(());
         }
+
+        let hold_ms = self.count_throttle(key, wait_ms.min(LONGEST_CONNECTION_WAIT_MS));
+        Err(Duration::from_millis(hold_ms as u64))
     }
 
     /// The quota for changes of topics. If `strict`, changes beyond it are refused; otherwise the client waits
@@ -257,10 +253,24 @@ impl ClientQuotas {
     }
 }
 
+/// The whole cluster's rate for a configured quota, in the unit in which requests are charged.
+fn bucket_rate(key: QuotaKey, configured_rate: f64) -> BucketRate {
+    match key {
+        QuotaKey::RequestPercentage => {
+            BucketRate { per_second: configured_rate * PROCESSOR_MS_PER_PERCENT, burst_seconds: BURST_SECONDS }
+        }
+        QuotaKey::ControllerMutationRate => {
+            BucketRate { per_second: configured_rate, burst_seconds: MUTATION_BURST_SECONDS }
+        }
+        _ => BucketRate { per_second: configured_rate, burst_seconds: BURST_SECONDS },
+    }
+}
+
 /// The quota for one request's changes of topics, counted in partitions.
 pub struct TopicMutationQuota<'a> {
     quotas: &'a ClientQuotas,
     client: QuotaClient<'a>,
+    /// Whether changes are refused while the client is in debt. Otherwise they are made, and the client waits afterwards.
     strict: bool,
     throttle_ms: i32,
 }
@@ -279,6 +289,7 @@ impl TopicMutationQuota<'_> {
             if self.throttle_ms > 0 {
                 return false;
             }
+            // A debt that this change causes is not reported as a wait. It gets the next change refused instead.
             self.quotas.take(Self::KEY, self.client, f64::from(partitions));
             return true;
         }
@@ -287,7 +298,7 @@ impl TopicMutationQuota<'_> {
         true
     }
 
-    /// Gives back what was taken for a change that failed.
+    /// Gives back the tokens of a change that failed.
     pub fn refund(&mut self, partitions: i32) {
         if self.quotas.is_set(Self::KEY) {
             self.quotas.take(Self::KEY, self.client, -f64::from(partitions));

@@ -1,4 +1,8 @@
-//! Finds the quota that applies to a client: the most specific of Kafka's eight levels that sets the key.
+//! Finds the quota that applies to a client.
+//!
+//! Kafka sets quotas on *entities*: a user, a client id or both, each either by name or as the default for all names. That gives
+//! eight *levels*. For each *key*, such as the producer byte rate, the most specific level that sets it applies. Connection rates
+//! are set on addresses instead.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -21,35 +25,53 @@ impl QuotaOwner<'_> {
     /// The quota's id, which is the same on every broker. SHA-256 keeps clients from choosing a name with another client's id.
     pub(super) fn quota_id(&self, key: QuotaKey) -> QuotaId {
         match self {
-            Self::UserClient(user, client) => digest_owner(key, 0, user.as_bytes(), client.as_bytes()),
-            Self::User(user) => digest_owner(key, 1, user.as_bytes(), b""),
-            Self::Client(client) => digest_owner(key, 2, client.as_bytes(), b""),
-            Self::Address(IpAddr::V4(address)) => digest_owner(key, 3, &address.octets(), b""),
-            Self::Address(IpAddr::V6(address)) => digest_owner(key, 4, &address.octets(), b""),
+            Self::UserClient(user, client) => {
+                digest_owner(key, OwnerKind::UserClient, user.as_bytes(), client.as_bytes())
+            }
+            Self::User(user) => digest_owner(key, OwnerKind::User, user.as_bytes(), b""),
+            Self::Client(client) => digest_owner(key, OwnerKind::Client, client.as_bytes(), b""),
+            Self::Address(IpAddr::V4(address)) => digest_owner(key, OwnerKind::Ipv4, &address.octets(), b""),
+            Self::Address(IpAddr::V6(address)) => digest_owner(key, OwnerKind::Ipv6, &address.octets(), b""),
         }
     }
 }
 
-/// The first eight bytes of a digest of the arguments. `owner_kind` tells a user from a client id of the same name.
-fn digest_owner(key: QuotaKey, owner_kind: u8, first_name: &[u8], second_name: &[u8]) -> QuotaId {
+/// Keeps a user and a client id of the same name from having the same digest. All brokers have to use the same numbers.
+enum OwnerKind {
+    UserClient = 0,
+    User = 1,
+    Client = 2,
+    Ipv4 = 3,
+    Ipv6 = 4,
+}
+
+/// The first eight bytes of a digest of the arguments. `second_name` is empty for an owner with only one name.
+fn digest_owner(key: QuotaKey, owner_kind: OwnerKind, first_name: &[u8], second_name: &[u8]) -> QuotaId {
     let mut digest = Context::new(&SHA256);
-    digest.update(&[key as u8, owner_kind]);
+    digest.update(&[key as u8, owner_kind as u8]);
+    // The length marks where the first name ends, so that "ab" with "c" differs from "a" with "bc".
     digest.update(&(first_name.len() as u64).to_be_bytes());
     digest.update(first_name);
     digest.update(second_name);
     digest.finish().as_ref().first_chunk().map_or(0, |prefix| QuotaId::from_be_bytes(*prefix))
 }
 
-/// Values by entity name; `None` is the default of the entity type.
+/// Values by the name of a user or client id, or under [`DEFAULT_ENTITY`].
 type ValuesByName<T> = HashMap<Option<String>, T>;
+
+/// Stands in for the name in a quota that is the default for all users, or for all client ids.
+const DEFAULT_ENTITY: &Option<String> = &None;
 
 /// The catalog's quotas, indexed for look-ups. They never change.
 #[derive(Debug, Default)]
 pub(super) struct QuotaRules {
+    /// By user, and then by client id.
     user_client: ValuesByName<ValuesByName<QuotaValues>>,
     user: ValuesByName<QuotaValues>,
     client: ValuesByName<QuotaValues>,
+    /// The connection rates of single addresses.
     address: HashMap<IpAddr, f64>,
+    /// The connection rate of each other address.
     any_address: Option<f64>,
     /// One bit for each key that is set for any client.
     keys: u8,
@@ -59,7 +81,9 @@ impl QuotaRules {
     pub(super) fn new(quotas: &BTreeMap<QuotaEntity, QuotaValues>) -> Self {
         let mut rules = Self::default();
         for (QuotaEntity(entity), values) in quotas {
-            rules.keys |= values.keys().fold(0, |bits, key| bits | key_bit(*key));
+            for key in values.keys() {
+                rules.keys |= key_bit(*key);
+            }
 
             let user = entity.get(&EntityType::User);
             let client = entity.get(&EntityType::ClientId);
@@ -105,26 +129,23 @@ impl QuotaRules {
     pub(super) fn find<'a>(&self, key: QuotaKey, user: &'a str, client: &'a str) -> Option<(QuotaOwner<'a>, f64)> {
         let named_user = Some(user.to_owned());
         let named_client = Some(client.to_owned());
-        let default_entity = None;
-        let rate_in = |values: Option<&QuotaValues>| values.and_then(|values| values.get(&key)).map(|rate| rate.0);
 
         // Levels 1 to 3 are this user with this client id, with the default client id, and alone.
         // Levels 4 to 6 are the same for the default user.
-        for user_level in [&named_user, &default_entity] {
-            if let Some(clients) = self.user_client.get(user_level) {
-                let rate = rate_in(clients.get(&named_client)).or_else(|| rate_in(clients.get(&default_entity)));
-                if let Some(rate) = rate {
-                    return Some((QuotaOwner::UserClient(user, client), rate));
-                }
+        for user_entity in [&named_user, DEFAULT_ENTITY] {
+            if let Some(by_client) = self.user_client.get(user_entity)
+                && let Some(rate) = own_or_default_rate(by_client, &named_client, key)
+            {
+                return Some((QuotaOwner::UserClient(user, client), rate));
             }
-            if let Some(rate) = rate_in(self.user.get(user_level)) {
+            if let Some(rate) = own_rate(&self.user, user_entity, key) {
                 return Some((QuotaOwner::User(user), rate));
             }
         }
 
         // Levels 7 and 8 are this client id and the default client id, without a user.
-        let rate = rate_in(self.client.get(&named_client)).or_else(|| rate_in(self.client.get(&default_entity)));
-        rate.map(|rate| (QuotaOwner::Client(client), rate))
+        let rate = own_or_default_rate(&self.client, &named_client, key)?;
+        Some((QuotaOwner::Client(client), rate))
     }
 
     pub(super) fn connection_rate(&self, address: IpAddr) -> Option<f64> {
@@ -132,6 +153,16 @@ impl QuotaRules {
     }
 }
 
+/// The rate that is set for exactly this entity.
+fn own_rate(quotas: &ValuesByName<QuotaValues>, entity: &Option<String>, key: QuotaKey) -> Option<f64> {
+    quotas.get(entity)?.get(&key).map(|rate| rate.0)
+}
+
+fn own_or_default_rate(quotas: &ValuesByName<QuotaValues>, entity: &Option<String>, key: QuotaKey) -> Option<f64> {
+    own_rate(quotas, entity, key).or_else(|| own_rate(quotas, DEFAULT_ENTITY, key))
+}
+
+/// The key's bit in the set that [`QuotaRules::keys`] returns.
 pub(super) fn key_bit(key: QuotaKey) -> u8 {
     1 << key as u8
 }

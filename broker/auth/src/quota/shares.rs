@@ -30,10 +30,11 @@ const MAX_REPORT_PERIOD_MS: i64 = 10_000;
 /// This broker's usage and share of one quota.
 #[derive(Default)]
 struct LocalUsage {
-    /// The amount used since the last report, divided by the cluster's rate: 2.0 is what the rate allows in two seconds.
+    /// The amount used since the last report, in seconds of the cluster's rate: 20 MB at a rate of 10 MB/s are 2.0.
     used: f64,
     /// The smoothed usage as a fraction of the whole rate. It follows a rise at once, and falls by [`USAGE_DECAY`] per report.
     average: f64,
+    /// When the waits that were imposed on clients end.
     throttled_until_ms: i64,
     /// The fraction of the rate that the controller assigned. It is valid until `share_until_ms`.
     share: f64,
@@ -41,6 +42,13 @@ struct LocalUsage {
 }
 
 impl LocalUsage {
+    /// Updates the average with the usage of the period that has ended, and starts a new period.
+    fn finish_period(&mut self, period_seconds: f64) {
+        let current_fraction = self.used / period_seconds;
+        self.average = current_fraction.max(self.average * USAGE_DECAY);
+        self.used = 0.0;
+    }
+
     fn was_throttled_after(&self, since_ms: i64) -> bool {
         self.throttled_until_ms > since_ms
     }
@@ -87,24 +95,27 @@ impl LocalShares {
         }
     }
 
-    /// Adds to the usage for the next report. `used` is the amount divided by the cluster's rate, and `wait_ms` the time
-    /// for which the client is throttled.
-    pub(super) fn record_usage(&self, quota: QuotaId, used: f64, wait_ms: f64, now_ms: i64) {
+    /// Adds to the usage for the next report. `used_seconds` is the amount divided by the cluster's rate, and `wait_ms` the
+    /// time for which the client is throttled.
+    pub(super) fn record_usage(&self, quota: QuotaId, used_seconds: f64, wait_ms: f64, now_ms: i64) {
         if self.broker_count.load(Ordering::Relaxed) == 1 {
             return;
         }
 
         let mut usages = self.usages.lock();
-        if usages.by_quota.len() < limits::QUOTA_BUCKETS || usages.by_quota.contains_key(&quota) {
-            let usage = usages.by_quota.entry(quota).or_default();
-            usage.used += used;
-            if wait_ms > 0.0 {
-                usage.throttled_until_ms = usage.throttled_until_ms.max(now_ms.saturating_add(wait_ms as i64));
-            }
+        let has_room = usages.by_quota.len() < limits::QUOTA_BUCKETS || usages.by_quota.contains_key(&quota);
+        if !has_room {
+            return;
+        }
+
+        let usage = usages.by_quota.entry(quota).or_default();
+        usage.used += used_seconds;
+        if wait_ms > 0.0 {
+            usage.throttled_until_ms = usage.throttled_until_ms.max(now_ms.saturating_add(wait_ms as i64));
         }
     }
 
-    /// The report for the controller: the quotas that were used most since the last one.
+    /// Ends the current period, and returns its report for the controller: the quotas that were used most.
     pub(super) fn take_usages(&self, now_ms: i64) -> Vec<QuotaUsage> {
         let mut local_usages = self.usages.lock();
         let since_ms = local_usages.reported_ms;
@@ -112,26 +123,24 @@ impl LocalShares {
         let period_ms = now_ms.saturating_sub(since_ms).clamp(MIN_REPORT_PERIOD_MS, MAX_REPORT_PERIOD_MS);
         let period_seconds = period_ms as f64 / 1_000.0;
 
-        let mut usages = Vec::new();
+        let mut report = Vec::new();
         for (quota, usage) in &mut local_usages.by_quota {
-            let current_fraction = usage.used / period_seconds;
-            usage.used = 0.0;
-            usage.average = current_fraction.max(usage.average * USAGE_DECAY);
-
+            usage.finish_period(period_seconds);
             if usage.is_worth_reporting(since_ms) {
                 let throttled = usage.was_throttled_after(since_ms);
-                usages.push(QuotaUsage { quota: *quota, used: usage.average as f32, throttled });
+                report.push(QuotaUsage { quota: *quota, used: usage.average as f32, throttled });
             }
         }
 
         // A quota that is hardly used is forgotten when its share expires.
         local_usages.by_quota.retain(|_, usage| usage.is_worth_reporting(since_ms) || now_ms < usage.share_until_ms);
 
-        if usages.len() > limits::QUOTA_REPORTED {
-            usages.sort_unstable_by(|one, other| other.rank().total_cmp(&one.rank()));
-            usages.truncate(limits::QUOTA_REPORTED);
+        // If the report is too long, keep the usages with the highest rank.
+        if report.len() > limits::QUOTA_REPORTED {
+            report.sort_unstable_by(|one, other| other.rank().total_cmp(&one.rank()));
+            report.truncate(limits::QUOTA_REPORTED);
         }
-        usages
+        report
     }
 
     /// Stores the shares that the controller assigned.

@@ -1,5 +1,8 @@
 //! SASL as a state machine without I/O: the connection passes in the client's messages and sends the responses.
 //!
+//! [`SaslSession::handshake`] selects a mechanism. [`SaslSession::authenticate`] then takes one message after the other, until
+//! it returns [`SaslStep::Done`] or [`SaslStep::Failed`].
+//!
 //! Clients get the same error for an unknown user and a wrong password. The audit log has the reason.
 
 mod gssapi;
@@ -19,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::Principal;
 use super::kerberos::KerberosVerifier;
 use super::token::TokenVerifier;
-use gssapi::GssapiExchange;
+use gssapi::{GssapiExchange, GssapiProgress};
 use plain::PlainVerifier;
 use scram::ScramExchange;
 
@@ -108,18 +111,26 @@ impl SaslFailure {
         }
     }
 
-    fn refused(mechanism: SaslMechanism, claimed: &str, reason: impl Into<Cow<'static, str>>) -> Self {
+    /// Refuses the credentials of a client that has given its name.
+    fn refused(mechanism: SaslMechanism, claimed_name: &str, reason: impl Into<Cow<'static, str>>) -> Self {
+        Self::invalid_credentials(mechanism, Some(claimed_name.to_owned()), reason.into())
+    }
+
+    /// Refuses credentials. `claimed_name` is `None` if they do not reveal a name.
+    fn invalid_credentials(mechanism: SaslMechanism, claimed_name: Option<String>, reason: Cow<'static, str>) -> Self {
         Self {
             error: ResponseError::SaslAuthenticationFailed,
             message: format!(
                 "Authentication failed during authentication due to invalid credentials with SASL mechanism {}",
                 mechanism_name(mechanism)
             ),
-            claimed: Some(claimed.to_owned()),
-            reason: Some(reason.into()),
+            claimed: claimed_name,
+            reason: Some(reason),
         }
     }
 
+    /// The failure `IllegalSaslState`, for a message that no mechanism gets to see: it comes at the wrong time, is too long, or
+    /// is for a mechanism that is not configured.
     fn out_of_order(reason: &'static str) -> Self {
         Self {
             error: ResponseError::IllegalSaslState,
@@ -144,12 +155,15 @@ pub fn mechanism_name(mechanism: SaslMechanism) -> &'static str {
 enum SaslState {
     /// No mechanism is selected.
     Start,
+    /// Waits for a user name and a password.
     Plain,
+    /// Waits for one of the two messages of SCRAM.
     Scram(Box<ScramExchange>),
     /// Waits for an OAuth token.
     Bearer,
     /// Waits for a Kerberos ticket.
     Ticket,
+    /// The Kerberos ticket is accepted. Waits for the further messages of GSSAPI.
     Gssapi(Box<GssapiExchange>),
     /// Waits for the client to acknowledge the error.
     Rejected(SaslFailure),
@@ -160,10 +174,6 @@ enum SaslState {
 impl SaslState {
     fn scram(mechanism: ScramMechanism) -> Self {
         Self::Scram(Box::new(ScramExchange::new(mechanism)))
-    }
-
-    fn gssapi(next_exchange: Option<GssapiExchange>) -> Self {
-        next_exchange.map_or(Self::Finished, |next_exchange| Self::Gssapi(Box::new(next_exchange)))
     }
 }
 
@@ -198,7 +208,8 @@ impl SaslAuthenticator {
 /// The mechanisms of a listener. PLAIN sends the password as it is, so without TLS it is available only if the config
 /// lists it (`is_listed`).
 pub fn offered_mechanisms(mechanisms: &[SaslMechanism], tls: bool, is_listed: bool) -> Arc<[SaslMechanism]> {
-    mechanisms.iter().copied().filter(|mechanism| *mechanism != SaslMechanism::Plain || tls || is_listed).collect()
+    let offers_plain = tls || is_listed;
+    mechanisms.iter().copied().filter(|mechanism| offers_plain || *mechanism != SaslMechanism::Plain).collect()
 }
 
 impl SaslSession {
@@ -263,20 +274,20 @@ impl SaslSession {
             SaslState::Plain => self.shared.plain.authenticate(&self.shared.catalog.image().users, message).await,
             SaslState::Bearer => self.check_bearer_token(message).await,
             SaslState::Ticket => self.check_ticket(message).await,
-            SaslState::Gssapi(exchange) => {
-                let (step, next_exchange) = exchange.advance(message);
-                self.state = SaslState::gssapi(next_exchange);
-                step
-            }
+            SaslState::Gssapi(exchange) => self.apply_gssapi_progress(exchange.advance(message)),
             SaslState::Rejected(failure) => SaslStep::Failed(failure),
-            SaslState::Scram(exchange) => {
-                let users = self.shared.catalog.image().users.clone();
-                let (step, next_exchange) = exchange.advance(&users, &self.shared.secret, message);
-                self.state = next_exchange
-                    .map_or(SaslState::Finished, |next_exchange| SaslState::Scram(Box::new(next_exchange)));
-                step
-            }
+            SaslState::Scram(exchange) => self.advance_scram(*exchange, message),
         }
+    }
+
+    /// Processes a message of SCRAM, and keeps the exchange if it continues.
+    fn advance_scram(&mut self, exchange: ScramExchange, message: &[u8]) -> SaslStep {
+        let users = self.shared.catalog.image().users.clone();
+        let (step, next_exchange) = exchange.advance(&users, &self.shared.secret, message);
+        if let Some(next_exchange) = next_exchange {
+            self.state = SaslState::Scram(Box::new(next_exchange));
+        }
+        step
     }
 
     /// Processes the first message of OAUTHBEARER. If the token is rejected, the client has to acknowledge that next.
@@ -298,9 +309,19 @@ impl SaslSession {
             return SaslStep::Failed(SaslFailure::out_of_order("no keytab is configured"));
         };
         // The future is boxed, because the future of each connection would otherwise have space for it.
-        let (step, next_exchange) = Box::pin(GssapiExchange::start(kerberos, message)).await;
-        self.state = SaslState::gssapi(next_exchange);
-        step
+        let progress = Box::pin(GssapiExchange::start(kerberos, message)).await;
+        self.apply_gssapi_progress(progress)
+    }
+
+    /// Keeps the exchange if it continues, and returns the step for the connection.
+    fn apply_gssapi_progress(&mut self, progress: GssapiProgress) -> SaslStep {
+        match progress {
+            GssapiProgress::Continue { reply, exchange } => {
+                self.state = SaslState::Gssapi(exchange);
+                SaslStep::Continue(reply)
+            }
+            GssapiProgress::Finished(step) => step,
+        }
     }
 }
 

@@ -17,6 +17,7 @@ const SEPARATOR: char = '\u{1}';
 /// The initial client response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BearerClientResponse<'a> {
+    /// The authorization id: the user as whom the client wants to act. If given, it has to be the token's principal.
     pub authzid: Option<String>,
     pub token: &'a str,
     /// The key and the value of each extension.
@@ -42,7 +43,8 @@ pub fn parse(message: &[u8]) -> Result<BearerClientResponse<'_>, &'static str> {
     let mut keys = BTreeSet::new();
     for pair in pairs.split(SEPARATOR) {
         let (key, value) = split_pair(pair)?;
-        if !keys.insert(key) {
+        let is_new_key = keys.insert(key);
+        if !is_new_key {
             return Err("a key comes twice");
         }
         match key {
@@ -92,7 +94,7 @@ pub(super) async fn authenticate(tokens: &TokenVerifier, message: &[u8]) -> Sasl
 
     let identity = match tokens.verify(response.token).await {
         Ok(identity) => identity,
-        Err(refused) => return reject(refused),
+        Err(token_error) => return reject(token_error),
     };
     let name = identity.principal.name();
     if response.authzid.is_some_and(|authzid| authzid != name) {
@@ -106,8 +108,8 @@ pub(super) async fn authenticate(tokens: &TokenVerifier, message: &[u8]) -> Sasl
 
 /// The error goes to the client as a challenge, and the exchange fails when the client has acknowledged it (RFC 7628,
 /// section 3.2.2).
-fn reject(refused: TokenError) -> SaslStep {
-    let error = match &refused.needed_scopes {
+fn reject(token_error: TokenError) -> SaslStep {
+    let error = match &token_error.needed_scopes {
         Some(scopes) => json!({"status": "insufficient_scope", "scope": scopes}),
         None => json!({"status": "invalid_token"}),
     };
@@ -116,8 +118,7 @@ fn reject(refused: TokenError) -> SaslStep {
 
     let failure = SaslFailure {
         message,
-        claimed: refused.claimed,
-        ..SaslFailure::refused(SaslMechanism::OauthBearer, "", refused.reason)
+        ..SaslFailure::invalid_credentials(SaslMechanism::OauthBearer, token_error.claimed, token_error.reason)
     };
     SaslStep::Rejected { challenge, failure }
 }

@@ -31,14 +31,17 @@ pub(super) struct PlainVerifier {
     derivations: Arc<Semaphore>,
 }
 
-/// Reads user name and password from a message. Never panics.
+/// Reads user name and password from the message `authzid\0user\0password`. The authorization id (`authzid`) names the user
+/// as whom the client wants to act, and may be empty. Never panics.
 pub fn parse(message: &[u8]) -> Result<(&str, &str), &'static str> {
+    const WRONG_PART_COUNT: &str = "it does not have three parts";
+
     let text = std::str::from_utf8(message).map_err(|_| "it is not UTF-8")?;
-    let mut parts = text.split('\0');
-    let (Some(authzid), Some(user), Some(password), None) = (parts.next(), parts.next(), parts.next(), parts.next())
-    else {
-        return Err("it does not have three parts");
-    };
+    let (authzid, user_and_password) = text.split_once('\0').ok_or(WRONG_PART_COUNT)?;
+    let (user, password) = user_and_password.split_once('\0').ok_or(WRONG_PART_COUNT)?;
+    if password.contains('\0') {
+        return Err(WRONG_PART_COUNT);
+    }
 
     if user.is_empty() || password.is_empty() {
         return Err("user name or password is empty");
@@ -112,14 +115,19 @@ impl PlainVerifier {
     async fn matches(&self, mechanism: ScramMechanism, password: String, credential: ScramCredential) -> bool {
         let Ok(permit) = self.derivations.clone().acquire_owned().await else { return false };
         let derivation = tokio::task::spawn_blocking(move || {
+            // The thread holds the permit, because it runs on if this future is dropped.
             let _permit = permit;
-            let salted = mechanism.salted_password(password.as_bytes(), &credential.salt, credential.iterations);
-            let derived = ScramCredential::from_salted(mechanism, &salted, Vec::new(), credential.iterations);
-            bool::from(derived.stored_key.ct_eq(&credential.stored_key))
+            let salted_password =
+                mechanism.salted_password(password.as_bytes(), &credential.salt, credential.iterations);
+            // Only the stored key is compared, so the derived credential needs no copy of the salt.
+            let derived_credential =
+                ScramCredential::from_salted(mechanism, &salted_password, Vec::new(), credential.iterations);
+            bool::from(derived_credential.stored_key.ct_eq(&credential.stored_key))
         });
         derivation.await.unwrap_or(false)
     }
 
+    /// A keyed hash of the password and the credential. It is cheap to compute, and changes if either of them changes.
     fn cache_tag(&self, password: &str, credential: &ScramCredential) -> Vec<u8> {
         let mut message = Vec::with_capacity(credential.stored_key.len() + password.len());
         message.extend_from_slice(&credential.stored_key);

@@ -40,7 +40,9 @@ pub struct ClientFirstMessage<'a> {
 /// A client-final-message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientFinalMessage<'a> {
+    /// The message up to its proof. It is the end of the signed text.
     pub without_proof: &'a str,
+    /// Since channel binding is not supported, this only repeats the header of the first message.
     pub channel_binding: Vec<u8>,
     pub nonce: &'a str,
     pub proof: Vec<u8>,
@@ -72,7 +74,7 @@ pub fn parse_client_first(message: &[u8]) -> Result<ClientFirstMessage<'_>, &'st
     Ok(ClientFirstMessage { gs2_header, bare, user, nonce })
 }
 
-/// Checks the channel binding flag of a GS2 header.
+/// Checks the flag that begins the header of a first message. `n` and `y` both mean that the client uses no channel binding.
 pub(super) fn check_binding_flag(flag: &str) -> Result<(), &'static str> {
     match flag {
         "n" | "y" => Ok(()),
@@ -138,16 +140,18 @@ pub(super) fn fake_credential(mechanism: ScramMechanism, user: &str, secret: &[u
     let mut salt = mechanism.hmac(secret, user.as_bytes());
     salt.truncate(SALT_OCTETS);
     let server_key = vec![0; mechanism.octets()];
+    // No hash is empty, so no password matches the empty stored key.
     ScramCredential { iterations: DEFAULT_ITERATIONS, salt, stored_key: Vec::new(), server_key }
 }
 
-/// The server-first-message, as far as the check of the client's response needs it.
+/// The state that the server keeps from its challenge, to check the client's final message.
 struct ScramChallenge {
     user: String,
     credential: ScramCredential,
     gs2_header: String,
     nonce: String,
-    /// client-first-message-bare and server-first-message with their commas: the start of the AuthMessage.
+    /// The start of the text that both sides sign (the RFC's AuthMessage): the client's first message without its header,
+    /// and the challenge, each followed by a comma.
     auth_message: String,
 }
 
@@ -188,7 +192,7 @@ impl ScramExchange {
         let mechanism = self.mechanism.into();
         SaslStep::Failed(match error {
             ScramError::Malformed(reason) => SaslFailure::malformed(mechanism, reason),
-            ScramError::Credentials(user, reason) => SaslFailure::refused(mechanism, &user, reason),
+            ScramError::Credentials { user, reason } => SaslFailure::refused(mechanism, &user, reason),
         })
     }
 
@@ -219,6 +223,7 @@ impl ScramExchange {
         Ok((next, reply.into()))
     }
 
+    /// Checks the client's final message. Returns the last step, which has the server's signature.
     fn verify_final(
         &self,
         challenge: &ScramChallenge,
@@ -238,23 +243,29 @@ impl ScramExchange {
             return Err(ScramError::Malformed("the proof has the wrong length"));
         }
 
-        // The proof is the client's key XOR this signature, and the stored key is the hash of the client's key.
+        // The proof is the client's key XOR the client's signature, so another XOR with that signature recovers the key.
+        // The password is right if the hash of that key is the stored key.
         let auth_message = format!("{}{}", challenge.auth_message, client_final.without_proof);
         let credential = &challenge.credential;
-        let signature = self.mechanism.hmac(&credential.stored_key, auth_message.as_bytes());
-        let client_key: Vec<u8> =
-            client_final.proof.iter().zip(&signature).map(|(proof, octet)| proof ^ octet).collect();
+        let client_signature = self.mechanism.hmac(&credential.stored_key, auth_message.as_bytes());
+        let client_key = xor(&client_final.proof, &client_signature);
         let is_proven = self.mechanism.hash(&client_key).ct_eq(&credential.stored_key);
         let server_signature = self.mechanism.hmac(&credential.server_key, auth_message.as_bytes());
         if !bool::from(is_proven) {
-            return Err(ScramError::Credentials(challenge.user.clone(), "unknown user or wrong password"));
+            return Err(ScramError::Credentials {
+                user: challenge.user.clone(),
+                reason: "unknown user or wrong password",
+            });
         }
 
         // The credential may have been replaced or deleted since the first message.
         let current_credentials =
             users.get(&challenge.user).filter(|user| user.get(&self.mechanism) == Some(credential));
         let Some(current_credentials) = current_credentials else {
-            return Err(ScramError::Credentials(challenge.user.clone(), "the credential changed during the exchange"));
+            return Err(ScramError::Credentials {
+                user: challenge.user.clone(),
+                reason: "the credential changed during the exchange",
+            });
         };
 
         let principal = Principal::user(&challenge.user).with_proof(Proof::Password(current_credentials.clone()));
@@ -263,9 +274,13 @@ impl ScramExchange {
     }
 }
 
+fn xor(left: &[u8], right: &[u8]) -> Vec<u8> {
+    left.iter().zip(right).map(|(left_byte, right_byte)| left_byte ^ right_byte).collect()
+}
+
 enum ScramError {
     Malformed(&'static str),
-    Credentials(String, &'static str),
+    Credentials { user: String, reason: &'static str },
 }
 
 #[cfg(test)]

@@ -12,7 +12,8 @@ const ANY: &str = "any";
 /// A claim by its name. A name that begins with `/` is a JSON pointer (RFC 6901), for claims within others.
 pub(super) fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     let Some(path) = name.strip_prefix('/') else { return claims.get(name) };
-    // Only a `Value` can follow a pointer, so the first segment is unescaped and looked up here.
+    // `pointer` is a method of `Value` and not of `Map`, so the first segment is looked up by hand. In a pointer, `~1` stands
+    // for `/`, and `~0` for `~`.
     let (first_segment, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
     let outer_name = first_segment.replace("~1", "/").replace("~0", "~");
     claims.get(&outer_name)?.pointer(rest)
@@ -68,6 +69,7 @@ impl RequiredClaims {
         Ok(Self(patterns))
     }
 
+    /// The values that are accepted for the claim `name`.
     pub(super) fn patterns(&self, name: &str) -> &[String] {
         self.0.get(name).map_or(&[], Vec::as_slice)
     }
@@ -94,17 +96,19 @@ fn scalar_text(value: &Value) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Whether the pattern matches the whole text.
+/// Whether the pattern matches the whole text. Each `*` in it stands for any text.
 fn matches(pattern: &str, text: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
-    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let Some(text) = text.strip_prefix(start) else { return false };
-    let Some(mut text) = text.strip_suffix(end) else { return false };
+    // Split the pattern into `prefix*middle*suffix`. The middle may have more stars, and is empty if there is only one.
+    let Some((prefix, after_first_star)) = pattern.split_once('*') else { return pattern == text };
+    let (middle, suffix) = after_first_star.rsplit_once('*').unwrap_or(("", after_first_star));
 
-    // The parts between the stars have to follow each other in what is left.
+    let Some(after_prefix) = text.strip_prefix(prefix) else { return false };
+    let Some(mut unmatched_text) = after_prefix.strip_suffix(suffix) else { return false };
+
+    // The parts of the middle have to appear in order between the text's prefix and suffix.
     for part in middle.split('*') {
-        let Some((_, after)) = text.split_once(part) else { return false };
-        text = after;
+        let Some((_, after_part)) = unmatched_text.split_once(part) else { return false };
+        unmatched_text = after_part;
     }
     true
 }

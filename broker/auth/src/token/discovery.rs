@@ -27,7 +27,7 @@ pub(super) fn document_url(issuer: &str) -> String {
     format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'))
 }
 
-/// The URL of the key set. Only an issuer on loopback may name one without TLS. Never panics.
+/// The URL of the key set. It has to use TLS, unless the issuer itself does not, which is allowed only on loopback. Never panics.
 pub fn key_set_url(issuer: &str, document: &[u8]) -> Result<Url, DiscoveryError> {
     let document: Document = serde_json::from_slice(document).map_err(|_| DiscoveryError::Form)?;
     if document.issuer != issuer {

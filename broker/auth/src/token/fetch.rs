@@ -82,8 +82,8 @@ pub fn url_problem(place: &str) -> Option<String> {
 
     let host = url.host_str().unwrap_or_default();
     let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
-    let loopback = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
-    if url.scheme() == "http" && !loopback {
+    let is_loopback = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+    if url.scheme() == "http" && !is_loopback {
         return Some(format!(
             "must begin with https://, since {host} is not loopback: keys would be fetched without TLS"
         ));
@@ -105,6 +105,7 @@ pub fn issuer_client(url: &Url, authorities: Option<&Path>) -> Result<Client, Ke
 }
 
 impl KeySetSource {
+    /// The source for a key set whose URL or path is `place`. The key set is not read yet.
     /// `authorities` is a PEM file with the authorities for the endpoint's certificate. By default those of the system are used.
     pub fn open(place: &str, authorities: Option<&Path>) -> Result<Self, KeySetError> {
         if !is_url(place) {
@@ -115,6 +116,7 @@ impl KeySetSource {
         Ok(Self::Endpoint { url, client })
     }
 
+    /// The source for a key set that the issuer's discovery document names. Nothing is fetched yet.
     pub fn discover(issuer: &str, authorities: Option<&Path>) -> Result<Self, KeySetError> {
         let url = Url::parse(&discovery::document_url(issuer)).map_err(|error| KeySetError::Url(error.to_string()))?;
         let client = issuer_client(&url, authorities)?;
@@ -125,8 +127,7 @@ impl KeySetSource {
         matches!(self, Self::File(_))
     }
 
-    /// Reads the key set. The token in `token_file` goes only to a URL of the configuration, because the author of a discovery
-    /// document could name any other one.
+    /// Reads the key set. The bearer token in `token_file` is sent only to the configured URL.
     pub async fn read(&self, token_file: Option<&Path>) -> Result<KeySet, KeySetError> {
         let token = match token_file {
             Some(path) => Some(String::from_utf8_lossy(&read_file(path).await?).trim().to_owned()),
@@ -140,8 +141,8 @@ impl KeySetSource {
                 let document = get(client, url, token).await?;
                 let keys_url = discovery::key_set_url(issuer, &document)
                     .map_err(|source| KeySetError::Discovery { url: self.to_string(), source })?;
-                let no_token = None;
-                get(client, &keys_url, no_token).await?
+                // No token is sent here, because the author of the document could name any URL.
+                get(client, &keys_url, None).await?
             }
         };
         KeySet::parse(&json).map_err(|source| KeySetError::Unusable { place: self.to_string(), source })
@@ -149,10 +150,13 @@ impl KeySetSource {
 }
 
 async fn read_file(path: &Path) -> Result<Vec<u8>, KeySetError> {
-    let from = path.to_owned();
-    let read = tokio::task::spawn_blocking(move || text::read(&from)).await.map_err(std::io::Error::other);
-    let json = read.flatten().map_err(|source| KeySetError::Read { path: path.to_owned(), source })?;
-    Ok(json.into_bytes())
+    let owned_path = path.to_owned();
+    let read_result = match tokio::task::spawn_blocking(move || text::read(&owned_path)).await {
+        Ok(read_result) => read_result,
+        Err(join_error) => Err(io::Error::other(join_error)),
+    };
+    let content = read_result.map_err(|source| KeySetError::Read { path: path.to_owned(), source })?;
+    Ok(content.into_bytes())
 }
 
 async fn get(client: &Client, url: &Url, token: Option<String>) -> Result<Vec<u8>, KeySetError> {
@@ -196,10 +200,10 @@ fn error_chain(error: reqwest::Error) -> String {
 fn tls_config(authorities: Option<&Path>, uses_tls: bool) -> Result<ClientConfig, KeySetError> {
     let mut roots = RootCertStore::empty();
     if let Some(path) = authorities {
-        let unusable = |reason: String| KeySetError::Authority { path: path.to_owned(), reason };
+        let authority_error = |reason: String| KeySetError::Authority { path: path.to_owned(), reason };
         let pem = text::read(path).map_err(|source| KeySetError::Read { path: path.to_owned(), source })?;
-        for certificate in pem::certificates(&pem).map_err(|error| unusable(error.to_string()))? {
-            roots.add(certificate).map_err(|error| unusable(error.to_string()))?;
+        for certificate in pem::certificates(&pem).map_err(|error| authority_error(error.to_string()))? {
+            roots.add(certificate).map_err(|error| authority_error(error.to_string()))?;
         }
     } else if uses_tls {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

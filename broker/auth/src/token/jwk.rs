@@ -62,6 +62,7 @@ impl SignatureAlgorithm {
         })
     }
 
+    /// ring's parameters for the algorithm, or `None` if it does not use RSA.
     fn rsa(self) -> Option<&'static RsaParameters> {
         Some(match self {
             Self::Rs256 => &signature::RSA_PKCS1_2048_8192_SHA256,
@@ -100,13 +101,13 @@ pub struct VerificationKey {
 impl VerificationKey {
     /// Whether the key may be used with the algorithm.
     fn supports(&self, algorithm: SignatureAlgorithm) -> bool {
-        let has_type = match &self.public {
+        let fits_key_type = match &self.public {
             PublicKey::Rsa { .. } => algorithm.rsa().is_some(),
             PublicKey::P256(_) => algorithm == SignatureAlgorithm::Es256,
             PublicKey::P384(_) => algorithm == SignatureAlgorithm::Es384,
             PublicKey::Ed25519(_) => algorithm == SignatureAlgorithm::EdDsa,
         };
-        has_type && self.only.is_none_or(|only| only == algorithm)
+        fits_key_type && self.only.is_none_or(|only_algorithm| only_algorithm == algorithm)
     }
 
     /// Whether this key made the signature of the message.
@@ -181,15 +182,20 @@ struct Jwks {
 /// The fields of RFC 7517 and RFC 7518 that are used.
 #[derive(Deserialize)]
 struct Jwk {
+    /// The key's type: `RSA`, `EC`, or `OKP` for Ed25519.
     kty: String,
+    /// The key's id, by which tokens name it.
     kid: Option<String>,
     alg: Option<String>,
     #[serde(rename = "use")]
     usage: Option<String>,
     key_ops: Option<Vec<String>>,
+    /// The curve of an `EC` or `OKP` key.
     crv: Option<String>,
+    /// The modulus `n` and the exponent `e` of an RSA key.
     n: Option<String>,
     e: Option<String>,
+    /// The coordinates `x` and `y` of the point on the curve. Ed25519 has its whole key in `x`.
     x: Option<String>,
     y: Option<String>,
 }

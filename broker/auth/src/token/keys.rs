@@ -26,7 +26,9 @@ struct CachedKeySet {
 /// The keys of one issuer.
 pub struct IssuerKeys {
     source: KeySetSource,
+    /// The file with the bearer token for the issuer's endpoint, if it needs one.
     token_file: Option<PathBuf>,
+    /// Whether the latest read has failed.
     has_read_failed: AtomicBool,
     clock: Arc<dyn Clock>,
     /// The interval between regular reads.
@@ -39,21 +41,22 @@ pub struct IssuerKeys {
 }
 
 impl IssuerKeys {
-    /// Reads the keys for the first time. Fails if they are in a file that cannot be read; an endpoint may become available later.
+    /// Creates the cache. Keys in a file are read at once, and an unusable file is an error. An endpoint is not asked yet,
+    /// because it may become available later.
     pub async fn open(
         source: KeySetSource,
         token_file: Option<PathBuf>,
-        refresh: Duration,
-        keep: Duration,
+        refresh_interval: Duration,
+        keep_for: Duration,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, KeySetError> {
-        let keep_ms = keep.as_millis().min(i64::MAX as u128) as i64;
+        let keep_ms = i64::try_from(keep_for.as_millis()).unwrap_or(i64::MAX);
         let keys = Self {
             source,
             token_file,
             has_read_failed: AtomicBool::new(false),
             clock,
-            refresh,
+            refresh: refresh_interval,
             keep_ms,
             cached: ArcSwapOption::empty(),
             attempt_ms: Mutex::default(),
@@ -65,12 +68,14 @@ impl IssuerKeys {
         Ok(keys)
     }
 
-    /// Keys to verify a signature with. Empty if there are none, or if the cached keys are too old.
+    /// The keys that fit a token's key id and algorithm. If the cache has none, the key set may be read again first.
+    /// Empty if none fits, or if the cached keys are too old.
     pub async fn candidates(&self, id: Option<&str>, algorithm: SignatureAlgorithm) -> Vec<VerificationKey> {
-        let cached = self.cached_candidates(id, algorithm);
-        if !cached.is_empty() {
-            return cached;
+        let cached_keys = self.cached_candidates(id, algorithm);
+        if !cached_keys.is_empty() {
+            return cached_keys;
         }
+
         self.refresh_for_unknown_key(id, algorithm).await;
         self.cached_candidates(id, algorithm)
     }
@@ -119,12 +124,14 @@ impl IssuerKeys {
         let _ = self.read().await;
     }
 
+    /// Reads the keys, however recent the last attempt was.
     async fn refresh(&self) -> Result<(), KeySetError> {
         let mut attempt_ms = self.attempt_ms.lock().await;
         *attempt_ms = Some(self.clock.now_ms());
         self.read().await
     }
 
+    /// Reads the key set into the cache, or logs why it cannot. The caller holds the lock of `attempt_ms`.
     async fn read(&self) -> Result<(), KeySetError> {
         let result = self.source.read(self.token_file.as_deref()).await;
         self.has_read_failed.store(result.is_err(), Ordering::Relaxed);
@@ -152,9 +159,12 @@ impl IssuerKeys {
     /// Reads the keys at regular intervals until cancelled, and sooner after a failure.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let interval = if self.source.is_file() { limits::JWKS_FILE_INTERVAL.min(self.refresh) } else { self.refresh };
-        while let Some(outcome) = stop.run_until_cancelled(self.refresh()).await {
-            let pause = if outcome.is_ok() { interval } else { limits::JWKS_RETRY.min(interval) };
-            if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+        loop {
+            let Some(read_result) = stop.run_until_cancelled(self.refresh()).await else { return };
+
+            let pause = if read_result.is_ok() { interval } else { limits::JWKS_RETRY.min(interval) };
+            let was_cancelled = stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none();
+            if was_cancelled {
                 return;
             }
         }

@@ -5,6 +5,9 @@
 //!
 //! A token is parsed ([`UnverifiedToken`]), its signature is verified with its issuer's keys, and its claims are checked
 //! against that issuer's `TokenRules`.
+//!
+//! An issuer is configured either in the one section `[oauthbearer]`, or in one of the sections `[[issuers]]`. Only the latter
+//! have an `IssuerPolicy`, which restricts the tokens and names that the issuer is trusted with.
 
 mod claims;
 mod discovery;
@@ -83,9 +86,11 @@ const CLAIM_CHARACTERS: usize = 200;
 
 /// A reason with the received and the expected value of a claim.
 fn mismatch(reason: &str, claim: &str, received: Option<&Value>, expected: &dyn fmt::Debug) -> Cow<'static, str> {
-    let received =
-        received.map_or("missing".to_owned(), |value| value.to_string().chars().take(CLAIM_CHARACTERS).collect());
-    format!("{reason}: {claim} is {received}, expected {expected:?}").into()
+    let received_text = match received {
+        Some(value) => value.to_string().chars().take(CLAIM_CHARACTERS).collect(),
+        None => "missing".to_owned(),
+    };
+    format!("{reason}: {claim} is {received_text}, expected {expected:?}").into()
 }
 
 /// The parts of a token before its signature is verified.
@@ -93,7 +98,9 @@ fn mismatch(reason: &str, claim: &str, received: Option<&Value>, expected: &dyn 
 pub struct UnverifiedToken<'a> {
     pub algorithm: SignatureAlgorithm,
     pub key_id: Option<String>,
+    /// The text `header.claims`, which the signature covers.
     signed_text: &'a str,
+    /// The claims, still in base64url.
     claims: &'a str,
     signature: Vec<u8>,
 }
@@ -175,9 +182,7 @@ impl TokenRules {
 
     /// Checks the claims of a token with a valid signature.
     fn check(&self, claims: &Map<String, Value>, now_ms: i64) -> Result<TokenIdentity, TokenError> {
-        let refused_for = |reason| self.refusal(claims, reason);
-
-        let ends_ms = self.check_times(claims, now_ms).map_err(refused_for)?;
+        let ends_ms = self.check_times(claims, now_ms).map_err(|reason| self.refusal(claims, reason))?;
         if !self.has_issuer(claims) {
             return Err(self.wrong_claim(claims, "the token is from another issuer", "iss", &self.issuer));
         }
@@ -191,8 +196,8 @@ impl TokenRules {
             return Err(self.wrong_claim(claims, reason, &self.principal_claim, &format_args!("a string")));
         };
         let principal = match &self.policy {
-            Some(policy) => policy.principal(name, claims).map_err(refused_for)?,
-            None => Principal::from_external(name).map_err(|reason| refused_for(reason.into()))?,
+            Some(policy) => policy.principal(name, claims).map_err(|reason| self.refusal(claims, reason))?,
+            None => Principal::from_external(name).map_err(|reason| self.refusal(claims, reason.into()))?,
         };
 
         if !self.scopes.iter().all(|scope| self.has_scope(claims, scope)) {
@@ -230,25 +235,28 @@ impl TokenRules {
         let time_error = |reason, claim, before_or_after| {
             mismatch(reason, claim, claims.get(claim), &format_args!("a time {before_or_after} {}", now_ms / 1000))
         };
-        let latest_ms = now_ms.saturating_add(self.skew_ms);
 
-        let ends_ms = date_ms(claims, "exp")?.ok_or("the token has no expiry")?;
-        if now_ms >= ends_ms.saturating_add(self.skew_ms) {
+        let expiry_ms = date_ms(claims, "exp")?.ok_or("the token has no expiry")?;
+        let expiry_with_skew_ms = expiry_ms.saturating_add(self.skew_ms);
+        if now_ms >= expiry_with_skew_ms {
             return Err(time_error("the token has expired", "exp", "after"));
         }
-        if date_ms(claims, "nbf")?.is_some_and(|begins_ms| begins_ms > latest_ms) {
+
+        // The issuer's clock may be ahead of the broker's by the allowed skew.
+        let latest_issuer_time_ms = now_ms.saturating_add(self.skew_ms);
+        if date_ms(claims, "nbf")?.is_some_and(|not_before_ms| not_before_ms > latest_issuer_time_ms) {
             return Err(time_error("the token is not valid yet", "nbf", "before"));
         }
-        if date_ms(claims, "iat")?.is_some_and(|issued_ms| issued_ms > latest_ms) {
+        if date_ms(claims, "iat")?.is_some_and(|issued_ms| issued_ms > latest_issuer_time_ms) {
             return Err(time_error("the token was issued in the future", "iat", "before"));
         }
 
         // A token that has expired but is within the allowed skew lasts until the end of the skew.
-        Ok(if ends_ms > now_ms { ends_ms } else { ends_ms.saturating_add(self.skew_ms) })
+        Ok(if expiry_ms > now_ms { expiry_ms } else { expiry_with_skew_ms })
     }
 }
 
-/// A claim with a NumericDate, which may have a fraction, in milliseconds since 1970.
+/// Reads a claim that is a time in seconds since 1970, perhaps with a fraction, as milliseconds. `None` if the claim is missing.
 fn date_ms(claims: &Map<String, Value>, name: &str) -> Result<Option<i64>, &'static str> {
     let Some(value) = claims.get(name) else { return Ok(None) };
     let seconds = value.as_f64().ok_or("the token has a time that is no number")?;

@@ -1,4 +1,4 @@
-//! What an issuer of `[[issuers]]` is trusted with: which of its tokens, and which names of users and groups.
+//! The limits on an issuer of `[[issuers]]`: which of its tokens are accepted, and which user and group names they may have.
 
 use std::borrow::Cow;
 
@@ -13,29 +13,33 @@ use crate::{GROUP_TYPE, Principal};
 #[derive(Debug)]
 pub(super) struct IssuerPolicy {
     required: RequiredClaims,
+    /// The text that is put before the names of this issuer's users and groups.
     pub(super) prefix: String,
     mapping: MappingRules,
     groups_claim: Option<String>,
     refused_super_users: Vec<Principal>,
-    /// The prefixes of the other issuers. The mapping rules of an issuer without a prefix could produce names that begin with them.
+    /// The prefixes of the other issuers. Names that begin with one are refused: otherwise an issuer without a prefix could
+    /// produce the names of another issuer's users.
     other_prefixes: Vec<String>,
 }
 
 impl IssuerPolicy {
     pub(super) fn new(
-        own: &IssuerSettings,
-        all: &[IssuerSettings],
+        issuer: &IssuerSettings,
+        all_issuers: &[IssuerSettings],
         super_users: &[String],
     ) -> Result<Self, IssuerError> {
-        let refused = super_users.iter().filter(|user| !own.allowed_super_users.contains(user));
-        let prefixes = all.iter().map(|other| &other.prefix);
+        let refused_super_users = super_users.iter().filter(|user| !issuer.allowed_super_users.contains(user));
+        let all_prefixes = all_issuers.iter().map(|other| &other.prefix);
+        let other_prefixes = all_prefixes.filter(|prefix| !prefix.is_empty() && **prefix != issuer.prefix);
+
         Ok(Self {
-            required: RequiredClaims::parse(&own.required_claims)?,
-            prefix: own.prefix.clone(),
-            mapping: MappingRules::parse(&own.principal_mapping_rules)?,
-            groups_claim: own.groups_claim.clone(),
-            refused_super_users: refused.map(|user| Principal::parse(user)).collect(),
-            other_prefixes: prefixes.filter(|prefix| !prefix.is_empty() && **prefix != own.prefix).cloned().collect(),
+            required: RequiredClaims::parse(&issuer.required_claims)?,
+            prefix: issuer.prefix.clone(),
+            mapping: MappingRules::parse(&issuer.principal_mapping_rules)?,
+            groups_claim: issuer.groups_claim.clone(),
+            refused_super_users: refused_super_users.map(|user| Principal::parse(user)).collect(),
+            other_prefixes: other_prefixes.cloned().collect(),
         })
     }
 

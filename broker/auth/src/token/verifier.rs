@@ -40,6 +40,22 @@ struct Issuer {
 }
 
 impl Issuer {
+    /// Opens the issuer of `[oauthbearer]`, which has neither a policy nor a token file.
+    async fn open_oauthbearer(settings: &OauthBearerSettings, clock: &Arc<dyn Clock>) -> Result<Self, IssuerError> {
+        Self::open(settings, None, None, clock).await
+    }
+
+    /// Opens the issuer of one section `[[issuers]]`.
+    async fn open_section(
+        section: &IssuerSettings,
+        all_sections: &[IssuerSettings],
+        super_users: &[String],
+        clock: &Arc<dyn Clock>,
+    ) -> Result<Self, IssuerError> {
+        let policy = IssuerPolicy::new(section, all_sections, super_users)?;
+        Self::open(&section.common(), Some(policy), section.bearer_token_file.clone(), clock).await
+    }
+
     async fn open(
         settings: &OauthBearerSettings,
         policy: Option<IssuerPolicy>,
@@ -52,9 +68,9 @@ impl Issuer {
             None => KeySetSource::discover(&rules.issuer, settings.ca_file.as_deref())?,
         };
 
-        let refresh = Duration::from_secs(settings.refresh_seconds);
-        let keep = Duration::from_secs(settings.keep_seconds);
-        let keys = IssuerKeys::open(source, token_file, refresh, keep, clock.clone()).await?;
+        let refresh_interval = Duration::from_secs(settings.refresh_seconds);
+        let keep_for = Duration::from_secs(settings.keep_seconds);
+        let keys = IssuerKeys::open(source, token_file, refresh_interval, keep_for, clock.clone()).await?;
         Ok(Self { rules, keys: Arc::new(keys) })
     }
 }
@@ -76,18 +92,13 @@ impl TokenVerifier {
     ) -> Result<Option<Arc<Self>>, InvalidIssuer> {
         let mut issuers = Vec::new();
         if oauthbearer.jwks.is_some() {
-            let policy = None;
-            let token_file = None;
-            let open_result = Issuer::open(oauthbearer, policy, token_file, &clock).await;
+            let open_result = Issuer::open_oauthbearer(oauthbearer, &clock).await;
             issuers.push(open_result.map_err(|source| InvalidIssuer { section: "oauthbearer".to_owned(), source })?);
         }
 
-        for (index, settings) in sections.iter().enumerate() {
-            let invalid = |source| InvalidIssuer { section: format!("issuers.{index}"), source };
-            let policy = IssuerPolicy::new(settings, sections, super_users).map_err(invalid)?;
-            let open_result =
-                Issuer::open(&settings.common(), Some(policy), settings.bearer_token_file.clone(), &clock).await;
-            issuers.push(open_result.map_err(invalid)?);
+        for (index, section) in sections.iter().enumerate() {
+            let open_result = Issuer::open_section(section, sections, super_users, &clock).await;
+            issuers.push(open_result.map_err(|source| InvalidIssuer { section: format!("issuers.{index}"), source })?);
         }
 
         if issuers.is_empty() {
@@ -120,17 +131,19 @@ impl TokenVerifier {
 
     pub async fn verify(&self, token: &str) -> Result<TokenIdentity, TokenError> {
         let token = UnverifiedToken::parse(token)?;
-        let issuer = self.select(&token).ok_or_else(|| {
-            let issuer_names: Vec<_> = self.issuers.iter().map(|issuer| &issuer.rules.issuer).collect();
-            let claims = token.unverified_claims().unwrap_or_default();
-            super::mismatch("the token's iss is not a configured issuer", "iss", claims.get("iss"), &issuer_names)
-        })?;
+        let Some(issuer) = self.select(&token) else { return Err(self.unknown_issuer_error(&token)) };
 
         let keys = issuer.keys.candidates(token.key_id.as_deref(), token.algorithm).await;
         if keys.is_empty() {
             return Err("no known key of the issuer fits the token".into());
         }
         issuer.rules.check(&token.verified_claims(&keys)?, self.clock.now_ms())
+    }
+
+    fn unknown_issuer_error(&self, token: &UnverifiedToken<'_>) -> TokenError {
+        let issuer_names: Vec<_> = self.issuers.iter().map(|issuer| &issuer.rules.issuer).collect();
+        let claims = token.unverified_claims().unwrap_or_default();
+        super::mismatch("the token's iss is not a configured issuer", "iss", claims.get("iss"), &issuer_names).into()
     }
 
     /// Selects the first section with the token's issuer and audience.
@@ -143,6 +156,7 @@ impl TokenVerifier {
             return Some(exact_match);
         }
 
+        // Only `[oauthbearer]` has no policy.
         let oauthbearer = self.issuers.first().filter(|issuer| issuer.rules.policy.is_none());
         with_same_issuer.next().or(oauthbearer)
     }

@@ -1,6 +1,9 @@
-//! SASL/GSSAPI with Kerberos (RFC 4752). The client sends its ticket, and acknowledges the broker's reply if it has asked for one.
-//! Then the broker offers its security layers, and the client selects one. As in Kafka, the only one is "none": TLS protects the
-//! connection.
+//! SASL/GSSAPI with Kerberos (RFC 4752).
+//!
+//! 1. The client sends its ticket.
+//! 2. If the client has asked for a reply, the broker sends one, and the client acknowledges it with an empty message.
+//! 3. The broker *offers* its security layers. As in Kafka, the only one is "none": TLS protects the connection.
+//! 4. The client selects a layer, and is then authenticated.
 
 use bytes::Bytes;
 use lockgate_kerberos::Accepted;
@@ -16,13 +19,23 @@ const OFFER: [u8; 4] = [NO_SECURITY_LAYER, 0, 0, 0];
 /// An exchange whose ticket is accepted.
 pub(super) struct GssapiExchange {
     principal: Principal,
+    /// The accepted ticket, with the security context that protects the offer and the selection.
     accepted: Accepted,
+    /// Whether the offer has been sent, so that the client's next message is its selection.
     has_offered: bool,
 }
 
+/// The result of one message of the client.
+pub(super) enum GssapiProgress {
+    /// Send the reply, and pass the client's next message to the exchange.
+    Continue { reply: Bytes, exchange: Box<GssapiExchange> },
+    /// The exchange has succeeded or failed.
+    Finished(SaslStep),
+}
+
 impl GssapiExchange {
-    /// Handles the client's first token. The exchange is returned if it continues.
-    pub(super) async fn start(verifier: &KerberosVerifier, token: &[u8]) -> (SaslStep, Option<Self>) {
+    /// Handles the client's first token.
+    pub(super) async fn start(verifier: &KerberosVerifier, token: &[u8]) -> GssapiProgress {
         let (principal, mut accepted) = match verifier.verify(token).await {
             Ok(verified) => verified,
             Err(TicketError { claimed, reason }) => return refuse(claimed, reason),
@@ -31,41 +44,55 @@ impl GssapiExchange {
         let reply = accepted.reply.take();
         let exchange = Self { principal, accepted, has_offered: false };
         match reply {
-            Some(reply) => (SaslStep::Continue(reply.into()), Some(exchange)),
+            Some(reply) => GssapiProgress::Continue { reply: reply.into(), exchange: Box::new(exchange) },
             None => exchange.offer(),
         }
     }
 
-    /// Handles a later message of the client. The exchange is returned if it continues.
-    pub(super) fn advance(self, message: &[u8]) -> (SaslStep, Option<Self>) {
-        let malformed = |reason: String| refuse(Some(self.accepted.client.to_string()), reason);
-        if !self.has_offered {
-            if !message.is_empty() {
-                return malformed("malformed: the message after the broker's reply is not empty".to_owned());
-            }
-            return self.offer();
-        }
-
-        match self.accepted.context.unwrap(message) {
-            // An authorization id may follow. Kafka ignores it, and kafka-python sends the service's name there.
-            Ok(choice) if choice.len() >= OFFER.len() && choice[0] == NO_SECURITY_LAYER => {
-                let ends_ms = Some(self.accepted.ends_ms);
-                (SaslStep::Done { principal: self.principal, bytes: Bytes::new(), ends_ms }, None)
-            }
-            Ok(_) => malformed("malformed: the client selected a security layer that is not offered".to_owned()),
-            Err(error) => malformed(error.to_string()),
-        }
+    /// Handles a later message of the client.
+    pub(super) fn advance(self, message: &[u8]) -> GssapiProgress {
+        if self.has_offered { self.handle_selection(message) } else { self.handle_acknowledgement(message) }
     }
 
-    fn offer(self) -> (SaslStep, Option<Self>) {
+    fn handle_acknowledgement(self, message: &[u8]) -> GssapiProgress {
+        if !message.is_empty() {
+            return self.fail("malformed: the message after the broker's reply is not empty".to_owned());
+        }
+        self.offer()
+    }
+
+    fn offer(self) -> GssapiProgress {
         let offer = self.accepted.context.wrap(&OFFER);
-        (SaslStep::Continue(offer.into()), Some(Self { has_offered: true, ..self }))
+        GssapiProgress::Continue { reply: offer.into(), exchange: Box::new(Self { has_offered: true, ..self }) }
+    }
+
+    fn handle_selection(self, message: &[u8]) -> GssapiProgress {
+        // `unwrap` is GSSAPI's name for verifying a protected message and extracting its content.
+        let selection = match self.accepted.context.unwrap(message) {
+            Ok(selection) => selection,
+            Err(error) => return self.fail(error.to_string()),
+        };
+
+        // The selection has the form of the offer, and an authorization id may follow it. That id is ignored, as in Kafka:
+        // kafka-python sends the service's name there.
+        let is_offered_layer = selection.len() >= OFFER.len() && selection[0] == NO_SECURITY_LAYER;
+        if !is_offered_layer {
+            return self.fail("malformed: the client selected a security layer that is not offered".to_owned());
+        }
+
+        let ends_ms = Some(self.accepted.ends_ms);
+        GssapiProgress::Finished(SaslStep::Done { principal: self.principal, bytes: Bytes::new(), ends_ms })
+    }
+
+    /// Refuses the login, and names the ticket's client for the audit log.
+    fn fail(&self, reason: String) -> GssapiProgress {
+        refuse(Some(self.accepted.client.to_string()), reason)
     }
 }
 
-fn refuse(claimed: Option<String>, reason: String) -> (SaslStep, Option<GssapiExchange>) {
-    let failure = SaslFailure { claimed, ..SaslFailure::refused(SaslMechanism::Gssapi, "", reason) };
-    (SaslStep::Failed(failure), None)
+fn refuse(claimed_name: Option<String>, reason: String) -> GssapiProgress {
+    let failure = SaslFailure::invalid_credentials(SaslMechanism::Gssapi, claimed_name, reason.into());
+    GssapiProgress::Finished(SaslStep::Failed(failure))
 }
 
 #[cfg(test)]
