@@ -3,9 +3,9 @@
 //! The controller *orders* a broker to open the shard. The broker then *claims* the shard in its heartbeats, and the
 //! controller *confirms* it as the owner by granting it a lease.
 //!
-//! An owner can also give itself short leases, by *proving* through the bucket that nobody else has opened the shard. So a
-//! new owner has to *settle*: it waits until such leases of earlier owners have expired. It need not wait after a *clean*
-//! stop, in which a settled owner has reported that it no longer serves the shard.
+//! An owner can also give itself short leases, by *proving* through the bucket that no other broker has opened the shard.
+//! So a new owner has to *settle*: it waits until such leases of earlier owners have expired. It need not wait after a
+//! *clean* stop, in which a settled owner has reported that it no longer serves the shard.
 //!
 //! The usual order of the [phases](AssignmentPhase) is `Free`, `Ordered`, `Held`, `Releasing`, and `Free` again. A new
 //! controller starts at `Unknown`, and goes straight to `Held` when the present owner claims the shard.
@@ -48,7 +48,7 @@ pub(super) enum AssignmentPhase {
         expected: Epoch,
         /// For how long the new owner has to settle.
         settle_ms: u64,
-        /// Carried over from `Free`.
+        /// The epoch of the last owner, if its stop was clean. It is kept for the next order, in case this one fails.
         clean: Option<Epoch>,
         /// The start of the order's timeout.
         since: ActiveTime,
@@ -71,9 +71,27 @@ pub(super) struct PendingRead {
 struct BrokerClaim {
     epoch: Epoch,
     by: Incarnation,
+    /// Whether the broker serves the shard already.
     is_active: bool,
 }
 
+/// A broker that has got a lease on the shard, with the epoch in which it owns the shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ConfirmedOwner {
+    by: Incarnation,
+    epoch: Epoch,
+}
+
+/// Describes a shard that the previous controller owned itself.
+#[derive(Clone, Copy)]
+pub(super) struct PredecessorOwnership {
+    /// The epoch in which the previous controller owned the shard.
+    pub(super) epoch: Epoch,
+    /// The time by which all leases have expired that this broker got before it became controller.
+    pub(super) leases_end: ActiveTime,
+}
+
+/// The controller's state for one data shard.
 #[derive(Debug)]
 pub(super) struct Assignment {
     pub(super) phase: AssignmentPhase,
@@ -83,7 +101,7 @@ pub(super) struct Assignment {
     /// The read of the manifest that will set `epoch`.
     pub(super) reading: Option<PendingRead>,
     /// The last confirmed owner, until it has stopped.
-    leased: Option<(Incarnation, Epoch)>,
+    leased: Option<ConfirmedOwner>,
     /// No new owner is confirmed before this time, because an earlier one may still have a lease.
     free_at: ActiveTime,
     /// The newest epoch whose owner has settled. If an owner stops before it has settled, the next owner has to wait instead.
@@ -92,7 +110,8 @@ pub(super) struct Assignment {
     pub(super) moved: Option<ActiveTime>,
     /// Number of consecutive owners that failed to open the shard or lost it.
     failures: u32,
-    /// Brokers that failed to open the shard since it had an owner, or since all had their turn.
+    /// The brokers that have failed to open the shard. The set is emptied when the shard gets an owner, and when every
+    /// candidate has failed.
     tried: BTreeSet<Incarnation>,
     /// When the claim of the last owner was accepted.
     held_since: Option<ActiveTime>,
@@ -128,12 +147,10 @@ impl Assignment {
         }
     }
 
-    /// Records the epoch that was read from the manifest.
-    ///
-    /// If the previous controller owned this shard, `predecessor_ownership` has the epoch of that ownership, and the time by
-    /// which the leases that earlier controllers gave to that broker have expired.
-    pub(super) fn epoch_read(&mut self, at: &Moment, epoch: Epoch, predecessor_ownership: Option<(Epoch, ActiveTime)>) {
-        let epoch = self.epoch.map_or(epoch, |known| known.max(epoch));
+    /// Records the epoch that was read from the manifest. The shard becomes free at once if the epoch shows that it was never
+    /// opened, or that the previous controller was its last owner.
+    pub(super) fn epoch_read(&mut self, at: &Moment, manifest_epoch: Epoch, predecessor: Option<PredecessorOwnership>) {
+        let epoch = self.epoch.map_or(manifest_epoch, |known_epoch| known_epoch.max(manifest_epoch));
         self.epoch = Some(epoch);
         if self.phase != AssignmentPhase::Unknown {
             return;
@@ -143,11 +160,12 @@ impl Assignment {
             // The shard was never opened, so there are no leases.
             self.free_at = at.active_time;
             self.phase = AssignmentPhase::Free { clean: Some(0), avoid: None };
-        } else if let Some((predecessor_epoch, leases_end)) = predecessor_ownership
-            && predecessor_epoch == epoch
+        } else if let Some(predecessor) = predecessor
+            && predecessor.epoch == epoch
         {
-            // The previous controller was the last owner. Its own proofs expire while the next owner settles.
-            self.free_at = leases_end;
+            // The previous controller was the last owner. `free_at` need not cover the leases that it gave itself, because
+            // those expire while the next owner settles.
+            self.free_at = predecessor.leases_end;
             self.phase = AssignmentPhase::Free { clean: None, avoid: None };
         }
     }
@@ -162,8 +180,11 @@ impl Assignment {
         self.failures <= FAILURES_WITHOUT_PAUSE || at.active_time >= self.retry_at
     }
 
-    /// After repeated failures, removes the candidates that were tried, so that each broker gets its turn. Perhaps only one
-    /// broker can reach the journal members, or is configured to stop waiting for them.
+    /// After repeated failures, removes the candidates that were tried, so that each broker gets its turn. When all have been
+    /// tried, a new round starts.
+    ///
+    /// Taking turns helps if only one broker is able to open the shard: for example, the only one that can reach the
+    /// shard's journal members.
     pub(super) fn narrow_candidates(&mut self, candidates: &mut Vec<PlacementCandidate>) {
         if candidates.iter().all(|candidate| self.tried.contains(&candidate.incarnation)) {
             self.tried.clear();
@@ -186,25 +207,18 @@ impl Assignment {
     fn record_failure(&mut self, at: &Moment) {
         self.end_ownership(at);
         self.failures = self.failures.saturating_add(1);
-        let doublings = self.failures.saturating_sub(FAILURES_WITHOUT_PAUSE + 1).min(MAX_PAUSE_DOUBLINGS);
-        self.retry_at = at.active_time + (FIRST_PAUSE_MS << doublings).min(MAX_PAUSE_MS);
+
+        let earlier_pauses = self.failures.saturating_sub(FAILURES_WITHOUT_PAUSE + 1);
+        let doublings = earlier_pauses.min(MAX_PAUSE_DOUBLINGS);
+        let pause_ms = (FIRST_PAUSE_MS << doublings).min(MAX_PAUSE_MS);
+        self.retry_at = at.active_time + pause_ms;
     }
 
     /// Updates the phase from the brokers' heartbeats.
     pub(super) fn update(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
         self.apply_claims(at, shard, registry);
         self.apply_releases(at, shard, registry);
-
-        // The order does not time out while the broker is opening the shard: a second opening would only fence it. The
-        // broker itself gives up an opening without progress.
-        if let AssignmentPhase::Ordered { to, since, .. } = &mut self.phase
-            && registry
-                .get(*to)
-                .is_some_and(|broker| broker.is_reachable() && broker.heartbeat.opening.contains(&shard))
-        {
-            *since = at.active_time;
-        }
-
+        self.restart_timeout_while_opening(at, shard, registry);
         self.free_if_abandoned(at, shard, registry, timing);
 
         if let AssignmentPhase::Held { epoch, .. }
@@ -218,7 +232,17 @@ impl Assignment {
         }
     }
 
-    /// Frees the shard if nobody has claimed it, or if its broker is suspected, gone or too slow.
+    /// Keeps an order from timing out while its broker is opening the shard, because a second opening would only fence the
+    /// first. The broker itself gives up an opening that makes no progress.
+    fn restart_timeout_while_opening(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
+        let AssignmentPhase::Ordered { to, since, .. } = &mut self.phase else { return };
+        let Some(broker) = registry.get(*to) else { return };
+        if broker.is_reachable() && broker.heartbeat.opening.contains(&shard) {
+            *since = at.active_time;
+        }
+    }
+
+    /// Frees the shard if no broker has claimed it, or if its broker is suspected, gone or too slow.
     fn free_if_abandoned(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
         let release_timeout_ms = at.extended(timing.failover_ms);
         let is_suspected = |broker| registry.get(broker).is_some_and(BrokerRegistration::is_suspected);
@@ -275,9 +299,10 @@ impl Assignment {
 
         // An owner has settled if it serves the shard, or if it directly follows one that had settled and then stopped.
         let follows_clean_stop =
-            matches!(self.phase, AssignmentPhase::Ordered { clean: Some(clean), .. } if clean + 1 == epoch);
-        if is_active || follows_clean_stop {
-            self.settled = self.settled.max(Some(epoch));
+            matches!(self.phase, AssignmentPhase::Ordered { clean: Some(clean_epoch), .. } if clean_epoch + 1 == epoch);
+        let has_settled = is_active || follows_clean_stop;
+        if has_settled && self.settled.is_none_or(|settled_epoch| epoch > settled_epoch) {
+            self.settled = Some(epoch);
         }
 
         let is_new_owner = match self.phase {
@@ -297,7 +322,7 @@ impl Assignment {
 
     /// Frees the shard and its lease when the owner's heartbeat no longer lists it: the broker has stopped serving it.
     fn apply_releases(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
-        if self.leased.is_some_and(|(by, epoch)| has_released(registry, by, shard, epoch)) {
+        if self.leased.is_some_and(|owner| has_released(registry, owner.by, shard, owner.epoch)) {
             self.leased = None;
             self.free_at = at.active_time;
         }
@@ -305,8 +330,8 @@ impl Assignment {
         if let AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } = self.phase
             && has_released(registry, by, shard, epoch)
         {
-            // The owner stopped without an order, so the broker or the shard has a problem.
             if matches!(self.phase, AssignmentPhase::Held { .. }) {
+                // The owner stopped without an order, so the broker or the shard has a problem.
                 self.record_failure(at);
             }
             self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: Some(by) };
@@ -320,53 +345,60 @@ impl Assignment {
 
     /// Handles the last heartbeat of a stopping broker.
     pub(super) fn broker_left(&mut self, at: &Moment, broker: Incarnation) {
-        if self.leased.is_some_and(|(by, _)| by == broker) {
+        if self.leased.is_some_and(|owner| owner.by == broker) {
             self.leased = None;
             self.free_at = at.active_time;
         }
 
-        match self.phase {
-            AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } if by == broker => {
-                self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: None };
-            }
-            _ => {}
+        if let AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } = self.phase
+            && by == broker
+        {
+            self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: None };
         }
     }
 
     /// Whether a broker that claims the shard may get a lease now. `is_active` says that it already serves the shard, so
     /// some controller has confirmed it before.
     pub(super) fn is_grantable(&self, at: &Moment, by: Incarnation, epoch: Epoch, is_active: bool) -> bool {
-        let is_newest_owner = self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch);
-        let is_renewal = is_active || self.leased == Some((by, epoch));
-        let earlier_leases_expired = at.active_time >= self.free_at;
-        is_newest_owner && (is_renewal || earlier_leases_expired)
+        let is_renewal = is_active || self.has_confirmed(by, epoch);
+        self.is_newest_owner(by, epoch) && (is_renewal || self.have_leases_expired(at))
+    }
+
+    /// Whether the broker holds the shard in `epoch`, and no later epoch is known.
+    fn is_newest_owner(&self, by: Incarnation, epoch: Epoch) -> bool {
+        self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch)
+    }
+
+    /// Whether this controller has granted the broker a lease for `epoch`.
+    fn has_confirmed(&self, by: Incarnation, epoch: Epoch) -> bool {
+        self.leased == Some(ConfirmedOwner { by, epoch })
+    }
+
+    /// Whether all leases that controllers have granted for the shard have ended.
+    fn have_leases_expired(&self, at: &Moment) -> bool {
+        at.active_time >= self.free_at
     }
 
     /// Returns the owner if it is not confirmed yet, and may be confirmed now.
     pub(super) fn awaits_grant(&self, at: &Moment) -> Option<Incarnation> {
         let AssignmentPhase::Held { by, epoch } = self.phase else { return None };
-        let is_confirmed = self.leased == Some((by, epoch));
-        if is_confirmed {
+        if self.has_confirmed(by, epoch) {
             return None;
         }
 
-        let is_active = false;
-        self.is_grantable(at, by, epoch, is_active).then_some(by)
+        if self.is_newest_owner(by, epoch) && self.have_leases_expired(at) { Some(by) } else { None }
     }
 
     /// Records that an owner is being confirmed, with a lease that has expired at `until` in any case.
     pub(super) fn grant(&mut self, by: Incarnation, epoch: Epoch, until: ActiveTime) {
+        debug_assert!(self.is_newest_owner(by, epoch), "only the owner of the newest known epoch gets a lease");
+        debug_assert!(self.leased.is_none_or(|owner| owner.epoch <= epoch), "leases never return to an older epoch");
         debug_assert!(
-            self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch),
-            "only the owner of the newest known epoch gets a lease"
-        );
-        debug_assert!(self.leased.is_none_or(|(_, leased)| leased <= epoch), "leases never return to an older epoch");
-        debug_assert!(
-            self.leased != Some((by, epoch)) || until >= self.free_at,
+            !self.has_confirmed(by, epoch) || until >= self.free_at,
             "renewing a lease never shortens the wait for its end"
         );
 
-        self.leased = Some((by, epoch));
+        self.leased = Some(ConfirmedOwner { by, epoch });
         self.free_at = until;
     }
 }
@@ -387,6 +419,7 @@ fn has_released(registry: &BrokerRegistry, broker: Incarnation, shard: ShardId, 
     registry.get(broker).is_some_and(|registration| !claims(registration, shard, epoch))
 }
 
+/// Whether the broker's newest heartbeat claims the shard in this epoch.
 fn claims(registration: &BrokerRegistration, shard: ShardId, epoch: Epoch) -> bool {
     registration.claims().iter().any(|claim| claim.shard == shard && claim.epoch == epoch)
 }

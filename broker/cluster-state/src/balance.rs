@@ -10,6 +10,9 @@ use std::sync::Arc;
 
 use super::message::{BrokerId, CATALOG_SHARD, Incarnation, ShardId};
 
+/// A move makes two loads more even only if they differ by at least this many shards.
+const MIN_UNEVEN_DIFFERENCE: usize = 2;
+
 /// A broker that accepts shards.
 #[derive(Clone, Debug)]
 pub(super) struct PlacementCandidate {
@@ -25,7 +28,12 @@ pub(super) struct PlacementCandidate {
 }
 
 impl PlacementCandidate {
-    /// Whether it is the controller and has this many shards beside shard 0, which has almost no load.
+    /// Whether this broker is the controller and has no data shard. Shard 0 causes almost no work.
+    fn is_idle_controller(&self) -> bool {
+        self.is_controller_with(0)
+    }
+
+    /// Whether this broker is the controller, and has exactly this many shards beside shard 0.
     fn is_controller_with(&self, data_shards: usize) -> bool {
         self.shards.len() == data_shards + 1 && self.shards.contains(&CATALOG_SHARD)
     }
@@ -56,7 +64,7 @@ pub(super) fn choose_broker(candidates: &[PlacementCandidate], avoid: Option<Inc
     let best = candidates.iter().min_by_key(|candidate| BrokerRank {
         is_avoided: Some(candidate.incarnation) == avoid || candidate.failed_recently,
         load: candidate.shards.len(),
-        is_idle_controller: Reverse(candidate.is_controller_with(0)),
+        is_idle_controller: Reverse(candidate.is_idle_controller()),
         zone_load: zones.get(&*candidate.zone).copied().unwrap_or(0),
         id: candidate.id,
     })?;
@@ -71,13 +79,25 @@ struct MoveRank {
     size_difference: u64,
     shard_difference: usize,
     zone_difference: usize,
+    /// Among otherwise equal moves, the receiving broker with the lowest id wins.
     receiver: Reverse<BrokerId>,
 }
 
+/// The two brokers of a possible move.
 struct RankedMove<'a> {
     rank: MoveRank,
     from: &'a PlacementCandidate,
     to: Incarnation,
+}
+
+/// How well a shard suits a move between two given brokers. The lowest rank wins, and earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ShardRank {
+    /// The difference between the sizes of the two brokers after the move.
+    remaining_size_difference: u64,
+    size: u64,
+    /// Among otherwise equal shards, the one with the highest number moves.
+    number: Reverse<ShardId>,
 }
 
 /// The best move for balance, if there is one: the shard and its new owner.
@@ -99,8 +119,33 @@ pub(super) fn choose_move_by_size(
     is_movable: impl Fn(ShardId) -> bool,
     sizes: &BTreeMap<ShardId, u64>,
 ) -> Option<(ShardId, Incarnation)> {
-    let size = |shard: &ShardId| sizes.get(shard).copied().unwrap_or(0);
-    let broker_sizes: Vec<u64> = candidates.iter().map(|candidate| candidate.shards.iter().map(size).sum()).collect();
+    let RankedMove { rank, from, to } = best_pair_of_brokers(candidates, &is_movable, sizes)?;
+
+    let movable_shards = from.shards.iter().copied().filter(|shard| is_movable(*shard));
+    let shard = movable_shards.min_by_key(|&shard| {
+        let size = shard_size(sizes, shard);
+        // One broker loses the shard and the other gains it, so their difference changes by twice its size.
+        let remaining_size_difference = rank.size_difference.abs_diff(2 * size);
+        ShardRank { remaining_size_difference, size, number: Reverse(shard) }
+    })?;
+    Some((shard, to))
+}
+
+fn shard_size(sizes: &BTreeMap<ShardId, u64>, shard: ShardId) -> u64 {
+    sizes.get(&shard).copied().unwrap_or(0)
+}
+
+fn broker_size(sizes: &BTreeMap<ShardId, u64>, broker: &PlacementCandidate) -> u64 {
+    broker.shards.iter().map(|shard| shard_size(sizes, *shard)).sum()
+}
+
+/// Finds the giving and the receiving broker between which a move gains most. Returns `None` if no move is useful.
+fn best_pair_of_brokers<'a>(
+    candidates: &'a [PlacementCandidate],
+    is_movable: impl Fn(ShardId) -> bool,
+    sizes: &BTreeMap<ShardId, u64>,
+) -> Option<RankedMove<'a>> {
+    let broker_sizes: Vec<u64> = candidates.iter().map(|candidate| broker_size(sizes, candidate)).collect();
     let zones = zone_loads(candidates);
     let zone_load = |candidate: &PlacementCandidate| zones.get(&*candidate.zone).copied().unwrap_or(0);
 
@@ -113,7 +158,7 @@ pub(super) fn choose_move_by_size(
             let shard_difference = from.shards.len().saturating_sub(to.shards.len());
             let zone_difference = if from.zone == to.zone { 0 } else { zone_load(from).saturating_sub(zone_load(to)) };
             let rank = MoveRank {
-                evens_out_brokers: shard_difference >= 2,
+                evens_out_brokers: shard_difference >= MIN_UNEVEN_DIFFERENCE,
                 size_difference: from_size.saturating_sub(*to_size),
                 shard_difference,
                 zone_difference,
@@ -126,17 +171,7 @@ pub(super) fn choose_move_by_size(
             }
         }
     }
-    let RankedMove { rank, from, to } = best?;
-
-    // The best shard to move has half of the size by which the two brokers differ. Of two equally good shards, the smaller
-    // one moves, and then the one with the higher number.
-    let shard = from
-        .shards
-        .iter()
-        .rev()
-        .filter(|shard| is_movable(**shard))
-        .min_by_key(|shard| (rank.size_difference.abs_diff(2 * size(shard)), size(shard)))?;
-    Some((*shard, to))
+    best
 }
 
 /// Whether a move between brokers that differ by one shard is useful. It only swaps their loads, so it needs another reason.
@@ -145,9 +180,9 @@ fn is_useful_swap(from: &PlacementCandidate, to: &PlacementCandidate, rank: Move
         return false;
     }
 
-    let fills_idle_controller = to.is_controller_with(0);
+    let fills_idle_controller = to.is_idle_controller();
     let leaves_controller_idle = from.is_controller_with(1);
-    let evens_out_zones = rank.zone_difference >= 2 && !leaves_controller_idle;
+    let evens_out_zones = rank.zone_difference >= MIN_UNEVEN_DIFFERENCE && !leaves_controller_idle;
     fills_idle_controller || evens_out_zones
 }
 

@@ -7,16 +7,24 @@ use std::collections::VecDeque;
 
 use super::time::{ActiveTime, Moment};
 
-/// An offset that is longer ago than any lease lasts (ms).
+/// Stands for "never" in the time offsets of answers to heartbeats (ms). A lease that counts from so long ago has expired.
+/// The value stays well above the minimum, which leaves room for arithmetic.
 pub(super) const NEVER_MS: i64 = i64::MIN / 4;
+
+/// A durable version of the catalog.
+#[derive(Clone, Copy, Debug)]
+struct Commit {
+    version: u64,
+    committed_at: ActiveTime,
+}
 
 #[derive(Debug)]
 pub(super) struct CatalogReplication {
     max_wait_ms: u64,
     /// Until this time, brokers that are unknown to this controller may have leases from the previous one.
     all_registered_at: ActiveTime,
-    /// Versions that are not acknowledged yet, with the time of their commit, oldest first.
-    committed: VecDeque<(u64, ActiveTime)>,
+    /// The versions that are not acknowledged yet, oldest first.
+    committed: VecDeque<Commit>,
     /// The newest acknowledged version; no broker has a lease with an older one. `None` until this controller has
     /// read the catalog.
     replicated: Option<u64>,
@@ -37,22 +45,23 @@ impl CatalogReplication {
             self.newest = version;
         } else if version > self.newest {
             self.newest = version;
-            self.committed.push_back((version, at.active_time));
+            self.committed.push_back(Commit { version, committed_at: at.active_time });
         }
     }
 
-    /// When a broker that has applied all versions up to `applied` was last up to date, in ms after `received`
-    /// (negative: before).
-    pub(super) fn offset_ms(&self, at: &Moment, applied: u64, received: &Moment) -> i64 {
-        if self.replicated.is_none_or(|replicated| applied < replicated) {
+    /// Returns when a broker with `applied_version` was last up to date, in ms after the arrival of its heartbeat (negative:
+    /// before). A broker that lacks an acknowledged version gets [`NEVER_MS`], and thus no lease.
+    pub(super) fn offset_ms(&self, at: &Moment, applied_version: u64, heartbeat_arrival: &Moment) -> i64 {
+        if self.replicated.is_none_or(|replicated| applied_version < replicated) {
             return NEVER_MS;
         }
 
-        let up_to_date_at = match self.committed.iter().find(|(version, _)| *version > applied) {
-            Some((_, first_missing_since)) => *first_missing_since,
+        let first_missing_commit = self.committed.iter().find(|commit| commit.version > applied_version);
+        let up_to_date_at = match first_missing_commit {
+            Some(commit) => commit.committed_at,
             None => at.active_time,
         };
-        up_to_date_at.minus(received.active_time)
+        up_to_date_at.minus(heartbeat_arrival.active_time)
     }
 
     /// Marks the versions that can be acknowledged now as replicated, and returns the newest of them, if there are any.
@@ -66,15 +75,20 @@ impl CatalogReplication {
             0
         };
 
-        let mut newest = None;
-        while let Some((version, since)) = self.committed.front().copied()
-            && (version <= applied_by_all || at.active_time.since(since) >= self.max_wait_ms)
-        {
+        let mut last_acknowledged = None;
+        while let Some(&commit) = self.committed.front() {
+            let is_applied_by_all = commit.version <= applied_by_all;
+            let has_timed_out = at.active_time.since(commit.committed_at) >= self.max_wait_ms;
+            let may_acknowledge = is_applied_by_all || has_timed_out;
+            if !may_acknowledge {
+                break;
+            }
+
             self.committed.pop_front();
-            newest = Some(version);
+            last_acknowledged = Some(commit.version);
         }
 
-        let newest = newest?;
+        let newest = last_acknowledged?;
         debug_assert!(
             self.replicated.is_none_or(|replicated| newest > replicated),
             "the replicated catalog version only increases"

@@ -57,11 +57,13 @@ impl ClockMonitor {
         self.last_ms = self.last_ms.max(own_ms).max(remote_ms);
     }
 
-    /// Takes the time of another broker (ms since 1970).
+    /// Records the time of another broker (ms since 1970), so that the cluster's time does not fall behind it. Fails if that
+    /// time is too far ahead of this broker's.
     pub(super) fn observe(&mut self, now: ClockReading, remote_ms: i64) -> Result<(), ClockTooFarAhead> {
+        // The earlier of the two times counts, so that a forward jump of the wall clock does not let later times in.
         let own_ms = extrapolate(self.trusted, now).min(now.wall_ms);
         let ahead_ms = remote_ms.saturating_sub(own_ms);
-        if self.is_far(ahead_ms) && ahead_ms > 0 {
+        if self.is_far_ahead(ahead_ms) {
             return Err(ClockTooFarAhead { ahead_ms });
         }
 
@@ -76,17 +78,19 @@ impl ClockMonitor {
     /// after its jump.
     pub(super) fn compare_with_store(&mut self, now: ClockReading, store_ms: i64) {
         self.ahead_of_store_ms = now.wall_ms.saturating_sub(store_ms);
-        if !self.is_far(self.ahead_of_store_ms) {
-            self.trusted = now;
-            self.jump_ms = 0;
+        if self.is_far(self.ahead_of_store_ms) {
+            return;
+        }
 
-            // If the wall clock was far ahead from the start, so is `last_ms`. It may go back in this one case, because a broker
-            // with such a clock has had no shard.
-            let last_ahead_ms = self.last_ms.saturating_sub(store_ms);
-            if last_ahead_ms > 0 && self.is_far(last_ahead_ms) {
-                self.last_ms = now.wall_ms;
-                self.remote = None;
-            }
+        self.trusted = now;
+        self.jump_ms = 0;
+
+        // If the wall clock was far ahead from the start, so is `last_ms`. It may go back in this one case, because a broker
+        // with such a clock has had no shard.
+        let last_ahead_ms = self.last_ms.saturating_sub(store_ms);
+        if self.is_far_ahead(last_ahead_ms) {
+            self.last_ms = now.wall_ms;
+            self.remote = None;
         }
     }
 
@@ -103,6 +107,10 @@ impl ClockMonitor {
     /// How far the cluster's time is ahead of this machine's wall clock (ms).
     pub(super) fn skew_ms(&self, now: ClockReading) -> i64 {
         self.last_ms.saturating_sub(now.wall_ms)
+    }
+
+    fn is_far_ahead(&self, ahead_ms: i64) -> bool {
+        ahead_ms > 0 && self.is_far(ahead_ms)
     }
 
     /// Whether a difference between two clocks is more than allowed, in either direction.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use lockgate_common::features::Activation;
 
-use super::assignment::{Assignment, AssignmentPhase, Assignments, PendingRead};
+use super::assignment::{Assignment, AssignmentPhase, Assignments, PendingRead, PredecessorOwnership};
 use super::catalog_replication::{CatalogReplication, NEVER_MS};
 use super::event::Effect;
 use super::features::{Feature, FeatureSet};
@@ -32,9 +32,25 @@ const EPOCH_READ_TIMEOUT_MS: u64 = 3_000;
 /// Minimum time between two requests for a proof (ms).
 const MIN_PROOF_INTERVAL_MS: u64 = 50;
 
+/// The previous controller.
+pub(super) struct Predecessor {
+    pub(super) controller: ControllerRef,
+    /// When this broker learned of that controller.
+    pub(super) known_since: ActiveTime,
+}
+
+/// A feature that no setting asks for. Its activation is delayed, which leaves time to roll brokers back to a release
+/// without the feature.
+#[derive(Debug)]
+struct DelayedFeature {
+    feature: Feature,
+    delayed_until: ActiveTime,
+}
+
 #[derive(Debug)]
 pub(super) struct ControllerState {
     pub(super) timing: ClusterTiming,
+    /// This controller's own epoch, incarnation and address.
     pub(super) controller: ControllerRef,
     /// The time at which unregistered brokers have been silent for the failover time, so that their leases have expired.
     pub(super) all_registered_at: ActiveTime,
@@ -42,9 +58,7 @@ pub(super) struct ControllerState {
     place_shards_at: ActiveTime,
     /// The time from which features can be activated. All running brokers have had time to register by then.
     activate_features_at: ActiveTime,
-    /// The features that no setting asks for, each with the time from which it can be activated. The delay leaves time to
-    /// roll brokers back to a release without the feature.
-    delayed_features: Vec<(Feature, ActiveTime)>,
+    delayed_features: Vec<DelayedFeature>,
     /// The active features, which the next view shows.
     features: FeatureSet,
     /// Whether this is the cluster's first controller, which does not have to wait for brokers.
@@ -62,7 +76,7 @@ pub(super) struct ControllerState {
     previous_view: Arc<View>,
     /// The previous controller, if `previous_view` is its view.
     predecessor: Option<Incarnation>,
-    /// The time at which the leases that the predecessor had as a follower have expired. They count from before its election.
+    /// The time by which all leases have expired that the predecessor got before it became controller.
     predecessor_leases_end: ActiveTime,
     /// The number of the last order that this controller has given.
     last_order: u64,
@@ -75,27 +89,31 @@ pub(super) struct ControllerState {
 }
 
 impl ControllerState {
-    /// Creates the state from the last known view. `predecessor` is the previous controller, if it is known, with the
-    /// time at which it became known.
+    /// Creates the state of a newly elected controller from the last known view.
     pub(super) fn new(
         at: &Moment,
         timing: ClusterTiming,
         controller: ControllerRef,
         view: Arc<View>,
-        predecessor: Option<(ControllerRef, ActiveTime)>,
+        predecessor: Option<Predecessor>,
         data_shards: u32,
     ) -> Self {
         let is_first = controller.epoch == 1;
         let all_registered_at = if is_first { at.active_time } else { at.active_time + timing.failover_ms };
         let place_shards_at = at.active_time + timing.heartbeat_ms;
         let activate_features_at = at.active_time + timing.failover_ms;
-        let delayed = Feature::ALL.iter().filter(|feature| feature.activation() == Activation::Delayed);
+
         let delayed_until = if is_first { activate_features_at } else { at.active_time + timing.rollback_ms };
+        let delayed_features = Feature::ALL
+            .iter()
+            .filter(|feature| feature.activation() == Activation::Delayed)
+            .map(|&feature| DelayedFeature { feature, delayed_until })
+            .collect();
 
         // Only a view that the predecessor itself has published says reliably which shards the predecessor had.
-        let view_author = predecessor.filter(|(predecessor, _)| predecessor.epoch == view.controller);
+        let view_author = predecessor.filter(|predecessor| predecessor.controller.epoch == view.controller);
         let predecessor_leases_end = match &view_author {
-            Some((_, known_since)) => *known_since + timing.failover_ms,
+            Some(predecessor) => predecessor.known_since + timing.failover_ms,
             None => all_registered_at,
         };
 
@@ -106,7 +124,7 @@ impl ControllerState {
             all_registered_at,
             place_shards_at,
             activate_features_at,
-            delayed_features: delayed.map(|feature| (*feature, delayed_until)).collect(),
+            delayed_features,
             features: view.features,
             is_first,
             registry: BrokerRegistry::default(),
@@ -115,7 +133,7 @@ impl ControllerState {
             assignments: Assignments::new(),
             proof: None,
             proof_requested_at: None,
-            predecessor: view_author.map(|(predecessor, _)| predecessor.incarnation),
+            predecessor: view_author.map(|predecessor| predecessor.controller.incarnation),
             predecessor_leases_end,
             previous_view: view.clone(),
             view,
@@ -144,10 +162,10 @@ impl ControllerState {
         let may_assign_ids = at.active_time >= self.all_registered_at;
         self.features = self.features.union(heartbeat.active_flags);
 
-        // Each heartbeat of a broker without a feature starts the time for a rollback again.
-        for (feature, until) in &mut self.delayed_features {
+        // While a broker lacks a delayed feature, each of its heartbeats restarts that feature's delay.
+        for DelayedFeature { feature, delayed_until } in &mut self.delayed_features {
             if !heartbeat.broker.features.supported.contains(*feature) {
-                *until = at.active_time + self.timing.rollback_ms;
+                *delayed_until = at.active_time + self.timing.rollback_ms;
             }
         }
 
@@ -166,11 +184,18 @@ impl ControllerState {
         }
 
         self.answers_due.insert(incarnation);
-        let awaits_confirmation = self.registry.get(incarnation).is_some_and(has_unconfirmed_claim);
-        let has_just_requested_proof =
-            self.proof_requested_at.is_some_and(|asked| at.active_time.since(asked) < MIN_PROOF_INTERVAL_MS);
-        if awaits_confirmation && !has_just_requested_proof {
+        if self.registry.get(incarnation).is_some_and(has_unconfirmed_claim) {
             // The broker has just opened a shard. Confirming it takes a proof from after that opening, so one is requested now.
+            self.request_proof(at, effects);
+        }
+    }
+
+    /// Requests a proof, unless one was requested a moment ago.
+    fn request_proof(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
+        let has_just_requested_proof = self
+            .proof_requested_at
+            .is_some_and(|requested_at| at.active_time.since(requested_at) < MIN_PROOF_INTERVAL_MS);
+        if !has_just_requested_proof {
             self.proof_requested_at = Some(at.active_time);
             effects.push(Effect::ProveShard { shard: CATALOG_SHARD, epoch: self.controller.epoch });
         }
@@ -193,15 +218,16 @@ impl ControllerState {
 
     /// Takes the result of an [`Effect::ReadEpoch`]. `epoch` is `None` if the read has failed.
     pub(super) fn epoch_read(&mut self, at: &Moment, request: u64, epoch: Option<Epoch>) {
+        // A failed read stays pending, and so is repeated only after its timeout. That spares an overloaded bucket.
+        let Some(epoch) = epoch else { return };
+
         for (shard, assignment) in &mut self.assignments {
             if assignment.reading.is_some_and(|read| read.request == request) {
-                // A failed read is repeated after its timeout, to spare an overloaded store.
-                let Some(epoch) = epoch else { return };
                 assignment.reading = None;
 
                 let predecessor_ownership = match self.previous_view.shards.get(shard) {
                     Some(last_owner) if Some(last_owner.incarnation) == self.predecessor => {
-                        Some((last_owner.epoch, self.predecessor_leases_end))
+                        Some(PredecessorOwnership { epoch: last_owner.epoch, leases_end: self.predecessor_leases_end })
                     }
                     _ => None,
                 };
@@ -269,7 +295,8 @@ impl ControllerState {
         }
     }
 
-    /// Whether all brokers of the predecessor have registered, and their claims are checked.
+    /// Whether all brokers of the predecessor's view have registered, and the epochs of all shards are known, so that the
+    /// brokers' claims could be checked.
     fn knows_all_owners(&self, at: &Moment) -> bool {
         self.predecessor.is_some()
             && self.assignments.values().all(|assignment| assignment.epoch.is_some())
@@ -283,7 +310,8 @@ impl ControllerState {
         self.proof.is_some_and(|proof| at.now.longest_since(proof) < max_age_ms)
     }
 
-    /// Whether the newest proof is young enough to renew leases, or as young as a slow bucket allows.
+    /// Whether the newest proof is young enough to renew leases. The limit grows by the bucket's latency, because a proof is
+    /// already that old when it arrives.
     pub(super) fn is_proof_current(&self, at: &Moment) -> bool {
         let max_age_ms = signed(self.timing.granted_lease_ms + at.bucket_ms);
         self.proof.is_some_and(|proof| at.now.longest_since(proof) < max_age_ms)
@@ -300,16 +328,17 @@ impl ControllerState {
             return;
         }
 
-        let delayed = self
+        let waiting_features = self
             .delayed_features
             .iter()
-            .filter(|(_, until)| at.active_time < *until)
-            .map(|(feature, _)| *feature)
+            .filter(|entry| at.active_time < entry.delayed_until)
+            .map(|entry| entry.feature)
             .collect();
-        self.features = self.features.union(self.registry.wanted_features().without(delayed));
+        let due_features = self.registry.wanted_features().without(waiting_features);
+        self.features = self.features.union(due_features);
     }
 
-    /// Builds the view again, and tells all brokers if it has changed.
+    /// Activates the features that are due, builds the view again, and tells all brokers if it has changed.
     fn renew_view(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         self.activate_features(at);
         let features = self.features;
@@ -361,13 +390,13 @@ impl ControllerState {
 
     /// Keeps owners from the previous view until their claims are checked, which takes long on a slow bucket.
     fn add_unchecked(&self, brokers: &BTreeMap<BrokerId, BrokerView>, shards: &mut BTreeMap<ShardId, ShardView>) {
-        for (shard, before) in &self.previous_view.shards {
-            let unclaimed =
+        for (shard, previous_entry) in &self.previous_view.shards {
+            let is_unchecked =
                 self.assignments.get(shard).is_some_and(|assignment| assignment.phase == AssignmentPhase::Unknown);
             let is_owner_listed =
-                brokers.get(&before.owner).is_some_and(|owner| owner.incarnation == before.incarnation);
-            if unclaimed && is_owner_listed {
-                shards.entry(*shard).or_insert(*before);
+                brokers.get(&previous_entry.owner).is_some_and(|owner| owner.incarnation == previous_entry.incarnation);
+            if is_unchecked && is_owner_listed {
+                shards.entry(*shard).or_insert(*previous_entry);
             }
         }
     }
@@ -379,10 +408,12 @@ impl ControllerState {
         }
 
         self.previous_view.brokers.values().any(|broker| {
-            !broker.draining
-                && broker.incarnation != self.controller.incarnation
-                && Some(broker.incarnation) != self.predecessor
-                && !self.hears_from(broker)
+            let is_this_broker = broker.incarnation == self.controller.incarnation;
+            let is_predecessor = Some(broker.incarnation) == self.predecessor;
+            if broker.draining || is_this_broker || is_predecessor {
+                return false;
+            }
+            !self.hears_from(broker)
         })
     }
 
@@ -395,7 +426,7 @@ impl ControllerState {
 
     /// The shard's entry in the view. It has one once the owner reports that it serves the shard.
     fn shard_view(&self, shard: ShardId, assignment: &Assignment) -> Option<ShardView> {
-        // An owner serves the shard until it has stopped.
+        // A releasing owner counts too, because it serves the shard until it has stopped.
         let (AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. }) = assignment.phase
         else {
             return None;
@@ -408,13 +439,14 @@ impl ControllerState {
         serves.then_some(ShardView { owner, incarnation: by, epoch })
     }
 
-    /// Creates the answer to a broker's last heartbeat, and confirms the broker's shards.
+    /// Creates the answer to a broker's last heartbeat, and confirms the broker's shards. Returns `None` if the broker is no
+    /// longer in the registry.
     pub(super) fn answer(&mut self, at: &Moment, to: Incarnation, cluster_ms: i64) -> Option<Answer> {
         let registration = self.registry.get(to)?;
-        let received = registration.received;
-        let catalog_lease_end = received.active_time + self.timing.failover_ms;
+        let heartbeat_arrival = registration.received;
+        let catalog_lease_end = heartbeat_arrival.active_time + self.timing.failover_ms;
         let shard_lease_end =
-            received.active_time + self.timing.shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
+            heartbeat_arrival.active_time + self.timing.shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
 
         let mut granted = Vec::new();
         if may_be_granted(registration) {
@@ -439,8 +471,12 @@ impl ControllerState {
             to,
             sequence: registration.heartbeat.sequence,
             // Without a proof, the offset is so long ago that no lease results.
-            proof_offset_ms: self.proof.map_or(NEVER_MS, |proof| proof.minus(received.now)),
-            catalog_offset_ms: self.replication.offset_ms(at, registration.heartbeat.catalog_version, &received),
+            proof_offset_ms: self.proof.map_or(NEVER_MS, |proof| proof.minus(heartbeat_arrival.now)),
+            catalog_offset_ms: self.replication.offset_ms(
+                at,
+                registration.heartbeat.catalog_version,
+                &heartbeat_arrival,
+            ),
             registration: registration.state.clone(),
             granted,
             orders,
@@ -465,8 +501,11 @@ impl ControllerState {
                 AssignmentPhase::Releasing { by, epoch, order: id, .. } if by == to => {
                     orders.push(Order { id, shard: *shard, action: Action::Release { epoch } });
                 }
+                // The broker is the rightful owner.
                 AssignmentPhase::Held { by, .. } if by == to => {}
+                // A claim cannot be judged yet.
                 AssignmentPhase::Unknown => {}
+                // The shard belongs to another broker, or to none.
                 AssignmentPhase::Free { .. }
                 | AssignmentPhase::Ordered { .. }
                 | AssignmentPhase::Held { .. }
@@ -494,6 +533,7 @@ fn has_unconfirmed_claim(registration: &BrokerRegistration) -> bool {
     registration.claims().iter().any(|claim| !claim.active)
 }
 
+/// Whether the broker may get leases on shards.
 fn may_be_granted(registration: &BrokerRegistration) -> bool {
     registration.id().is_some() && registration.is_reachable()
 }

@@ -1,12 +1,13 @@
 //! Election of the controller.
 //!
-//! The newest object under `controller/` names the controller. A broker that got no answer from it for the failover
-//! time, or [suspects](super::suspicion) it, asks its peers whether they hear it, similar to Kafka's pre-vote. Only if
-//! none does, it opens shard 0 with the next epoch. If two brokers try at once, one fails, because each expects a
-//! certain epoch.
+//! The newest *controller object*, an object under `controller/` in the bucket, names the controller. A broker starts a
+//! *pre-vote*, as in Kafka, if the controller has not answered for the failover time or is [suspected](super::suspicion):
+//! the broker asks its peers whether they still hear the controller. If no peer does, the broker opens shard 0 with the
+//! next epoch. If two brokers try that at once, one fails, because both expect to find the same epoch.
 //!
-//! A broker without a view, or without a majority of its view, may be the one that is cut off. It also needs a
-//! [liveness request](super::liveness) to time out.
+//! The *view* is the last list of brokers that a controller has sent. A broker without a view, or without the votes of most
+//! brokers in its view, may itself be cut off from the network. It takes over only if the controller also leaves a
+//! [liveness request](super::liveness) in the bucket unanswered.
 //!
 //! An election is *early* if a suspicion starts it before the failover time has passed. The winner *announces* itself by
 //! creating the controller object for its epoch.
@@ -28,10 +29,14 @@ const BUCKET_TIMEOUT_MS: u64 = 5_000;
 const UNANNOUNCED_TIMEOUT_MS: u64 = 6_000;
 /// Without answers from most peers, the broker waits longer by this factor.
 const MINORITY_FACTOR: u64 = 2;
-/// The wait doubles whenever this broker was controller and no other broker registered, up to this many times.
+/// If no other broker registers while this broker is controller, its wait before the next election doubles, up to this many
+/// times. That lets a broker with better connections go first.
 const MAX_DOUBLINGS: u32 = 3;
-/// Pause after a peer still heard a suspected controller (ms). It may notice the failure a moment later.
+/// The pause before the next pre-vote if a peer still hears a suspected controller (ms). It is short, because the peer may
+/// notice the failure a moment later.
 const ASK_AGAIN_MS: u64 = 200;
+/// [`ControllerElection::list_soon`] shortens the wait for the next list to the usual interval divided by this.
+const EARLY_LIST_DIVISOR: u64 = 5;
 
 /// Under which condition this broker may replace a silent controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,14 +58,41 @@ struct PreVote {
     round: u64,
     /// The end of the wait for the peers' answers.
     until: ActiveTime,
-    /// Whether each peer has answered. A peer that hears the controller ends the pre-vote.
-    peers: BTreeMap<Address, bool>,
+    /// The peers that were asked. A peer that still hears the controller ends the pre-vote, so no vote stands for that.
+    peers: BTreeMap<Address, Vote>,
     /// Whether the bucket has returned the list of controller objects.
     listed: bool,
     /// The id of the request that reads `epoch`.
     epoch_request: u64,
     /// The writer epoch of shard 0, once the bucket has returned it.
     epoch: Option<Epoch>,
+}
+
+impl PreVote {
+    /// Whether it is time to decide: all answers have arrived, or the missing ones have timed out.
+    fn is_over(&self, at: &Moment) -> bool {
+        let has_bucket_answered = self.listed && self.epoch.is_some();
+        if !has_bucket_answered {
+            return at.active_time >= self.until + at.extended(BUCKET_TIMEOUT_MS);
+        }
+
+        let have_all_voted = self.peers.values().all(|vote| *vote == Vote::MissesController);
+        have_all_voted || at.active_time >= self.until
+    }
+}
+
+/// A peer's answer in a pre-vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Vote {
+    Pending,
+    MissesController,
+}
+
+/// An epoch in which some broker has opened shard 0, and for which there is no controller object yet.
+#[derive(Clone, Copy, Debug)]
+struct UnannouncedEpoch {
+    epoch: Epoch,
+    first_seen: ActiveTime,
 }
 
 /// The steps by which a broker becomes controller, in their order. Any failure leads back to `Following`.
@@ -83,6 +115,7 @@ enum ElectionStep {
 #[derive(Debug)]
 pub(super) struct ControllerElection {
     timing: ClusterTiming,
+    /// This broker's incarnation.
     own: Incarnation,
     random: StdRng,
     /// The newest known controller.
@@ -101,10 +134,10 @@ pub(super) struct ControllerElection {
     not_before: ActiveTime,
     /// When the controller objects are listed again, if the controller is quiet then.
     next_list: ActiveTime,
-    /// The newest controller's epoch when the controller objects were first listed.
+    /// The newest controller's epoch when the controller objects were first listed, or 0 if there was no object. It is `None`
+    /// until that list has arrived.
     first_listed: Option<Epoch>,
-    /// An epoch of shard 0 without a controller object, and when it was first seen.
-    unannounced: Option<(Epoch, ActiveTime)>,
+    unannounced: Option<UnannouncedEpoch>,
     /// The number of pre-votes that this broker has started.
     rounds: u64,
     /// How often the wait before an election is doubled. See [`MAX_DOUBLINGS`].
@@ -133,8 +166,9 @@ impl ControllerElection {
         }
     }
 
+    /// The epoch of the newest known controller; 0 if none is known.
     fn controller_epoch(&self) -> Epoch {
-        self.controller.as_ref().map_or(0, |known| known.epoch)
+        self.controller.as_ref().map_or(0, |controller| controller.epoch)
     }
 
     /// Follows a controller from now on if it is newer than the known one. Returns whether it is.
@@ -165,17 +199,17 @@ impl ControllerElection {
     }
 
     /// Records any answer, even one that renews no lease. It ends only the suspicion of the controller.
-    pub(super) fn answer_arrived(&mut self, at: &Moment, controller: Epoch) {
-        if controller == self.controller_epoch() {
+    pub(super) fn answer_arrived(&mut self, at: &Moment, sender_epoch: Epoch) {
+        if sender_epoch == self.controller_epoch() {
             self.suspicion.answer_arrived(at);
         }
     }
 
     /// Suspects the controller if it is the broker at `address`, which refuses connections.
     pub(super) fn connections_refused(&mut self, address: &Address) {
-        if let Some(known) = &self.controller
-            && known.address == *address
-            && known.incarnation != self.own
+        if let Some(controller) = &self.controller
+            && controller.address == *address
+            && controller.incarnation != self.own
         {
             self.suspicion.is_refused = true;
         }
@@ -183,9 +217,10 @@ impl ControllerElection {
 
     /// Whether a suspicion allows an election before the failover time has passed.
     fn is_early(&self, at: &Moment) -> bool {
-        self.doublings == 0
-            && self.silent_ms(at) < at.extended(self.timing.failover_ms)
-            && self.controller.as_ref().is_some_and(|known| self.suspicion.allows_election(at, known, &self.timing))
+        let Some(controller) = &self.controller else { return false };
+        let has_normal_wait = self.doublings == 0;
+        let is_before_failover = self.silent_ms(at) < at.extended(self.timing.failover_ms);
+        has_normal_wait && is_before_failover && self.suspicion.allows_election(at, controller, &self.timing)
     }
 
     /// Time since the controller became known or last answered (ms).
@@ -208,13 +243,13 @@ impl ControllerElection {
         self.last_answer.is_some() && !self.is_quiet(at)
     }
 
-    /// Whether this broker hears the given controller or a newer one, so that a peer should not replace it.
-    pub(super) fn hears_controller(&self, at: &Moment, controller: Epoch) -> bool {
+    /// Whether this broker hears the controller of `epoch` or a newer one, so that a peer should not replace it.
+    pub(super) fn hears_controller(&self, at: &Moment, epoch: Epoch) -> bool {
         // The limit is half of the failover time: otherwise, the first broker that misses a dead controller would hear
         // from its peers that it still lives.
         let limit_ms = at.extended(self.timing.failover_ms) / 2;
         let has_answered = self.last_answer.is_some_and(|answer_at| at.active_time.since(answer_at) < limit_ms);
-        has_answered && self.controller_epoch() >= controller && !self.suspicion.is_suspected(at, &self.timing)
+        has_answered && self.controller_epoch() >= epoch && !self.suspicion.is_suspected(at, &self.timing)
     }
 
     /// Takes the controller objects from the bucket, and returns whether one is newer than the known controller.
@@ -239,6 +274,7 @@ impl ControllerElection {
         has_newer_controller
     }
 
+    /// Stores the epoch of shard 0 if the running pre-vote has requested it. `epoch` is `None` if the read has failed.
     pub(super) fn epoch_read(&mut self, request: u64, epoch: Option<Epoch>) {
         if let ElectionStep::Asking(pre_vote) = &mut self.step
             && pre_vote.epoch_request == request
@@ -263,8 +299,8 @@ impl ControllerElection {
             };
             self.not_before = at.active_time + pause_ms;
             self.step = ElectionStep::Following;
-        } else if let Some(answered) = pre_vote.peers.get_mut(from) {
-            *answered = true;
+        } else if let Some(vote) = pre_vote.peers.get_mut(from) {
+            *vote = Vote::MissesController;
         }
     }
 
@@ -291,14 +327,11 @@ impl ControllerElection {
                 None
             }
             ElectionStep::Asking(pre_vote) => {
-                let bucket_answered = pre_vote.listed && pre_vote.epoch.is_some();
-                let peers_done = pre_vote.peers.values().all(|answered| *answered) || at.active_time >= pre_vote.until;
-                let is_complete = bucket_answered && peers_done;
-                // A slow bucket delays the decision only for a limited time.
-                if !is_complete && at.active_time < pre_vote.until + at.extended(BUCKET_TIMEOUT_MS) {
-                    return None;
+                if pre_vote.is_over(at) {
+                    self.decide(at, candidacy, view, own_address)
+                } else {
+                    None
                 }
-                self.decide(at, candidacy, view, own_address)
             }
             ElectionStep::Creating { object, retry } => {
                 if at.active_time >= *retry {
@@ -311,6 +344,7 @@ impl ControllerElection {
         }
     }
 
+    /// Lists the controller objects at intervals while no controller answers, because another broker may have been elected.
     fn list_if_silent(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let lacks_controller = self.controller.is_none() || self.is_quiet(at);
         let has_catalog_shard = matches!(self.step, ElectionStep::Leading | ElectionStep::Creating { .. });
@@ -319,6 +353,7 @@ impl ControllerElection {
         }
     }
 
+    /// Requests the list of controller objects, and schedules the next request.
     fn list(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let interval_ms = self.timing.list_interval_ms;
         let jitter_ms = self.random.random_range(0..=interval_ms / 4);
@@ -328,23 +363,37 @@ impl ControllerElection {
 
     /// Lists the controller objects early, because the known controller may be outdated.
     pub(super) fn list_soon(&mut self, at: &Moment) {
-        self.next_list = self.next_list.min(at.active_time + self.timing.list_interval_ms / 5);
+        let soon = at.active_time + self.timing.list_interval_ms / EARLY_LIST_DIVISOR;
+        self.next_list = self.next_list.min(soon);
     }
 
-    /// Whether there is no controller, or the controller was an earlier process of this broker. A controller at this address
-    /// that was elected after this process started is no such process, but another broker that advertises the same address.
+    /// Whether there is no controller, or the controller was an earlier process of this broker.
     fn is_surely_gone(&self, own_address: &Address) -> bool {
-        let Some(known) = &self.controller else { return true };
-        let was_elected_earlier = self.first_listed.is_some_and(|first_listed| known.epoch <= first_listed);
-        known.address == *own_address && known.incarnation != self.own && was_elected_earlier
+        let Some(controller) = &self.controller else { return true };
+        let is_other_process_here = controller.address == *own_address && controller.incarnation != self.own;
+
+        // A controller that was elected after this process started cannot be an earlier process. It is another broker that
+        // advertises the same address.
+        let was_elected_earlier = self.first_listed.is_some_and(|first_epoch| controller.epoch <= first_epoch);
+        is_other_process_here && was_elected_earlier
+    }
+
+    /// Doubles a wait as often as `doublings` says.
+    fn with_backoff(&self, wait_ms: u64) -> u64 {
+        wait_ms << self.doublings
     }
 
     /// Whether a pre-vote should start now.
     fn is_due(&self, at: &Moment, own_address: &Address, may_be_early: bool) -> bool {
-        let limit_ms = at.extended(self.timing.failover_ms) << self.doublings;
+        let has_listed_controllers = self.first_listed.is_some();
+        if !has_listed_controllers || at.active_time < self.not_before {
+            return false;
+        }
+
+        let limit_ms = self.with_backoff(at.extended(self.timing.failover_ms));
         let has_timed_out = self.silent_ms(at) >= limit_ms;
-        let is_missing = has_timed_out || (may_be_early && self.is_early(at)) || self.is_surely_gone(own_address);
-        self.first_listed.is_some() && at.active_time >= self.not_before && is_missing
+        let starts_early = may_be_early && self.is_early(at);
+        has_timed_out || starts_early || self.is_surely_gone(own_address)
     }
 
     /// Starts a pre-vote: asks the peers about the controller, and the bucket for the epoch and the controller objects.
@@ -360,16 +409,16 @@ impl ControllerElection {
         *last_request_id += 1;
         let epoch_request = *last_request_id;
 
-        let controller = self.controller.as_ref().map(|known| &known.address);
+        let controller_address = self.controller.as_ref().map(|controller| &controller.address);
         let known_peers: Vec<&Address> = if view.brokers.is_empty() {
             self.earlier_addresses.iter().collect()
         } else {
             view.brokers.values().map(|broker| &broker.address).collect()
         };
-        let peers: BTreeMap<Address, bool> = known_peers
+        let peers: BTreeMap<Address, Vote> = known_peers
             .into_iter()
-            .filter(|address| *address != own_address && Some(*address) != controller)
-            .map(|address| (address.clone(), false))
+            .filter(|address| *address != own_address && Some(*address) != controller_address)
+            .map(|address| (address.clone(), Vote::Pending))
             .collect();
 
         for peer in peers.keys() {
@@ -378,9 +427,10 @@ impl ControllerElection {
         }
         effects.push(Effect::ReadEpoch { shard: CATALOG_SHARD, request: epoch_request });
 
+        let jitter_ms = self.random.random_range(0..=self.timing.ask_ms / 2);
         self.step = ElectionStep::Asking(PreVote {
             round: self.rounds,
-            until: at.active_time + self.timing.ask_ms + self.random.random_range(0..=self.timing.ask_ms / 2),
+            until: at.active_time + self.timing.ask_ms + jitter_ms,
             peers,
             listed: false,
             epoch_request,
@@ -398,10 +448,12 @@ impl ControllerElection {
 
         self.postpone_pre_vote(at);
         if self.is_early(at) {
-            // An early attempt must not delay the regular one.
-            self.not_before = self.not_before.min(self.silent_since + at.extended(self.timing.failover_ms));
+            // The pause after an early pre-vote must not delay the regular one, which is due after the failover time.
+            let regular_start = self.silent_since + at.extended(self.timing.failover_ms);
+            self.not_before = self.not_before.min(regular_start);
         }
 
+        // A takeover needs both answers of the bucket: the controller objects and the epoch.
         if !pre_vote.listed || candidacy == Candidacy::None {
             return None;
         }
@@ -431,12 +483,12 @@ impl ControllerElection {
     /// Whether enough brokers miss the controller, and it has been silent for long enough.
     fn is_pre_vote_won(&self, at: &Moment, pre_vote: &PreVote, candidacy: Candidacy, view: &View) -> bool {
         // This broker votes too. The silent controller is not among the peers.
-        let votes = 1 + pre_vote.peers.values().filter(|has_answered| **has_answered).count();
+        let votes = 1 + pre_vote.peers.values().filter(|vote| **vote == Vote::MissesController).count();
         let voters = 1 + pre_vote.peers.len();
         let is_minority = votes * 2 <= voters;
 
         let factor = if is_minority { MINORITY_FACTOR } else { 1 };
-        let wait_ms = (self.timing.failover_ms * factor) << self.doublings;
+        let wait_ms = self.with_backoff(self.timing.failover_ms * factor);
         // A suspicion shortens the wait only for a broker that has reached a majority.
         let may_skip_wait = self.is_early(at) && !is_minority;
         if self.silent_ms(at) < wait_ms && !may_skip_wait {
@@ -452,7 +504,8 @@ impl ControllerElection {
 
     /// Whether this many votes may replace a controller that is alive, and has `controller_brokers` in its own view.
     fn has_majority(&self, votes: usize, view: &View, controller_brokers: usize) -> bool {
-        let is_majority_of_view = !view.brokers.is_empty() && votes > 1 && votes * 2 > view.brokers.len();
+        let has_vote_of_peer = votes > 1;
+        let is_majority_of_view = !view.brokers.is_empty() && has_vote_of_peer && votes * 2 > view.brokers.len();
 
         // The view of an earlier controller may have shrunk to the brokers that were cut off with that controller. A majority
         // of such a view also has to outnumber the brokers of the current controller.
@@ -467,22 +520,23 @@ impl ControllerElection {
 
     /// Whether this epoch of shard 0 has lacked a controller object for so long that its broker has probably failed.
     fn is_abandoned(&self, at: &Moment, epoch: Epoch) -> bool {
-        let Some((unannounced_epoch, since)) = self.unannounced else { return false };
-        unannounced_epoch == epoch
-            && at.active_time.since(since) >= UNANNOUNCED_TIMEOUT_MS + OPENING_REQUESTS * at.bucket_ms
+        let Some(unannounced) = self.unannounced else { return false };
+        let opening_ms = OPENING_REQUESTS * at.bucket_ms;
+        unannounced.epoch == epoch
+            && at.active_time.since(unannounced.first_seen) >= UNANNOUNCED_TIMEOUT_MS + opening_ms
     }
 
     /// Starts the time after which this epoch counts as abandoned, unless that time is running already.
     fn note_unannounced(&mut self, at: &Moment, epoch: Epoch) {
-        if self.unannounced.is_none_or(|(unannounced_epoch, _)| unannounced_epoch != epoch) {
-            self.unannounced = Some((epoch, at.active_time));
+        if self.unannounced.is_none_or(|unannounced| unannounced.epoch != epoch) {
+            self.unannounced = Some(UnannouncedEpoch { epoch, first_seen: at.active_time });
         }
     }
 
-    /// The controller has stopped writing to shard 0 and chose this broker as its successor. Returns whether to open
-    /// the shard.
-    pub(super) fn take_over_from(&mut self, controller: Epoch) -> bool {
-        let takes_over = self.controller_epoch() == controller
+    /// Skips the pre-vote, because the controller of `resigned_epoch` has stopped writing to shard 0 and has chosen this broker
+    /// as its successor. Returns whether the caller has to open the shard.
+    pub(super) fn take_over_from(&mut self, resigned_epoch: Epoch) -> bool {
+        let takes_over = self.controller_epoch() == resigned_epoch
             && matches!(self.step, ElectionStep::Following | ElectionStep::Asking(_));
         if takes_over {
             self.step = ElectionStep::Opening;
@@ -513,6 +567,7 @@ impl ControllerElection {
             return false;
         };
         if own_object.epoch != object.epoch {
+            // The result belongs to an earlier election.
             return false;
         }
 
@@ -528,8 +583,7 @@ impl ControllerElection {
             self.doublings = if had_followers { 0 } else { (self.doublings + 1).min(MAX_DOUBLINGS) };
             self.silent_since = at.active_time;
             self.last_answer = None;
-            let suspected_controller = None;
-            self.suspicion.controller_changed(at, suspected_controller, &self.timing);
+            self.suspicion.forget_signs();
         }
         self.step = ElectionStep::Following;
         self.next_list = at.active_time;

@@ -21,7 +21,7 @@ pub enum Event {
         from: Address,
         message: Message,
     },
-    /// The last message to the controller's address has arrived. Needed while
+    /// The last message to the controller's address has arrived. The driver has to report this only while
     /// [`ClusterNode::misses_controller`](super::ClusterNode::misses_controller).
     ControllerReached,
     /// The connection to this address has closed, and new ones are refused. The broker there may still run.
@@ -32,12 +32,12 @@ pub enum Event {
     /// Result of [`Effect::ListControllers`]: the objects with the highest epochs, highest first. Ten are enough.
     ControllersListed(Vec<ControllerRef>),
     ControllerListFailed,
-    /// Result of [`Effect::CreateController`]: the object that exists now. If it existed before, it has to be read,
-    /// because an attempt that timed out may have succeeded.
+    /// Result of [`Effect::CreateController`]: the object that exists now. If the object existed before, the driver has to
+    /// read it: it may be this broker's own, from an attempt that timed out.
     ControllerCreated {
         object: ControllerRef,
     },
-    /// It is unknown whether the object exists.
+    /// [`Effect::CreateController`] has failed, and it is unknown whether the object exists.
     ControllerCreateFailed {
         epoch: Epoch,
     },
@@ -111,7 +111,8 @@ pub enum Event {
     DataShards {
         count: u32,
     },
-    /// The number of clients' partitions in each shard. It decides only which shards move when their numbers are uneven.
+    /// The number of clients' partitions in each shard. When brokers have unequal numbers of shards, these sizes decide which
+    /// shard moves. They never cause a move.
     ShardSizes(Arc<BTreeMap<ShardId, u64>>),
     /// The catalog shows that these features were activated, perhaps before all brokers stopped.
     FeaturesStored(FeatureSet),
@@ -173,7 +174,7 @@ pub enum Effect {
         shard: ShardId,
         epoch: Epoch,
     },
-    /// Nothing may be acknowledged or served through this handle any more.
+    /// Nothing may be acknowledged or served from the shard in this epoch any more.
     ShardLost {
         shard: ShardId,
         epoch: Epoch,
@@ -196,7 +197,8 @@ pub enum Effect {
     /// The controller refuses the registration, which the broker keeps repeating.
     Refused {
         reason: Arc<str>,
-        /// A leftover registration of the same broker cannot be the cause any more, so the process may end.
+        /// The refusal has lasted too long to be caused by the registration of this broker's previous process. Waiting will
+        /// not help, so the process may end.
         lasting: bool,
     },
     /// The broker at this address reports through the bucket that it gets no answers from the controller.

@@ -1,7 +1,7 @@
 //! Features that may be used only when all brokers of a cluster have them.
 //!
 //! Each broker registers with the features that it supports and those that it wants. The controller activates a feature
-//! when all registered brokers want it, whatever the state of the others, and never deactivates it. From then on it
+//! when all registered brokers want it, independently of other features, and never deactivates it. From then on it
 //! refuses brokers that do not support the feature.
 //!
 //! Messages carry features as *flags*, one bit for each. The active features are part of the [`View`](crate::View). A
@@ -9,8 +9,9 @@
 //! heartbeats, and a new controller adopts them, even flags that it does not know. A controller of release 0.1.0 cannot do
 //! that: brokers ignore its answers and elect another controller, which then refuses the outdated broker.
 //!
-//! Nothing of this is stored. A feature that changes stored data also has to write something that earlier releases
-//! refuse to open, because all brokers may stop at once. Brokers that find it report the feature as active.
+//! This module stores nothing, so it forgets the active features if all brokers stop at once. A feature that changes stored
+//! data therefore also has to store a marker that earlier releases refuse to open. Brokers that find the marker report the
+//! feature as active.
 //!
 //! Two features are older than the flags. They are sent as the version numbers that release 0.1.0 knows, and a
 //! controller without a view activates them again instead of adopting them.
@@ -21,7 +22,7 @@ use lockgate_common::extensions::ActiveVersions;
 pub use lockgate_common::features::Feature;
 
 /// The features that are sent as versions: [`Feature::Journal`] of the protocol, [`Feature::SubjectAcls`] of the catalog.
-const VERSIONED: FeatureSet = FeatureSet(1 << Feature::Journal as u32 | 1 << Feature::SubjectAcls as u32);
+const VERSIONED: FeatureSet = FeatureSet(mask_of(Feature::Journal) | mask_of(Feature::SubjectAcls));
 const VERSION_WITHOUT_FEATURE: u32 = 1;
 const VERSION_WITH_FEATURE: u32 = 2;
 
@@ -52,7 +53,7 @@ impl FeatureSet {
         ActiveVersions { protocol: version(Feature::Journal), catalog: version(Feature::SubjectAcls) }
     }
 
-    /// The bits of all other features.
+    /// The bits of the features that are not sent as versions.
     pub fn flags(self) -> u64 {
         self.flagged().0
     }
@@ -63,13 +64,14 @@ impl FeatureSet {
     }
 
     fn insert(&mut self, feature: Feature) {
-        self.0 |= 1 << feature as u32;
+        self.0 |= mask_of(feature);
     }
 
     pub fn contains(self, feature: Feature) -> bool {
         self.includes(Self::from_iter([feature]))
     }
 
+    /// Whether this set has every feature of `other`.
     pub(super) fn includes(self, other: Self) -> bool {
         other.without(self) == Self::default()
     }
@@ -84,8 +86,9 @@ impl FeatureSet {
 
     /// The features that all of these brokers support and want; none without brokers.
     pub(super) fn wanted_by_all(brokers: impl Iterator<Item = BrokerFeatures>) -> Self {
-        let wanted = brokers.map(|broker| broker.supported.0 & broker.wanted.0);
-        Self(wanted.reduce(|all, one| all & one).unwrap_or(0))
+        let bits_by_broker = brokers.map(|broker| broker.supported.0 & broker.wanted.0);
+        let common_bits = bits_by_broker.reduce(|common_bits, bits| common_bits & bits);
+        Self(common_bits.unwrap_or(0))
     }
 }
 
@@ -106,6 +109,10 @@ impl fmt::Display for FeatureSet {
     }
 }
 
+const fn mask_of(feature: Feature) -> u64 {
+    1 << feature as u32
+}
+
 fn name_of_bit(bit: u32) -> String {
     match Feature::ALL.iter().find(|feature| **feature as u32 == bit) {
         Some(feature) => feature.name().to_owned(),
@@ -117,7 +124,8 @@ fn name_of_bit(bit: u32) -> String {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerFeatures {
     pub supported: FeatureSet,
-    /// What the broker's settings need. An active feature rules out a downgrade, so support alone activates none.
+    /// The features that the broker asks to activate. Support alone activates no feature, because an active feature rules
+    /// out a downgrade.
     pub wanted: FeatureSet,
 }
 

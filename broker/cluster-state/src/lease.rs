@@ -9,7 +9,7 @@ use super::time::{ClockReading, signed};
 /// within the margin between the end of a lease and the confirmation of the next owner.
 pub(super) const SET_BACK_MS: i64 = 400;
 
-/// Requests wait for leases while a late one has arrived within this time, and at most this long (ms).
+/// For this long after a late lease has arrived, requests wait for the next lease. It also limits each such wait (ms).
 pub const LATE_LEASE_MS: u64 = 6_000;
 
 /// Permission for a limited time, which counts from the proof that it is based on.
@@ -25,22 +25,29 @@ impl Lease {
         Self { proven, length_ms }
     }
 
-    /// Whether the lease is valid on both clocks. The monotonic clock of some machines stops while they are suspended.
+    /// Whether the lease is valid on both the monotonic clock and the wall clock. The monotonic clock alone is not enough,
+    /// because it stops on some machines while they are suspended.
     pub fn holds(&self, now: ClockReading) -> bool {
         self.remaining_ms(now) > 0
     }
 
     /// Remaining time (ms).
     pub fn remaining_ms(&self, now: ClockReading) -> u64 {
-        let wall_elapsed = now.wall_ms.saturating_sub(self.proven.wall_ms);
-        if wall_elapsed < -SET_BACK_MS {
+        let wall_elapsed_ms = now.wall_ms.saturating_sub(self.proven.wall_ms);
+        if wall_elapsed_ms < -SET_BACK_MS {
             // The wall clock can no longer show whether the machine was suspended.
             return 0;
         }
 
-        let by_wall_clock = u64::try_from(signed(self.length_ms).saturating_sub(wall_elapsed)).unwrap_or(0);
-        let by_monotonic_clock = self.length_ms.saturating_sub(now.monotonic.since(self.proven.monotonic));
-        by_monotonic_clock.min(by_wall_clock)
+        let wall_remaining_ms = signed(self.length_ms).saturating_sub(wall_elapsed_ms);
+        let monotonic_elapsed_ms = now.monotonic.since(self.proven.monotonic);
+        let monotonic_remaining_ms = self.length_ms.saturating_sub(monotonic_elapsed_ms);
+        monotonic_remaining_ms.min(u64::try_from(wall_remaining_ms).unwrap_or(0))
+    }
+
+    /// The end of the lease on the monotonic clock.
+    fn end_ms(&self) -> u64 {
+        self.proven.monotonic.as_millis().saturating_add(self.length_ms)
     }
 
     /// Whether the lease is based on a proof after `moment`.
@@ -48,7 +55,7 @@ impl Lease {
         self.proven.monotonic > moment.monotonic
     }
 
-    /// The lease with more remaining time.
+    /// The lease with more remaining time. The result is always `Some`, so that it can be assigned in place of `current`.
     pub(super) fn longer(current: Option<Self>, other: Self, now: ClockReading) -> Option<Self> {
         match current {
             Some(current) if current.remaining_ms(now) >= other.remaining_ms(now) => Some(current),
@@ -57,10 +64,11 @@ impl Lease {
     }
 }
 
-/// The newest lease that arrived after the one before it had expired, as on a slow bucket. It may have expired itself.
+/// A lease that arrived after the previous lease had expired, as on a slow bucket.
 ///
-/// It still shows that no other broker served the shard before its end, so requests that had arrived by then can be
-/// answered. This is Raft's ReadIndex, with a wait that is shorter by the length of the lease.
+/// A late lease may already have expired when it arrives. It still shows that no other broker served the shard before the
+/// lease's end, so requests that had arrived by then can be answered. This resembles Raft's ReadIndex, in which a read
+/// waits for the next confirmation of the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LateLease {
     lease: Lease,
@@ -71,24 +79,28 @@ impl LateLease {
     /// Stores `lease` in `newest` if it ends later and its proof is recent. The age is checked because a controller without
     /// new proofs keeps repeating its last one.
     pub(super) fn update(newest: &mut Option<Self>, lease: Lease, received: ClockReading) {
-        let end = |lease: Lease| lease.proven.monotonic.as_millis().saturating_add(lease.length_ms);
         let is_recent = received.longest_since(lease.proven) < LATE_LEASE_MS as i64;
-        if is_recent && newest.is_none_or(|newest| end(lease) > end(newest.lease)) {
+        let ends_later = newest.is_none_or(|newest| lease.end_ms() > newest.lease.end_ms());
+        if is_recent && ends_later {
             *newest = Some(Self { lease, received });
         }
     }
 
-    /// Whether more late leases are expected, so that it is worth waiting.
+    /// Whether this lease arrived recently. If so, more late leases are expected, and requests should wait for them.
     pub(super) fn is_recent(&self, now: ClockReading) -> bool {
         now.longest_since(self.received) < LATE_LEASE_MS as i64
     }
 
-    /// Whether a request may be answered that arrived at `arrived`. It has to be older than the lease's arrival: for a
-    /// later request, a wall clock that was set back could make the lease valid again.
-    pub fn covers(&self, arrived: ClockReading) -> bool {
-        self.received.monotonic > arrived.monotonic && (self.counts_after(arrived) || self.lease.holds(arrived))
+    /// Whether this lease allows the answer to a request that arrived at `request_arrival`.
+    pub fn covers(&self, request_arrival: ClockReading) -> bool {
+        // Only a request that was already waiting for the lease counts. For a later request, a wall clock that was set back
+        // could make the expired lease look valid.
+        let was_waiting = request_arrival.monotonic < self.received.monotonic;
+        let arrived_before_lease_end = self.counts_after(request_arrival) || self.lease.holds(request_arrival);
+        was_waiting && arrived_before_lease_end
     }
 
+    /// Whether the lease is based on a proof after `moment`.
     pub fn counts_after(&self, moment: ClockReading) -> bool {
         self.lease.counts_after(moment)
     }

@@ -12,9 +12,9 @@
 //!   opening, and after every lease of earlier owners has expired.
 //! * A broker answers reads only under a [`Lease`], or after a [`LateLease`] that lasted until they arrived.
 //!   Leases count from a proof that no other broker had opened the shard.
-//! * Of a machine's two clocks, giving something up follows the one that shows more elapsed time, and taking something
-//!   over the one that shows less.
-//! * A suspicion starts a takeover early, and shortens no wait for a lease.
+//! * A machine's monotonic clock and wall clock may disagree. A broker gives up a lease by the clock that shows more elapsed
+//!   time, and takes a shard over by the clock that shows less.
+//! * A suspicion that a broker has failed starts the takeover early, but never shortens the wait for that broker's leases.
 
 mod assignment;
 mod balance;

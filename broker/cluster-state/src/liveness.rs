@@ -14,6 +14,9 @@ use super::timing::ClusterTiming;
 
 /// Minimum time between two reports of isolated brokers (ms).
 const REPORT_INTERVAL_MS: u64 = 60_000;
+/// An isolated broker waits this many failover times for a response. That gives the other brokers enough time to restart,
+/// and to replace a failed controller themselves.
+const ISOLATED_TIMEOUT_FACTOR: u64 = 5;
 
 /// The two objects, which all brokers share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +29,7 @@ pub enum LivenessObject {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LivenessNote {
     pub incarnation: Incarnation,
+    /// Counts the writes of this incarnation, so that no two notes are equal.
     pub number: u64,
     pub address: Address,
     /// The writer knows that the controller is alive, and gets no answers from it.
@@ -34,7 +38,7 @@ pub struct LivenessNote {
     pub brokers: usize,
 }
 
-/// What the last read of the response object has found.
+/// The result of the last read of the response object.
 #[derive(Debug, Default)]
 enum LastResponse {
     #[default]
@@ -59,7 +63,7 @@ impl LastResponse {
 struct Inquiry {
     next_read: ActiveTime,
     response: LastResponse,
-    /// When the newest request was stored, unless it has a response.
+    /// When the pending request was stored; `None` if no request waits for a response.
     requested_at: Option<ActiveTime>,
     /// Whether the last read has found that the newest request has timed out.
     is_unanswered: bool,
@@ -70,7 +74,7 @@ struct Inquiry {
 #[derive(Debug)]
 pub(super) struct Liveness {
     timing: ClusterTiming,
-    /// What this broker writes, in requests and in responses.
+    /// The note that this broker writes, both as a request and as a response.
     note: LivenessNote,
     /// Present while this broker misses the controller.
     inquiry: Option<Inquiry>,
@@ -112,14 +116,20 @@ impl Liveness {
         }
     }
 
-    /// Reads the objects that are due. A broker `asks` while it misses the controller, and `responds` while it knows
-    /// that the controller is alive.
-    pub(super) fn tick(&mut self, at: &Moment, asks: bool, responds: bool, effects: &mut Vec<Effect>) {
-        if responds {
+    /// Reads the objects that are due: requests while this broker can vouch that the controller is alive, and responses while
+    /// it misses the controller.
+    pub(super) fn tick(
+        &mut self,
+        at: &Moment,
+        misses_controller: bool,
+        vouches_for_controller: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        if vouches_for_controller {
             self.poll_request(at, effects);
         }
 
-        if asks {
+        if misses_controller {
             self.poll_response(at, effects);
         } else {
             self.inquiry = None;
@@ -153,8 +163,7 @@ impl Liveness {
     /// How long a request waits for its response.
     fn response_timeout_ms(&self, at: &Moment) -> u64 {
         let timeout_ms = if self.note.isolated {
-            // The other brokers get enough time to restart, and to replace a failed controller themselves.
-            5 * self.timing.failover_ms
+            ISOLATED_TIMEOUT_FACTOR * self.timing.failover_ms
         } else {
             // The request times out before an election is due, so that it does not delay the election.
             self.timing.failover_ms * 2 / 3
@@ -186,7 +195,8 @@ impl Liveness {
         {
             inquiry.requested_at = None;
             inquiry.brokers = response.brokers;
-            // A response within the failover time shows no isolation: the controller may have written it just before it failed.
+            // This broker is isolated if responses still arrive after the failover time without an answer. An earlier response
+            // does not show that, because the controller may have written it just before it failed.
             if silent_ms >= at.extended(self.timing.failover_ms) {
                 self.note.isolated = true;
             }
@@ -250,12 +260,14 @@ impl Liveness {
         }
     }
 
+    /// Ends this broker's isolation.
     pub(super) fn controller_answered(&mut self) {
         self.note.isolated = false;
     }
 
-    /// Whether this broker cannot be reached: its messages arrive at the controller's address, but it receives none. That
-    /// also shows that the controller is alive if it runs release 0.1.0, which reads no requests.
+    /// Whether this broker cannot be reached: its messages arrive at the controller's address, but it receives none.
+    ///
+    /// A controller of release 0.1.0 writes no responses, so the arrival of these messages is the sign that it is alive.
     pub(super) fn is_unreachable(&self, at: &Moment) -> bool {
         let is_recent = |time| at.active_time.since(time) < self.timing.failover_ms / 2;
         self.delivered_at.is_some_and(is_recent) && !is_recent(self.received_at)
@@ -273,7 +285,8 @@ impl Liveness {
 
     /// Whether the controller is alive, and none of its answers has arrived for the failover time.
     pub(super) fn is_isolated(&self, at: &Moment) -> bool {
-        at.active_time.since(self.answer_at) >= self.timing.failover_ms
-            && (self.note.isolated || self.is_unreachable(at))
+        let lacks_answers = at.active_time.since(self.answer_at) >= self.timing.failover_ms;
+        let is_controller_alive = self.note.isolated || self.is_unreachable(at);
+        lacks_answers && is_controller_alive
     }
 }

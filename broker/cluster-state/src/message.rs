@@ -32,7 +32,7 @@ pub struct Incarnation(pub Uuid);
 
 impl fmt::Debug for Incarnation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Enough digits to distinguish processes in a trace.
+        // The first 32 of the 128 bits are enough to distinguish processes in a trace.
         write!(formatter, "{:08x}", self.0.as_u128() >> 96)
     }
 }
@@ -56,7 +56,7 @@ pub struct ListenerAddress {
     pub port: u16,
 }
 
-/// What a broker registers with.
+/// The description with which a broker registers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub incarnation: Incarnation,
@@ -128,12 +128,13 @@ pub struct Heartbeat {
     pub active_flags: FeatureSet,
     /// All shards that the broker has open. It does not serve any others.
     pub shards: Vec<Claim>,
-    /// Length of the broker's leases on shards (ms). `None` from releases in which they last as long as the lease on the
-    /// catalog.
+    /// Length of the broker's leases on shards (ms). Earlier releases send `None`: their leases on shards last as long as
+    /// their lease on the catalog.
     pub shard_lease_ms: Option<u64>,
     /// The last order to open each shard that failed.
     pub failed_orders: Vec<(ShardId, OrderId)>,
-    /// The shards that the broker is opening. Empty from releases that give an opening up before its order times out.
+    /// The shards that the broker is opening, so that their orders do not time out. Earlier releases list none, and give an
+    /// opening up before that timeout.
     pub opening: Vec<ShardId>,
 }
 
@@ -146,7 +147,8 @@ pub struct Claim {
     pub active: bool,
     /// Age of the oldest write that is not durable yet (ms).
     pub undurable_ms: u64,
-    /// The owner and its working journal members. 0 without a journal, and from earlier releases.
+    /// The number of brokers that keep new writes: the owner and its working journal members. It is 0 without a journal, and
+    /// in heartbeats of earlier releases.
     pub journal_copies: u32,
 }
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::clock_monitor::ClockMonitor;
-use super::controller::ControllerState;
+use super::controller::{ControllerState, Predecessor};
 use super::election::ControllerElection;
 use super::event::{Effect, Event};
 use super::features::FeatureSet;
@@ -35,16 +35,17 @@ pub struct ClusterNode {
     pub(super) election: ControllerElection,
     pub(super) liveness: Liveness,
     pub(super) ownership: ShardOwnership,
+    /// Present while this broker is the controller.
     pub(super) controller_state: Option<ControllerState>,
     pub(super) view: Arc<View>,
     pub(super) id: Option<BrokerId>,
-    /// The numbers of recent heartbeats with their sending times, newest last.
-    pub(super) sent_heartbeats: VecDeque<(u64, ClockReading)>,
+    /// The recent heartbeats, newest last.
+    pub(super) sent_heartbeats: VecDeque<SentHeartbeat>,
     /// The number of the last heartbeat that was sent.
     pub(super) sequence: u64,
     /// The number of the newest heartbeat whose answer has arrived.
     pub(super) answered_sequence: u64,
-    /// The last heartbeat that was sent while this broker had shards.
+    /// The number of the last heartbeat that was sent while this broker had shards.
     pub(super) last_busy_sequence: u64,
     /// Since when this draining broker has had no shards.
     pub(super) idle_since: Option<ActiveTime>,
@@ -75,6 +76,13 @@ pub struct ClusterNode {
     /// Whether the drain is complete, so that the process may end.
     pub(super) drained: bool,
     pub(super) stopped: bool,
+}
+
+/// A heartbeat that may still be answered. The leases in the answer count from its sending at the latest.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SentHeartbeat {
+    pub(super) sequence: u64,
+    pub(super) sent_at: ClockReading,
 }
 
 /// The controller's refusal to register this broker.
@@ -132,18 +140,21 @@ impl ClusterNode {
         let known_epoch = self.controller().map(|controller| controller.epoch);
         self.end_expired_leases(now);
 
-        if !self.stopped {
+        if self.stopped {
+            if let Event::ShardOpened { shard, epoch } = event {
+                // The opening began before the stop, and the shard is no longer needed.
+                effects.push(Effect::CloseShard { shard, epoch });
+            }
+        } else {
             self.apply_event(&at, event, &mut effects);
             self.tick(&at, &mut effects);
-        } else if let Event::ShardOpened { shard, epoch } = event {
-            // An opening that was under way at the stop has ended, and nobody will use the shard.
-            effects.push(Effect::CloseShard { shard, epoch });
         }
 
         self.assert_invariants(known_epoch);
         effects
     }
 
+    /// Checks the wall clock for a jump, and removes the leases that are no longer valid.
     fn end_expired_leases(&mut self, now: ClockReading) {
         self.clock.advance(now);
 
@@ -252,27 +263,7 @@ impl ClusterNode {
             }
             Event::Stop => self.stop(at, effects),
 
-            Event::ShardOpened { .. }
-            | Event::ShardOpenFailed { .. }
-            | Event::ShardFailed { .. }
-            | Event::OwnershipProved { .. }
-            | Event::WritesStopped { .. }
-            | Event::JournalCopies { .. }
-            | Event::WritesPending { .. } => self.apply_shard_event(at, event, effects),
-        }
-    }
-
-    fn apply_shard_event(&mut self, at: &Moment, event: Event, effects: &mut Vec<Effect>) {
-        match event {
-            Event::ShardOpened { shard, epoch } => {
-                let was_expected = self.ownership.opened(at, shard, epoch, effects);
-                if was_expected && shard == CATALOG_SHARD {
-                    let id = self.id;
-                    let incarnation = self.identity.incarnation;
-                    let address = self.identity.address.clone();
-                    self.election.catalog_opened(at, ControllerRef { epoch, id, incarnation, address });
-                }
-            }
+            Event::ShardOpened { shard, epoch } => self.shard_opened(at, shard, epoch, effects),
             Event::ShardOpenFailed { shard } => {
                 self.ownership.open_failed(shard);
                 if shard == CATALOG_SHARD {
@@ -285,17 +276,7 @@ impl ClusterNode {
                     self.step_down(at, effects);
                 }
             }
-
-            Event::OwnershipProved { shard, epoch, began } => {
-                self.ownership.proved(at, shard, epoch, began);
-                if shard == CATALOG_SHARD
-                    && let Some(state) = &mut self.controller_state
-                    && state.controller.epoch == epoch
-                {
-                    state.proved(began);
-                    self.heartbeat_due = at.active_time;
-                }
-            }
+            Event::OwnershipProved { shard, epoch, began } => self.ownership_proved(at, shard, epoch, began),
             Event::WritesStopped { shard, epoch } => {
                 self.ownership.writes_stopped(at, shard, epoch, effects);
                 if shard == CATALOG_SHARD {
@@ -304,16 +285,40 @@ impl ClusterNode {
             }
             Event::WritesPending { shard, epoch, since } => self.ownership.undurable(shard, epoch, since),
             Event::JournalCopies { shard, epoch, copies } => self.ownership.set_journal_copies(shard, epoch, copies),
-            // `apply_event` handles all other events itself.
-            _ => {}
         }
     }
 
-    /// Takes a controller object that was created or found. If it is the one that this broker wanted, it becomes the
-    /// controller.
+    /// Records that a shard is open. For shard 0, the election goes on to create the controller object.
+    fn shard_opened(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, effects: &mut Vec<Effect>) {
+        let was_expected = self.ownership.opened(at, shard, epoch, effects);
+        if was_expected && shard == CATALOG_SHARD {
+            let id = self.id;
+            let incarnation = self.identity.incarnation;
+            let address = self.identity.address.clone();
+            self.election.catalog_opened(at, ControllerRef { epoch, id, incarnation, address });
+        }
+    }
+
+    /// Renews this broker's lease on a shard. A proof for shard 0 also lets the controller renew the leases that it grants.
+    fn ownership_proved(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, began: ClockReading) {
+        self.ownership.proved(at, shard, epoch, began);
+        if shard == CATALOG_SHARD
+            && let Some(state) = &mut self.controller_state
+            && state.controller.epoch == epoch
+        {
+            state.proved(began);
+            self.heartbeat_due = at.active_time;
+        }
+    }
+
+    /// Handles the controller object that the bucket has after an attempt to create one. If the object names this broker, this
+    /// broker becomes the controller.
     fn controller_object_found(&mut self, at: &Moment, object: &ControllerRef, effects: &mut Vec<Effect>) {
-        let predecessor = self.election.controller.clone().map(|known| (known, self.election.known_since));
+        // These are read first, because `object_created` changes them.
+        let known_since = self.election.known_since;
+        let predecessor = self.election.controller.clone().map(|controller| Predecessor { controller, known_since });
         let was_creating = self.election.is_creating();
+
         let is_elected = self.election.object_created(at, object);
         if is_elected {
             self.become_controller(at, object, predecessor, effects);
@@ -328,7 +333,7 @@ impl ClusterNode {
         &mut self,
         at: &Moment,
         object: &ControllerRef,
-        predecessor: Option<(ControllerRef, ActiveTime)>,
+        predecessor: Option<Predecessor>,
         effects: &mut Vec<Effect>,
     ) {
         self.ownership.confirm_catalog();
@@ -430,8 +435,7 @@ impl ClusterNode {
         state.assignments.keys().filter(|shard| !self.view.shards.contains_key(shard)).count()
     }
 
-    /// The epoch in which this broker serves a shard. Writes through this handle may be acknowledged once they are
-    /// durable.
+    /// The epoch in which this broker serves a shard. Writes in that epoch may be acknowledged once they are durable.
     pub fn active(&self, shard: ShardId) -> Option<Epoch> {
         self.ownership.active(shard)
     }
@@ -441,7 +445,7 @@ impl ClusterNode {
         self.read_lease(shard, now).is_some()
     }
 
-    /// The lease for reads of a shard. A copy is valid until the next effect.
+    /// The lease for reads of a shard. The caller may rely on its copy until [`Self::handle`] next returns an effect.
     pub fn read_lease(&self, shard: ShardId, now: ClockReading) -> Option<Lease> {
         if self.stopped { None } else { self.ownership.lease(shard, now) }
     }
@@ -455,7 +459,7 @@ impl ClusterNode {
         self.broker_lease.is_some_and(|lease| lease.holds(now)) && !self.stopped
     }
 
-    /// The lease behind [`has_lease`](Self::has_lease). A copy is valid until the next effect.
+    /// The lease behind [`has_lease`](Self::has_lease). The caller may keep it for as long as a [`Self::read_lease`].
     pub fn catalog_lease(&self) -> Option<Lease> {
         if self.stopped { None } else { self.broker_lease }
     }

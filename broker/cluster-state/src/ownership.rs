@@ -157,8 +157,7 @@ impl ShardOwnership {
 
     /// Opens shard 0 in order to become controller.
     pub(super) fn open_catalog(&mut self, expected: Epoch, settle_ms: u64, effects: &mut Vec<Effect>) {
-        let order = None;
-        self.open(CATALOG_SHARD, expected, settle_ms, order, effects);
+        self.open(CATALOG_SHARD, expected, settle_ms, None, effects);
     }
 
     /// Starts to open a shard, after closing it if it is still open in an earlier epoch.
@@ -272,8 +271,9 @@ impl ShardOwnership {
 
     /// Stops writing to shard 0 in order to hand it over.
     pub(super) fn release_catalog(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let any_epoch = Epoch::MAX;
-        self.release(at, CATALOG_SHARD, any_epoch, effects);
+        if let Some(epoch) = self.epoch(CATALOG_SHARD) {
+            self.release(at, CATALOG_SHARD, epoch, effects);
+        }
     }
 
     /// Handles the successful end of an opening. Returns whether this broker was waiting for it; if not, closes the shard.
@@ -540,7 +540,8 @@ fn ask_for_proof(at: &Moment, shard: ShardId, open: &mut OpenShard, timing: &Clu
         // The leases of all brokers depend on this proof, so it always has to be recent.
         true
     } else {
-        // The lease gets this short only if the controller does not renew it. The rest of it is left for the proof to arrive.
+        // While the controller renews the lease, more than this time remains. If it does not, the owner asks early enough
+        // for its own proof to arrive before the lease ends.
         let renew_below_ms = timing.proven_lease_ms / 2;
         open.active && open.lease_left_ms(at.now) < renew_below_ms
     };

@@ -1,5 +1,5 @@
-//! Assignment of shards to brokers: shards without an owner immediately, and moves for other reasons one after the
-//! other.
+//! The controller's assignment of shards to brokers. Shards without an owner are placed at once. Shards that have an owner
+//! are moved only a few at a time.
 //!
 //! A move has two steps: the controller orders the owner to release the shard, and then places it like any shard without an
 //! owner. A *candidate* is a broker that accepts shards. A shard has *stalled* if a write takes too long to become durable.
@@ -16,7 +16,7 @@ use super::timing::SLOW_BUCKET_MS;
 
 /// Number of concurrent moves. Each interrupts its shard for about a second.
 const MAX_CONCURRENT_MOVES: usize = 2;
-/// A broker shows that the bucket works if its oldest pending write is younger than the limit for a stall divided by this.
+/// A broker's writes count as healthy while none has waited for a quarter of the time after which a shard has stalled.
 const HEALTHY_WRITE_DIVISOR: u64 = 4;
 
 impl ControllerState {
@@ -24,27 +24,39 @@ impl ControllerState {
     pub(super) fn place_unowned_shards(&mut self, at: &Moment) {
         let shards: Vec<ShardId> = self.assignments.keys().copied().collect();
         for shard in shards {
-            let Some(assignment) = self.assignments.get(&shard) else { continue };
-            let AssignmentPhase::Free { clean, avoid } = assignment.phase else { continue };
-            let Some(expected) = assignment.epoch else { continue };
-            if !assignment.may_be_placed(at) {
-                continue;
-            }
+            self.place_if_unowned(at, shard);
+        }
+    }
 
-            let mut candidates = self.candidates(at);
-            if let Some(assignment) = self.assignments.get_mut(&shard) {
-                assignment.narrow_candidates(&mut candidates);
-            }
-            let Some(to) = balance::choose_broker(&candidates, avoid) else { continue };
+    /// Orders a broker to open the shard if it is free. A shard that has to wait is tried again at the next tick.
+    fn place_if_unowned(&mut self, at: &Moment, shard: ShardId) {
+        let Some(assignment) = self.assignments.get(&shard) else { return };
+        let AssignmentPhase::Free { clean, avoid } = assignment.phase else { return };
+        let Some(expected) = assignment.epoch else {
+            // The order has to name the shard's epoch, which is still being read.
+            return;
+        };
+        if !assignment.may_be_placed(at) {
+            return;
+        }
 
-            // After a clean stop of the last owner, none of its leases is in use, so the new owner need not wait.
-            let settle_ms = if clean == Some(expected) { 0 } else { self.timing.settle_ms };
-            let order = self.next_order();
-            if let Some(assignment) = self.assignments.get_mut(&shard) {
-                assignment.phase =
-                    AssignmentPhase::Ordered { to, order, expected, settle_ms, clean, since: at.active_time };
-                self.answers_due.insert(to);
-            }
+        let mut candidates = self.candidates(at);
+        if let Some(assignment) = self.assignments.get_mut(&shard) {
+            assignment.narrow_candidates(&mut candidates);
+        }
+        let Some(to) = balance::choose_broker(&candidates, avoid) else {
+            // No broker accepts shards.
+            return;
+        };
+
+        // After a clean stop of the last owner, none of its leases is in use, so the new owner need not wait.
+        let last_stop_was_clean = clean == Some(expected);
+        let settle_ms = if last_stop_was_clean { 0 } else { self.timing.settle_ms };
+        let order = self.next_order();
+        if let Some(assignment) = self.assignments.get_mut(&shard) {
+            assignment.phase =
+                AssignmentPhase::Ordered { to, order, expected, settle_ms, clean, since: at.active_time };
+            self.answers_due.insert(to);
         }
     }
 
@@ -69,8 +81,8 @@ impl ControllerState {
 
     /// Shards that a broker has or was ordered to open. The controller also has shard 0.
     fn shards_of(&self, broker: Incarnation) -> BTreeSet<ShardId> {
-        let held = self.assignments.iter().filter(|(_, assignment)| assignment.holder() == Some(broker));
-        let mut shards: BTreeSet<ShardId> = held.map(|(shard, _)| *shard).collect();
+        let own_assignments = self.assignments.iter().filter(|(_, assignment)| assignment.holder() == Some(broker));
+        let mut shards: BTreeSet<ShardId> = own_assignments.map(|(shard, _)| *shard).collect();
         if broker == self.controller.incarnation {
             shards.insert(CATALOG_SHARD);
         }
@@ -86,13 +98,20 @@ impl ControllerState {
             return;
         }
 
-        let mut next = self.next_shard_to_drain(&candidates);
+        if let Some(shard) = self.next_shard_to_drain(&candidates) {
+            self.release(at, shard);
+            return;
+        }
+
         // Moves for other reasons than draining wait until all brokers have registered, and all shards have an owner.
         let is_at_rest = running_moves == 0 && self.is_settled(at) && self.is_complete();
-        if next.is_none() && is_at_rest {
-            next = self.next_stalled_shard(at, &candidates).or_else(|| self.next_unbalanced_shard(at, &candidates));
+        if !is_at_rest {
+            return;
         }
-        if let Some(shard) = next {
+
+        let next_shard =
+            self.next_stalled_shard(at, &candidates).or_else(|| self.next_unbalanced_shard(at, &candidates));
+        if let Some(shard) = next_shard {
             self.release(at, shard);
         }
     }
@@ -126,7 +145,7 @@ impl ControllerState {
             .any(|assignment| matches!(assignment.phase, AssignmentPhase::Releasing { by, .. } if by == broker))
     }
 
-    /// A shard with a write that does not become durable, if another broker can write. Otherwise the bucket has
+    /// Finds a stalled shard, provided that another broker's writes are healthy. If no broker can write, the bucket itself has
     /// stalled, and moves would only add load.
     fn next_stalled_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
         let stall_ms = at.extended(self.timing.undurable_limit_ms);
@@ -155,6 +174,7 @@ impl ControllerState {
         registration.claims().iter().map(|claim| claim.undurable_ms).max().unwrap_or(0)
     }
 
+    /// Finds the shard whose move would best even out the brokers. Its new owner is chosen only after the release.
     fn next_unbalanced_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
         // On a slow bucket, a move makes the shard unavailable for far longer than an even load is worth.
         if at.bucket_ms >= SLOW_BUCKET_MS {
@@ -193,8 +213,7 @@ impl ControllerState {
     pub(super) fn successor(&self, at: &Moment) -> Option<Incarnation> {
         let mut candidates = self.candidates(at);
         candidates.retain(|candidate| candidate.incarnation != self.controller.incarnation);
-        let avoid = None;
-        balance::choose_broker(&candidates, avoid)
+        balance::choose_broker(&candidates, None)
     }
 
     pub(super) fn is_only_broker(&self) -> bool {

@@ -3,11 +3,17 @@
 //! Most of the work is for the controller's *answer* to a heartbeat, which brings the view, leases, this broker's id, and
 //! orders. Leases count from the controller's *proof*: a request to the bucket which shows that it still owned shard 0.
 
+use std::sync::Arc;
+
 use super::event::Effect;
 use super::lease::{LateLease, Lease};
 use super::message::{Address, Answer, ControllerRef, Epoch, Heartbeat, Message, RegistrationState};
 use super::node::{ClusterNode, Refusal};
-use super::time::{Moment, signed};
+use super::time::{ClockReading, Moment, signed};
+
+/// The wait between opening shard 0 and serving it, after the previous controller has resigned (ms). That controller has
+/// stopped serving the shard, so its leases need not expire first.
+const SETTLE_AFTER_RESIGNATION_MS: u64 = 0;
 
 impl ClusterNode {
     pub(super) fn receive(&mut self, at: &Moment, from: Address, message: Message, effects: &mut Vec<Effect>) {
@@ -28,37 +34,43 @@ impl ClusterNode {
 
     fn apply_newest_controller(&mut self, at: &Moment, from: &Address, newest: Option<ControllerRef>) {
         let is_newer = self.follow_if_newer(at, newest);
-        let is_from_controller = self.election.controller.as_ref().is_some_and(|known| known.address == *from);
+        let is_from_controller = self.controller().is_some_and(|controller| controller.address == *from);
         if !is_newer && is_from_controller {
-            // The broker at the controller's address knows no newer controller, but the bucket may name one.
+            // The supposed controller replies like this to a heartbeat when it is no longer the controller. It knows no
+            // successor, but the bucket may name one.
             self.election.list_soon(at);
         }
     }
 
     /// Tells a peer that wants to replace the controller whether this broker still hears that controller.
-    fn answer_pre_vote(&self, at: &Moment, from: Address, round: u64, controller: Epoch, effects: &mut Vec<Effect>) {
+    fn answer_pre_vote(
+        &self,
+        at: &Moment,
+        from: Address,
+        round: u64,
+        controller_epoch: Epoch,
+        effects: &mut Vec<Effect>,
+    ) {
         let heard = match &self.controller_state {
             Some(state) => state.is_proof_current(at),
-            // A broker that is opening shard 0 holds the asking broker back too. A second candidate would fence it, and on a
-            // slow bucket no opening would ever finish.
-            None => self.election.is_opening() || self.election.hears_controller(at, controller),
+            // While this broker opens shard 0, it also answers yes, to keep the peer from opening the shard too. The peer would
+            // fence this broker, and on a slow bucket no opening would ever finish.
+            None => self.election.is_opening() || self.election.hears_controller(at, controller_epoch),
         };
         let message = Message::Heard { round, heard, newest: self.election.controller.clone() };
         effects.push(Effect::Send { to: from, message });
     }
 
     /// Opens shard 0, because the controller has resigned and has chosen this broker as its successor.
-    fn succeed_controller(&mut self, controller: Epoch, effects: &mut Vec<Effect>) {
+    fn succeed_controller(&mut self, resigned_epoch: Epoch, effects: &mut Vec<Effect>) {
         // Only a wrong clock is a reason to decline. Draining is not, because the cluster would be left without a controller.
         if !self.is_clock_trusted() {
             return;
         }
 
-        let takes_over = self.election.take_over_from(controller);
+        let takes_over = self.election.take_over_from(resigned_epoch);
         if takes_over {
-            // The previous controller has stopped, so there is no need to wait for its leases.
-            let settle_ms = 0;
-            self.ownership.open_catalog(controller, settle_ms, effects);
+            self.ownership.open_catalog(resigned_epoch, SETTLE_AFTER_RESIGNATION_MS, effects);
         }
     }
 
@@ -90,8 +102,8 @@ impl ClusterNode {
     }
 
     pub(super) fn apply_answer(&mut self, at: &Moment, answer: Answer, effects: &mut Vec<Effect>) {
-        let known_epoch = self.election.controller.as_ref().map_or(0, |known| known.epoch);
-        if answer.to != self.identity.incarnation || answer.controller.epoch < known_epoch {
+        let is_from_older_controller = self.controller().is_some_and(|newest| answer.controller.epoch < newest.epoch);
+        if answer.to != self.identity.incarnation || is_from_older_controller {
             return;
         }
 
@@ -115,7 +127,7 @@ impl ClusterNode {
             effects.push(Effect::ViewChanged);
         }
 
-        // A time that is too far ahead is ignored. The metric for the clock of the other broker shows it.
+        // The error means that the controller's time is too far ahead. That time is then not adopted, and a metric shows the skew.
         let _ = self.clock.observe(at.now, answer.cluster_ms);
         self.renew_leases(at, &answer, is_own_answer);
         self.apply_registration(at, &answer.registration, effects);
@@ -128,48 +140,50 @@ impl ClusterNode {
         }
     }
 
-    /// Renews the leases, which count from the heartbeat that was answered.
+    /// Records that a heartbeat was answered, and renews the leases on the shards and on the catalog.
     fn renew_leases(&mut self, at: &Moment, answer: &Answer, is_own_answer: bool) {
-        let Some((_, sent)) = self.sent_heartbeats.iter().find(|(sequence, _)| *sequence == answer.sequence).copied()
+        let Some(heartbeat) = self.sent_heartbeats.iter().find(|heartbeat| heartbeat.sequence == answer.sequence)
         else {
+            // The heartbeat is so old that its sending time is forgotten, and the leases would count from that time.
             return;
         };
+        let sent_at = heartbeat.sent_at;
         self.answered_sequence = self.answered_sequence.max(answer.sequence);
 
         // When the controller last proved that it owns shard 0, on this machine's clocks.
-        let proof = sent.offset(answer.proof_offset_ms);
-        let proof_age_ms = at.now.longest_since(proof);
-        // A controller whose proof is too old to renew leases counts as silent, although it answers.
+        let proof_start = sent_at.offset(answer.proof_offset_ms);
+        let proof_age_ms = at.now.longest_since(proof_start);
+        // The answer ends the controller's silence only if its proof is young enough to renew leases.
         if proof_age_ms < signed(self.timing.granted_lease_ms + at.bucket_ms) {
             self.election.controller_answered(at);
             self.liveness.controller_answered();
         }
 
         // A controller gives itself only short leases, because the next controller reassigns its shards immediately.
-        let (shard_ms, catalog_ms) = if is_own_answer {
-            (self.timing.proven_lease_ms, self.timing.proven_lease_ms)
-        } else {
-            (self.timing.shard_lease_ms, self.timing.granted_lease_ms)
-        };
-        self.ownership.granted(at, &answer.granted, proof, answer.lease_from(sent), shard_ms);
+        let shard_lease_ms = if is_own_answer { self.timing.proven_lease_ms } else { self.timing.shard_lease_ms };
+        let catalog_lease_ms = if is_own_answer { self.timing.proven_lease_ms } else { self.timing.granted_lease_ms };
+        self.ownership.granted(at, &answer.granted, proof_start, answer.lease_from(sent_at), shard_lease_ms);
 
         if let RegistrationState::Registered(_) = answer.registration {
-            // The lease on the catalog counts from the oldest of three moments: the proof, the heartbeat, and the last time
-            // that this broker's catalog was up to date.
-            let start_offset_ms = answer.proof_offset_ms.min(answer.catalog_offset_ms).min(0);
-            let lease_start = sent.offset(start_offset_ms);
-            debug_assert!(lease_start.monotonic <= proof.monotonic, "a catalog lease never starts after its proof");
-
-            let lease = Lease::new(lease_start, catalog_ms);
-            if self.broker_lease.is_none() {
-                // No earlier lease is valid, so requests may be waiting for this one.
-                LateLease::update(&mut self.late_broker_lease, lease, at.now);
-            }
-            self.broker_lease = Lease::longer(self.broker_lease, lease, at.now);
+            let lease_start = catalog_lease_start(answer, sent_at);
+            debug_assert!(
+                lease_start.monotonic <= proof_start.monotonic,
+                "a catalog lease never starts after its proof"
+            );
+            self.add_catalog_lease(at, Lease::new(lease_start, catalog_lease_ms));
             if !is_own_answer {
                 self.election.registered();
             }
         }
+    }
+
+    /// Keeps the longer of the old and the new lease on the catalog.
+    fn add_catalog_lease(&mut self, at: &Moment, lease: Lease) {
+        if self.broker_lease.is_none() {
+            // No earlier lease is valid, so requests may be waiting for this one.
+            LateLease::update(&mut self.late_broker_lease, lease, at.now);
+        }
+        self.broker_lease = Lease::longer(self.broker_lease, lease, at.now);
     }
 
     fn apply_registration(&mut self, at: &Moment, registration: &RegistrationState, effects: &mut Vec<Effect>) {
@@ -182,19 +196,31 @@ impl ClusterNode {
                 }
             }
             RegistrationState::Waiting => {}
-            RegistrationState::Refused(reason) => {
-                let is_first = self.refusal.is_none();
-                let refusal =
-                    self.refusal.get_or_insert(Refusal { since: at.active_time, is_reported_as_lasting: false });
-
-                // The cause may be the registration of this broker's previous process, which expires after the failover time. A
-                // refusal that lasts twice as long has another cause.
-                let lasting = at.active_time.since(refusal.since) > 2 * self.timing.failover_ms;
-                if is_first || (lasting && !refusal.is_reported_as_lasting) {
-                    effects.push(Effect::Refused { reason: reason.clone(), lasting });
-                }
-                refusal.is_reported_as_lasting |= lasting;
-            }
+            RegistrationState::Refused(reason) => self.report_refusal(at, reason, effects),
         }
     }
+
+    /// Reports a refused registration twice: when the refusal begins, and when it has turned out to last.
+    fn report_refusal(&mut self, at: &Moment, reason: &Arc<str>, effects: &mut Vec<Effect>) {
+        let is_first = self.refusal.is_none();
+        let refusal = self.refusal.get_or_insert(Refusal { since: at.active_time, is_reported_as_lasting: false });
+
+        // The cause may be the registration of this broker's previous process, which expires after the failover time. A
+        // refusal that lasts twice as long has another cause.
+        let lasting = at.active_time.since(refusal.since) > 2 * self.timing.failover_ms;
+        let has_become_lasting = lasting && !refusal.is_reported_as_lasting;
+        if has_become_lasting {
+            refusal.is_reported_as_lasting = true;
+        }
+        if is_first || has_become_lasting {
+            effects.push(Effect::Refused { reason: reason.clone(), lasting });
+        }
+    }
+}
+
+/// The lease on the catalog counts from the oldest of three moments: the proof, the last time that this broker's catalog was
+/// up to date, and `sent_at`, the sending of the heartbeat.
+fn catalog_lease_start(answer: &Answer, sent_at: ClockReading) -> ClockReading {
+    let oldest_offset_ms = answer.proof_offset_ms.min(answer.catalog_offset_ms);
+    if oldest_offset_ms < 0 { sent_at.offset(oldest_offset_ms) } else { sent_at }
 }

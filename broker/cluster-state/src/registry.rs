@@ -14,7 +14,7 @@ use lockgate_common::limits::PEER_BROKERS;
 
 use super::features::FeatureSet;
 use super::message::{Address, BrokerId, Claim, Heartbeat, Identity, Incarnation, RegistrationState};
-use super::suspicion::SuspicionCause;
+use super::suspicion::{FailureSign, SuspicionCause};
 use super::time::{ActiveTime, Moment};
 use super::timing::ClusterTiming;
 
@@ -33,7 +33,7 @@ pub(super) struct BrokerRegistration {
     /// No answer has reached the broker for the failover time, or the broker is suspected.
     is_unreachable: bool,
     /// The first sign of a failure since the newest heartbeat.
-    pub(super) sign: Option<(SuspicionCause, ActiveTime)>,
+    pub(super) sign: Option<FailureSign>,
     /// The number of the broker's newest heartbeat when it was suspected. The suspicion ends when the broker has received the
     /// answer to a later heartbeat.
     suspected_sequence: Option<u64>,
@@ -76,11 +76,26 @@ impl BrokerRegistration {
 
     /// Whether answers reach the broker. Without them it cannot get shards.
     pub(super) fn is_reachable(&self) -> bool {
-        self.heartbeat.heard >= self.first_sequence && !self.is_unreachable
+        let has_heard_this_controller = self.heartbeat.heard >= self.first_sequence;
+        has_heard_this_controller && !self.is_unreachable
     }
 
     pub(super) fn is_suspected(&self) -> bool {
         self.suspected_sequence.is_some()
+    }
+
+    /// Records that the controller's answers reach the broker, which also ends a suspicion.
+    fn mark_reachable(&mut self, at: &Moment) {
+        self.last_reachable = at.active_time;
+        self.is_unreachable = false;
+        self.suspected_sequence = None;
+    }
+
+    /// Records a sign of failure, unless there is an earlier one.
+    fn note_sign(&mut self, at: &Moment, cause: SuspicionCause) {
+        if self.sign.is_none() {
+            self.sign = Some(FailureSign { cause, seen_at: at.active_time });
+        }
     }
 
     /// Marks the broker as suspected. The registration stays: the broker may have a lease on the catalog, which holds
@@ -109,7 +124,7 @@ impl BrokerRegistration {
 
     /// Whether the broker has recently failed to open a shard, so that others are preferred.
     pub(super) fn failed_recently(&self, at: &Moment, timing: &ClusterTiming) -> bool {
-        self.failed.is_some_and(|failed| at.active_time.since(failed) < timing.move_pause_ms)
+        self.failed.is_some_and(|failed_at| at.active_time.since(failed_at) < timing.move_pause_ms)
     }
 }
 
@@ -121,7 +136,7 @@ pub(super) struct BrokerRegistry {
 /// Effect of a heartbeat on the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeartbeatOutcome {
-    /// A newer heartbeat has arrived before, or the broker limit is reached.
+    /// The heartbeat was ignored: a newer one has arrived before, or the limit of brokers is reached.
     Outdated,
     /// The broker's registration was renewed.
     Known,
@@ -189,20 +204,21 @@ impl BrokerRegistry {
 
         self.supersede(at, &heartbeat.broker);
         let hears_answers = self.hears_answers(&heartbeat);
-        let state = match self.get(incarnation) {
-            Some(registration) if registration.is_unreachable && !hears_answers => RegistrationState::Waiting,
-            _ => self.next_state(&heartbeat, may_assign_ids, active_features),
+        let was_unreachable = self.get(incarnation).is_some_and(|registration| registration.is_unreachable);
+        let state = if was_unreachable && !hears_answers {
+            RegistrationState::Waiting
+        } else {
+            self.next_state(&heartbeat, may_assign_ids, active_features)
         };
 
         let registration =
             self.by_incarnation.entry(incarnation).or_insert_with(|| BrokerRegistration::new(at, &heartbeat, skewed));
-        if heartbeat.failed_orders != registration.heartbeat.failed_orders {
+        let reports_new_failure = heartbeat.failed_orders != registration.heartbeat.failed_orders;
+        if reports_new_failure {
             registration.failed = Some(at.active_time);
         }
         if hears_answers {
-            registration.last_reachable = at.active_time;
-            registration.is_unreachable = false;
-            registration.suspected_sequence = None;
+            registration.mark_reachable(at);
         }
 
         registration.sign = None;
@@ -220,20 +236,25 @@ impl BrokerRegistry {
         let last_heard = registration.map_or(0, |registration| registration.heartbeat.heard);
         let suspected_sequence = registration.and_then(|registration| registration.suspected_sequence);
 
-        // Answers arrive if the broker reports a new answer, or the answer to its previous heartbeat.
-        let gets_answers = heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence;
-        // A heartbeat alone does not end a suspicion, because it may be the last one of a killed broker.
-        gets_answers && suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence)
+        let reports_new_answer = heartbeat.heard > last_heard;
+        let was_previous_heartbeat_answered = heartbeat.heard + 1 >= heartbeat.sequence;
+        // A suspected broker must have got the answer to a heartbeat that arrived after the suspicion began. A heartbeat alone
+        // is not enough, because it may be the last one of a killed broker.
+        let is_clear_of_suspicion = suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence);
+        (reports_new_answer || was_previous_heartbeat_answered) && is_clear_of_suspicion
     }
 
-    /// Frees the ids of other processes at the address of `broker`. Their registrations stay until their leases have expired:
-    /// they may still run, if the heartbeat of `broker` is a delayed one from a process that has ended.
+    /// Frees the ids of other processes at the address of `broker`. For a process that started before `broker`, it also
+    /// records the restart as a sign of failure.
+    ///
+    /// The registrations stay until their leases have expired, because such a process may still run: `broker` itself may be
+    /// the process that has ended, and its heartbeat a delayed one.
     fn supersede(&mut self, at: &Moment, broker: &Identity) {
         for (incarnation, registration) in &mut self.by_incarnation {
             if *incarnation != broker.incarnation && registration.heartbeat.broker.address == broker.address {
                 registration.state = RegistrationState::Waiting;
                 if broker.started_ms > registration.heartbeat.broker.started_ms {
-                    registration.sign.get_or_insert((SuspicionCause::Restarted, at.active_time));
+                    registration.note_sign(at, SuspicionCause::Restarted);
                 }
             }
         }
@@ -243,7 +264,7 @@ impl BrokerRegistry {
     pub(super) fn connections_refused(&mut self, at: &Moment, address: &Address) {
         for registration in self.by_incarnation.values_mut() {
             if registration.heartbeat.broker.address == *address {
-                registration.sign.get_or_insert((SuspicionCause::Refused, at.active_time));
+                registration.note_sign(at, SuspicionCause::Refused);
             }
         }
     }
@@ -289,7 +310,7 @@ impl BrokerRegistry {
     }
 
     /// Removes brokers that were silent for the failover time. Brokers that answers do not reach lose their id, but
-    /// stay registered: they may have leases from the last answers.
+    /// stay in the registry: they may have leases from the last answers.
     pub(super) fn expire(&mut self, at: &Moment, timing: &ClusterTiming) {
         self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < at.extended(timing.failover_ms));
         for registration in self.by_incarnation.values_mut() {

@@ -46,11 +46,11 @@ impl ClusterNode {
             state.registry.registered().map(|(id, registration)| describe_broker(id, registration)).collect();
         brokers.sort_by_key(|broker| broker.id);
 
-        let data = state.assignments.keys().map(|shard| state.describe_shard(*shard, partitions));
+        let data_shards = state.assignments.keys().map(|shard| state.describe_shard(*shard, partitions));
         Some(ClusterDescription {
             balanced: state.is_balanced(&at),
             brokers,
-            shards: std::iter::once(catalog).chain(data).collect(),
+            shards: std::iter::once(catalog).chain(data_shards).collect(),
         })
     }
 }
@@ -72,6 +72,7 @@ impl ControllerState {
         }
     }
 
+    /// Whether all brokers send heartbeats, all shards have owners, and no shard is about to move.
     fn is_balanced(&self, at: &Moment) -> bool {
         let late_ms = LATE_HEARTBEATS * self.timing.heartbeat_ms;
         let are_all_heard = self.registry.iter().all(|(_, registration)| registration.silent_ms(at) < late_ms);
@@ -82,7 +83,7 @@ impl ControllerState {
         }
 
         let mut candidates = self.candidates(at);
-        // Brokers that have just joined count as settled here, because a move to them is only delayed.
+        // A broker that has just joined gets shards only after a delay. Those moves count as pending, so the delay is left out.
         for candidate in &mut candidates {
             candidate.settled = true;
         }

@@ -3,6 +3,10 @@
 //! No sign is certain: a firewall or a proxy refuses connections just as a machine without the process does. So a suspicion
 //! only starts a takeover. The next owner is still confirmed only when the leases have expired, so a false suspicion costs
 //! no more than a pause.
+//!
+//! A *sign* is a refused connection, another process at the broker's address, or silence. Both sides watch for signs:
+//! [`ControllerSuspicion`] is a follower's suspicion of the controller, and [`ControllerState::act_on_suspicions`] handles
+//! the controller's suspicions of other brokers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,6 +40,13 @@ impl fmt::Display for SuspicionCause {
     }
 }
 
+/// A sign that a broker has failed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FailureSign {
+    pub(super) cause: SuspicionCause,
+    pub(super) seen_at: ActiveTime,
+}
+
 /// Processes that were suspected recently. They are not suspected again for a while, so that an unsteady link does not move
 /// shards all the time; the failover time still applies. A restarted broker is a new process, and can be suspected at once.
 #[derive(Debug, Default)]
@@ -44,6 +55,7 @@ pub(super) struct SuspicionPauses {
 }
 
 impl SuspicionPauses {
+    /// Starts the pause of `broker`, and forgets the pauses that have ended.
     fn start(&mut self, at: &Moment, broker: Incarnation, timing: &ClusterTiming) {
         self.until.retain(|_, until| at.active_time < *until);
         self.until.insert(broker, at.active_time + timing.suspicion_pause_ms);
@@ -72,8 +84,8 @@ impl ControllerSuspicion {
     }
 
     pub(super) fn is_suspected(&self, at: &Moment, timing: &ClusterTiming) -> bool {
-        let limit = at.extended(timing.suspect_controller_after_ms());
-        self.is_refused || self.answer_at.is_some_and(|answer| at.active_time.since(answer) >= limit)
+        let limit_ms = at.extended(timing.suspect_controller_after_ms());
+        self.is_refused || self.answer_at.is_some_and(|answer_at| at.active_time.since(answer_at) >= limit_ms)
     }
 
     /// Whether the controller may be replaced before the failover time has passed.
@@ -88,6 +100,10 @@ impl ControllerSuspicion {
         {
             self.pauses.start(at, previous.incarnation, timing);
         }
+        self.forget_signs();
+    }
+
+    pub(super) fn forget_signs(&mut self) {
         self.is_refused = false;
         self.answer_at = None;
     }
@@ -96,17 +112,7 @@ impl ControllerSuspicion {
 impl ControllerState {
     /// Marks suspected brokers as unreachable, so that their shards are opened by others.
     pub(super) fn act_on_suspicions(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        // Brokers that fall silent together reach the limit one after the other, so half of the limit already raises a doubt.
-        let late_ms = self.timing.suspect_after_ms / 2;
-        let doubtful_brokers = self
-            .other_brokers()
-            .filter(|(_, broker)| broker.is_suspected() || broker.sign.is_some() || broker.silent_ms(at) >= late_ms)
-            .count();
-        if doubtful_brokers * 2 > self.registry.iter().count() {
-            // With doubts about most brokers, it is more likely that this one is overloaded or cut off. The others
-            // return one after the other, so suspicions are ignored for a while longer.
-            self.ignores_suspicions_until = at.active_time + late_ms;
-        }
+        self.ignore_suspicions_if_widespread(at);
         if at.active_time < self.ignores_suspicions_until {
             return;
         }
@@ -127,6 +133,23 @@ impl ControllerState {
         }
     }
 
+    /// Ignores all suspicions for a while if most brokers seem to have failed. It is then more likely that the controller
+    /// itself is overloaded or cut off.
+    fn ignore_suspicions_if_widespread(&mut self, at: &Moment) {
+        // Brokers that fall silent together reach the limit one after the other. To count all of them before the first is
+        // suspected, half of the limit is enough here.
+        let late_ms = self.timing.suspect_after_ms / 2;
+        let doubtful_brokers = self
+            .other_brokers()
+            .filter(|(_, broker)| broker.is_suspected() || broker.sign.is_some() || broker.silent_ms(at) >= late_ms)
+            .count();
+
+        if doubtful_brokers * 2 > self.registry.iter().count() {
+            // The brokers also return one after the other, so the last ones get some more time.
+            self.ignores_suspicions_until = at.active_time + late_ms;
+        }
+    }
+
     fn other_brokers(&self) -> impl Iterator<Item = (Incarnation, &BrokerRegistration)> {
         self.registry.iter().filter(|(incarnation, _)| *incarnation != self.controller.incarnation)
     }
@@ -137,10 +160,10 @@ impl ControllerState {
         if is_paused || !broker.is_reachable() {
             return None;
         }
-        if let Some((cause, since)) = broker.sign
-            && at.active_time.since(since) >= GATHER_MS
+        if let Some(sign) = broker.sign
+            && at.active_time.since(sign.seen_at) >= GATHER_MS
         {
-            return Some(cause);
+            return Some(sign.cause);
         }
 
         // Silence does not count during an opening: replaying shards can starve a broker with little CPU, and another

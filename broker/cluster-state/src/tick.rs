@@ -8,8 +8,8 @@ use super::controller::ControllerState;
 use super::election::Candidacy;
 use super::event::Effect;
 use super::features::Feature;
-use super::message::{CATALOG_SHARD, Heartbeat, Message};
-use super::node::ClusterNode;
+use super::message::{CATALOG_SHARD, Epoch, Heartbeat, Message};
+use super::node::{ClusterNode, SentHeartbeat};
 use super::time::Moment;
 
 /// Interval between reads of the bucket's clock while the wall clock is not trusted (ms).
@@ -18,7 +18,7 @@ const CLOCK_RECHECK_MS: u64 = 5_000;
 const CLOCK_CHECK_MS: u64 = 600_000;
 /// How long a draining broker waits for answers when it has no shards, or when no broker can take them (ms).
 const ANSWER_WAIT_MS: u64 = 2_000;
-/// Heartbeats that can still be answered.
+/// The number of heartbeats whose sending times are kept. The answer to an older heartbeat renews no lease.
 const MAX_SENT_HEARTBEATS: usize = 64;
 /// A controller answers its own heartbeats immediately, and an answer can call for another heartbeat. This many rounds are
 /// enough for all consequences of one event.
@@ -43,7 +43,8 @@ impl ClusterNode {
             self.ownership.tick(at, &self.view, effects);
 
             let has_news = std::mem::take(&mut self.ownership.has_news);
-            if !has_news && at.active_time < self.heartbeat_due {
+            let is_heartbeat_due = has_news || at.active_time >= self.heartbeat_due;
+            if !is_heartbeat_due {
                 break;
             }
             self.send_heartbeat(at, effects);
@@ -88,25 +89,33 @@ impl ClusterNode {
         }
     }
 
-    fn run_election(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
+    /// Decides under which condition this broker may replace a silent controller.
+    fn candidacy(&self, at: &Moment) -> Candidacy {
         let has_features = self.identity.features.supported.includes(self.view.features);
         let may_lead = has_features && self.accepts_shards() && self.ownership.epoch(CATALOG_SHARD).is_none();
-        let is_unreachable = self.view.brokers.is_empty() && self.liveness.is_unreachable(at);
-        let candidacy = if !may_lead {
-            Candidacy::None
-        } else if self.liveness.is_unanswered() && !is_unreachable {
+        if !may_lead {
+            return Candidacy::None;
+        }
+
+        // If a new broker's messages arrive but it receives none, the fault is probably its own.
+        let is_unreachable_newcomer = self.view.brokers.is_empty() && self.liveness.is_unreachable(at);
+        if self.liveness.is_unanswered() && !is_unreachable_newcomer {
             // The controller does not respond through the bucket either, so no majority is needed.
             Candidacy::Unconditional
         } else {
             Candidacy::WithMajority { controller_brokers: self.liveness.controller_brokers() }
-        };
+        }
+    }
 
+    /// Advances the election, and opens shard 0 if this broker should take over.
+    fn run_election(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
+        let candidacy = self.candidacy(at);
         let address = &self.identity.address;
         let epoch_to_open = self.election.tick(at, candidacy, &self.view, address, &mut self.requests, effects);
-        if let Some(expected) = epoch_to_open {
-            // A shard that was never opened has no previous owner with a lease.
-            let settle_ms = if expected == 0 { 0 } else { self.timing.settle_ms };
-            self.ownership.open_catalog(expected, settle_ms, effects);
+        if let Some(expected_epoch) = epoch_to_open {
+            // In epoch 0 the shard was never opened, so there is no previous owner whose lease has to expire.
+            let settle_ms = if expected_epoch == 0 { 0 } else { self.timing.settle_ms };
+            self.ownership.open_catalog(expected_epoch, settle_ms, effects);
         }
     }
 
@@ -118,19 +127,35 @@ impl ClusterNode {
         if !self.ownership.is_idle() {
             self.last_busy_sequence = self.sequence;
         }
-        self.sent_heartbeats.push_back((self.sequence, at.now));
+        self.sent_heartbeats.push_back(SentHeartbeat { sequence: self.sequence, sent_at: at.now });
         if self.sent_heartbeats.len() > MAX_SENT_HEARTBEATS {
             self.sent_heartbeats.pop_front();
         }
 
+        let heartbeat = self.build_heartbeat(at, controller.epoch);
+        match &mut self.controller_state {
+            // The controller handles its own heartbeat. It is never skewed, because skew is measured against its clock.
+            Some(state) => state.heartbeat(at, heartbeat, false, effects),
+            // After a restart, the controller object may still name an earlier process at this address. This broker would only
+            // send the heartbeat to itself.
+            None if controller.address == self.identity.address => {}
+            None => {
+                let message = Message::Heartbeat(Box::new(heartbeat));
+                effects.push(Effect::Send { to: controller.address, message });
+            }
+        }
+    }
+
+    fn build_heartbeat(&self, at: &Moment, controller_epoch: Epoch) -> Heartbeat {
         let mut broker = self.identity.clone();
         broker.features.wanted = broker.features.wanted.union(self.requested_features);
-        let heartbeat = Heartbeat {
+
+        Heartbeat {
             broker,
             id: self.id,
             sequence: self.sequence,
             heard: self.answered_sequence,
-            controller: controller.epoch,
+            controller: controller_epoch,
             wall_ms: at.now.wall_ms,
             clock_trusted: self.is_clock_trusted(),
             draining: self.draining,
@@ -141,29 +166,19 @@ impl ClusterNode {
             shard_lease_ms: Some(self.timing.shard_lease_ms),
             failed_orders: self.ownership.failed_orders(),
             opening: self.ownership.opening(),
-        };
-
-        match &mut self.controller_state {
-            Some(state) => {
-                // Skew is measured against the controller's clock, so the controller has none.
-                let skewed = false;
-                state.heartbeat(at, heartbeat, skewed, effects);
-            }
-            // After a restart, the controller object may still name an earlier process at this address.
-            None if controller.address == self.identity.address => {}
-            None => {
-                let message = Message::Heartbeat(Box::new(heartbeat));
-                effects.push(Effect::Send { to: controller.address, message });
-            }
         }
     }
 
+    /// Sends the answers that are due, if this broker is the controller. The answer to its own heartbeat is applied directly.
     fn send_answers(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let cluster_ms = self.clock.now_ms(at.now);
-        while let Some(state) = &mut self.controller_state
-            && let Some(to) = state.answers_due.pop_first()
-        {
-            let Some(answer) = state.answer(at, to, cluster_ms) else { continue };
+        while let Some(state) = &mut self.controller_state {
+            let Some(to) = state.answers_due.pop_first() else { break };
+            let Some(answer) = state.answer(at, to, cluster_ms) else {
+                // The broker has left the registry.
+                continue;
+            };
+
             let address = state.registry.get(to).map(|registration| registration.heartbeat.broker.address.clone());
             if to == self.identity.incarnation {
                 self.apply_answer(at, answer, effects);
@@ -190,8 +205,8 @@ impl ClusterNode {
         }
     }
 
-    /// Whether all shards are released, and the controller knows it. If the process ended before, the next owners
-    /// would have to wait for its leases to expire.
+    /// Whether all shards are released, and the controller knows it or has had [`ANSWER_WAIT_MS`] to answer. If this process
+    /// ended before the controller knew, the next owners would have to wait for its leases to expire.
     fn handover_acknowledged(&self, at: &Moment) -> bool {
         let Some(since) = self.idle_since else { return false };
         let controller_knows = self.answered_sequence > self.last_busy_sequence;
@@ -201,12 +216,15 @@ impl ClusterNode {
     /// Whether no other broker can take shards: all are draining, or the controller has been silent for twice the failover
     /// time, in which any able broker would have replaced it.
     fn has_no_handover_target(&self, at: &Moment) -> bool {
-        let own = self.identity.incarnation;
-        let all_leave = self.view.brokers.values().all(|broker| broker.draining || broker.incarnation == own);
-        // A broker that was asked to become controller has to do so, because the others wait for its answers.
-        let may_leave_with_all = all_leave && !self.election.is_taking_over();
-        let stays_without_controller = self.election.silent_ms(at) >= 2 * self.timing.failover_ms;
-        may_leave_with_all || stays_without_controller
+        let own_incarnation = self.identity.incarnation;
+        let are_all_others_draining =
+            self.view.brokers.values().all(|broker| broker.draining || broker.incarnation == own_incarnation);
+        // A broker that is becoming controller has to stay even then, because the others wait for its answers.
+        if are_all_others_draining && !self.election.is_taking_over() {
+            return true;
+        }
+
+        self.election.silent_ms(at) >= 2 * self.timing.failover_ms
     }
 
     /// Whether a draining controller may stop because no broker can succeed it. It leaves last, because the others
@@ -224,6 +242,13 @@ impl ClusterNode {
         }
     }
 
+    /// Whether this broker serves shard 0, and other brokers serve all data shards.
+    fn has_only_catalog_left(&self, at: &Moment) -> bool {
+        self.ownership.active(CATALOG_SHARD).is_some()
+            && self.ownership.claims(at).is_empty()
+            && self.controller_state.as_ref().is_some_and(ControllerState::has_handed_over)
+    }
+
     /// Continues to hand over shards, shard 0 last.
     fn continue_drain(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         if self.draining {
@@ -231,12 +256,8 @@ impl ClusterNode {
         }
         let drained = self.draining && self.may_leave(at);
 
-        if self.draining && !drained && self.ownership.active(CATALOG_SHARD).is_some() {
-            let can_release_catalog = self.ownership.claims(at).is_empty()
-                && self.controller_state.as_ref().is_some_and(ControllerState::has_handed_over);
-            if can_release_catalog {
-                self.ownership.release_catalog(at, effects);
-            }
+        if self.draining && !drained && self.has_only_catalog_left(at) {
+            self.ownership.release_catalog(at, effects);
         }
 
         if drained != self.drained {

@@ -88,13 +88,16 @@ impl ClockReading {
 pub(super) struct Moment {
     pub(super) now: ClockReading,
     pub(super) active_time: ActiveTime,
-    /// Latency of the bucket (ms). Time limits grow by it for each request in a row that they wait for; leases never do.
+    /// The latency of the bucket (ms). A time limit grows by this much for each consecutive request that it has to cover.
+    /// Leases are never extended.
     pub(super) bucket_ms: u64,
 }
 
 impl Moment {
-    /// A time limit, extended for a few requests to the bucket. That includes limits for silence: with little CPU, messages
-    /// are as late as the bucket's responses, and on a slow bucket a needless takeover costs much.
+    /// Extends a time limit by the duration of a few requests to the bucket.
+    ///
+    /// Limits for a broker's silence are extended too, for two reasons. If a lack of CPU makes the bucket seem slow, it delays
+    /// messages as well. And if the bucket really is slow, a needless takeover takes long.
     pub(super) fn extended(&self, limit_ms: u64) -> u64 {
         limit_ms.saturating_add(OPERATION_REQUESTS * self.bucket_ms)
     }
@@ -118,6 +121,7 @@ impl ActiveClock {
         Self { last: now, active_time: ActiveTime::default(), longest_gap_ms }
     }
 
+    /// Adds the time since the previous call. The caller has to fill in the bucket's latency in the result.
     pub(super) fn advance(&mut self, now: ClockReading) -> Moment {
         let gap_ms = now.monotonic.since(self.last);
         let active_ms = if gap_ms > self.longest_gap_ms { USUAL_GAP_MS } else { gap_ms };

@@ -25,14 +25,14 @@ pub struct ClusterTiming {
     pub heartbeat_ms: u64,
     /// A broker or controller that was silent for this time counts as failed.
     pub failover_ms: u64,
-    /// A broker that was silent for this time is suspected. Without effect from `failover_ms` on.
+    /// A broker that was silent for this time is suspected. A value of `failover_ms` or more has no effect.
     pub suspect_after_ms: u64,
-    /// Minimum time between two takeovers that suspicions of one process have started.
+    /// After a process was suspected, it is not suspected again for this time.
     pub suspicion_pause_ms: u64,
     /// Length of leases on the catalog. Leases from the controller count from its proof, or from the heartbeat if that
     /// is older.
     pub granted_lease_ms: u64,
-    /// Length of leases on data shards from the controller, which learns it from heartbeats.
+    /// Length of the leases on data shards that the controller grants. Each broker reports its value in its heartbeats.
     pub shard_lease_ms: u64,
     /// Length of leases from an owner's own proof. They count from the start of the request to the bucket.
     pub proven_lease_ms: u64,
@@ -123,8 +123,8 @@ impl ClusterTiming {
         Ok(self)
     }
 
-    /// Time after a heartbeat at which the leases on shards that count from it have expired in any case. `lease_ms` is
-    /// their length according to the heartbeat.
+    /// How long after a heartbeat the controller has to wait until the resulting leases on shards have surely expired.
+    /// `lease_ms` is their length according to the heartbeat. Earlier releases report none, and get the whole failover time.
     pub(super) fn shard_lease_wait_ms(&self, lease_ms: Option<u64>) -> u64 {
         lease_ms.map_or(self.failover_ms, |lease_ms| lease_ms.saturating_add(LEASE_MARGIN_MS))
     }

@@ -1,4 +1,4 @@
-//! What the balancer knows about a cluster.
+//! The balancer's input: the brokers, shards and partitions of a cluster, and the loads of the partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::balancer::limits::BATCH_WEIGHT;
 
-/// The highest load of one partition that counts (bytes per second). It keeps sums from overflowing for any report.
+/// A partition's load is capped at this value (bytes per second), so that sums cannot overflow even with absurd reports.
 const MAX_LOAD: u64 = 1 << 36;
 
 pub type BrokerId = i32;
@@ -43,7 +43,7 @@ impl Load {
         ((self.bytes_in + self.bytes_out).round() as u64).min(MAX_LOAD)
     }
 
-    /// The work that this load causes, expressed in bytes. With small batches, it depends on their number.
+    /// The work that this load causes, expressed in bytes. A batch counts as at least [`BATCH_WEIGHT`] bytes on average.
     pub(crate) fn weight(self) -> u64 {
         let batch_weight = (self.writes * BATCH_WEIGHT as f64).round() as u64;
         self.bytes().max(batch_weight.min(MAX_LOAD))
@@ -80,6 +80,7 @@ pub struct Cluster {
     pub moves_in_progress: usize,
     /// All brokers send heartbeats, and no shard is about to change its owner.
     pub shards_are_balanced: bool,
+    /// The brokers do not all run the same release, as during a rolling upgrade.
     pub has_several_releases: bool,
 }
 

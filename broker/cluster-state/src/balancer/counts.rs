@@ -1,4 +1,5 @@
-//! Spreads partitions without a load by their number: first those of each topic, then all.
+//! Evens out the numbers of partitions on the brokers, for topics with too little traffic to be balanced by load. An even
+//! spread of each topic comes first, and an even total second.
 //!
 //! Topics, partitions and brokers are positions in the lists of the [`Layout`].
 
@@ -17,10 +18,12 @@ pub(crate) fn are_uneven(layout: &Layout) -> bool {
         return false;
     }
 
-    // Zones, loads or pinned partitions may prevent the moves, so they are tried on a copy. Each moved partition lowers the
-    // difference between two brokers by two.
+    // Zones, loads or pinned partitions may prevent the moves, so they are tried on a copy.
     let mut even_layout = layout.clone();
     even_out(&mut even_layout);
+
+    // Each moved partition lowers the difference between two brokers by two. So a broker that gains half of the allowed
+    // difference makes up for all of it.
     let significant_gain = allowed_difference / 2;
     layout
         .brokers
@@ -29,11 +32,13 @@ pub(crate) fn are_uneven(layout: &Layout) -> bool {
         .any(|(before, after)| after.partitions > before.partitions + significant_gain)
 }
 
+/// The difference between the highest and the lowest number of partitions on a broker.
 fn largest_difference(layout: &Layout) -> usize {
     let counts = layout.brokers.iter().map(|broker| broker.partitions);
     counts.clone().max().unwrap_or(0) - counts.min().unwrap_or(0)
 }
 
+/// Spreads each topic that is balanced by count, and repeats that until no partition moves.
 pub(crate) fn even_out(layout: &mut Layout) {
     let topics: Vec<_> = (0..layout.topics.len()).filter(|topic| layout.is_spread_by_count(*topic)).collect();
     for _ in 0..MAX_PASSES {
@@ -70,7 +75,8 @@ struct PartitionCounts {
     total: usize,
 }
 
-/// Returns the broker to which the partition should move, if any. `counts` has its topic's partitions by broker.
+/// Returns the emptiest broker that may receive the partition, if the move would make the numbers more even. `counts` has
+/// the number of the topic's partitions on each broker.
 fn target(layout: &Layout, partition: usize, counts: &[u32]) -> Option<usize> {
     let load = &layout.partitions[partition];
     if load.partition.is_pinned {
@@ -92,9 +98,10 @@ fn may_receive(layout: &Layout, broker: usize, partition: usize) -> bool {
     let load = &layout.partitions[partition];
     let from = &layout.brokers[load.broker];
     let to = &layout.brokers[broker];
-    let in_zone = &layout.topics[load.topic].in_zone;
+    let partitions_in_zone = &layout.topics[load.topic].in_zone;
 
     // The move must not give the broker a significant load, which would have to be moved away again.
     let has_room = load.weight < IDLE_LOAD || to.weight + load.weight <= SIGNIFICANT_LOAD;
-    has_room && (to.zone == from.zone || in_zone[to.zone] < in_zone[from.zone])
+    let keeps_zones_even = to.zone == from.zone || partitions_in_zone[to.zone] < partitions_in_zone[from.zone];
+    has_room && keeps_zones_even
 }

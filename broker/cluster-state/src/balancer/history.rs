@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use crate::balancer::{Load, PartitionKey};
 
-/// Totals of the current and the previous window. Unlike a decaying mean, they forget a burst of any size.
+/// Adds up each partition's traffic in two windows of time, the current and the previous one. So a burst of any size is
+/// forgotten after two windows, which a decaying mean would not ensure.
 #[derive(Default)]
 pub(crate) struct LoadHistory {
+    /// The time that has been measured in each window.
     lengths: Windows<Duration>,
     /// The two totals of each partition that had traffic.
     totals: HashMap<PartitionKey, Windows<Load>>,
@@ -26,7 +28,8 @@ impl<T: Default> Windows<T> {
 }
 
 impl LoadHistory {
-    /// Adds the loads of all partitions with traffic during `interval`.
+    /// Adds the loads of all partitions with traffic during `interval`. A new window starts first if the current one has
+    /// reached the length `window`.
     pub(crate) fn add<'a>(
         &mut self,
         window: Duration,
@@ -53,8 +56,12 @@ impl LoadHistory {
         let Some(totals) = self.totals.get(&key) else { return Load::default() };
         let total = totals.current.plus(totals.previous, 1.0);
         let seconds = (self.lengths.current + self.lengths.previous).as_secs_f64();
-        Load::default().plus(total, seconds.recip())
+        divided_by(total, seconds)
     }
+}
+
+fn divided_by(load: Load, divisor: f64) -> Load {
+    Load::default().plus(load, divisor.recip())
 }
 
 #[cfg(test)]

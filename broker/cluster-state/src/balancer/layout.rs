@@ -1,5 +1,7 @@
-//! Partitions on brokers while a plan is made, with the sums that its steps need. Brokers, zones, topics and partitions are
-//! positions in the lists here.
+//! The balancer's working copy of the cluster: which broker has each partition, and the resulting sums for brokers, zones
+//! and topics. The steps of a plan move partitions in this copy.
+//!
+//! Brokers, zones, topics and partitions are identified by their positions in the lists of the [`Layout`].
 //!
 //! A *weight* is a load as one number, see [`Load::weight`]. The balancer never moves a *pinned* partition.
 //!
@@ -18,13 +20,21 @@ use crate::balancer::{BrokerId, Cluster, Load, Partition, Reason, ShardId};
 pub(crate) struct Layout {
     pub(crate) brokers: Vec<BrokerLoad>,
     pub(crate) zones: Vec<ZoneLoad>,
-    /// The topics with the most bytes come first, and so do the partitions with the most weight.
+    /// Sorted by bytes, the largest topic first.
     pub(crate) topics: Vec<TopicLoad>,
+    /// Sorted by weight, the heaviest partition first.
     pub(crate) partitions: Vec<PartitionLoad>,
     /// The loads of the shards before the plan.
     pub(crate) shards: BTreeMap<ShardId, ShardLoad>,
     /// No broker has a significant load.
     pub(crate) is_quiet: bool,
+}
+
+/// Whether a plan may add shards for brokers that have none.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NewShards {
+    Allowed,
+    Forbidden,
 }
 
 #[derive(Clone)]
@@ -34,14 +44,22 @@ pub(crate) struct BrokerLoad {
     /// The shard that receives partitions; `None` until one is added.
     pub(crate) shard: Option<ShardId>,
     pub(crate) weight: u64,
+    /// The number of partitions on the broker.
     pub(crate) partitions: usize,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct ZoneLoad {
-    /// The weight and the position of each broker, so the lightest broker comes first.
-    pub(crate) brokers: BTreeSet<(u64, usize)>,
+    /// The zone's brokers, the lightest first.
+    pub(crate) brokers: BTreeSet<WeightedBroker>,
     pub(crate) weight: u64,
+}
+
+/// A broker in a set that is ordered by weight.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WeightedBroker {
+    weight: u64,
+    pub(crate) broker: usize,
 }
 
 #[derive(Clone)]
@@ -59,10 +77,11 @@ pub(crate) struct PartitionLoad {
     pub(crate) bytes: u64,
     pub(crate) weight: u64,
     pub(crate) writes: f64,
-    /// The partition's broker before the plan. `broker` is the one after it.
+    /// The partition's broker before the plan.
     pub(crate) origin: usize,
+    /// The partition's broker after the moves so far.
     pub(crate) broker: usize,
-    /// The reason of the first step that moved the partition.
+    /// The reason of the first step that moved the partition; `None` if it has not moved.
     pub(crate) reason: Option<Reason>,
 }
 
@@ -90,21 +109,38 @@ pub(crate) struct Fullness {
     all_partitions: usize,
 }
 
+/// How well a broker suits a moving partition. The lowest rank wins, and earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct BrokerRank {
+    is_outside_zone: bool,
+    fullness: Fullness,
+}
+
 /// How well a shard suits to receive the partitions that move to its broker. The highest rank wins, and earlier fields
 /// count more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ReceivingRank {
     is_busy: bool,
-    /// A busy shard with a pinned partition cannot be emptied.
+    /// A busy shard with a pinned partition cannot be emptied, so it stays busy anyway.
     is_busy_and_pinned: bool,
-    /// The shard with the most partitions would take the most moves to empty.
+    /// The shard with the most partitions is best kept, because it would take the most moves to empty.
     partitions: usize,
 }
 
-impl Layout {
-    /// The layout of a settled cluster. Brokers without a shard are a part of it if `may_add_shards`, and if another broker has
-    /// a significant load or number of partitions.
-    pub(crate) fn new(cluster: &Cluster, history: &LoadHistory, may_add_shards: bool) -> Self {
+/// The recent loads of all partitions, and their sums.
+struct Measurements {
+    loads: Vec<(Partition, Load)>,
+    shards: BTreeMap<ShardId, ShardLoad>,
+    /// The bytes in and out per second, by topic id.
+    topic_bytes: HashMap<u128, u64>,
+    /// Some broker has a significant number of partitions.
+    has_many_partitions: bool,
+    /// No broker has a significant load.
+    is_quiet: bool,
+}
+
+impl Measurements {
+    fn new(cluster: &Cluster, history: &LoadHistory) -> Self {
         let mut shards: BTreeMap<_, _> = cluster
             .owners
             .iter()
@@ -129,8 +165,20 @@ impl Layout {
 
         let has_many_partitions = broker_partitions.values().any(|count| *count > SIGNIFICANT_PARTITIONS);
         let is_quiet = broker_weight.values().all(|weight| *weight <= SIGNIFICANT_LOAD);
+        Self { loads, shards, topic_bytes, has_many_partitions, is_quiet }
+    }
+}
+
+impl Layout {
+    /// Builds the layout of a cluster in which every shard has an owner. Brokers without a shard take part only if new shards
+    /// are allowed, and if another broker has a significant load or number of partitions.
+    pub(crate) fn new(cluster: &Cluster, history: &LoadHistory, new_shards: NewShards) -> Self {
+        let Measurements { mut loads, shards, topic_bytes, has_many_partitions, is_quiet } =
+            Measurements::new(cluster, history);
+
         let needs_more_brokers = has_many_partitions || !is_quiet;
-        let (brokers, zones) = empty_brokers(cluster, &shards, may_add_shards && needs_more_brokers);
+        let includes_brokers_without_shard = new_shards == NewShards::Allowed && needs_more_brokers;
+        let (brokers, zones) = empty_brokers(cluster, &shards, includes_brokers_without_shard);
 
         let mut sorted_topics: Vec<_> = topic_bytes.into_iter().collect();
         sorted_topics.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
@@ -147,7 +195,8 @@ impl Layout {
         loads.sort_unstable_by_key(|(partition, load)| (Reverse(load.weight()), partition.key));
         for (partition, load) in loads {
             let topic = topic_positions[&partition.key.topic];
-            let broker = broker_positions[&layout.shards[&partition.shard].owner];
+            let owner = layout.shards[&partition.shard].owner;
+            let broker = broker_positions[&owner];
             layout.add_partition(partition, load, topic, broker);
         }
         layout
@@ -170,31 +219,31 @@ impl Layout {
     }
 
     /// Removes a partition from the sums, until it is [put](Self::put) somewhere.
-    pub(crate) fn take(&mut self, partition: usize, reason: Reason) {
-        let partition = &mut self.partitions[partition];
+    pub(crate) fn take(&mut self, position: usize, reason: Reason) {
+        let partition = &mut self.partitions[position];
         partition.reason.get_or_insert(reason);
         let broker = &mut self.brokers[partition.broker];
         let zone = &mut self.zones[broker.zone];
 
-        zone.brokers.remove(&(broker.weight, partition.broker));
+        zone.brokers.remove(&WeightedBroker { weight: broker.weight, broker: partition.broker });
         broker.weight -= partition.weight;
         broker.partitions -= 1;
-        zone.brokers.insert((broker.weight, partition.broker));
+        zone.brokers.insert(WeightedBroker { weight: broker.weight, broker: partition.broker });
         zone.weight -= partition.weight;
         self.topics[partition.topic].in_zone[broker.zone] -= 1;
     }
 
     /// Places a new or [taken](Self::take) partition on the broker `to`, and adds it to the sums.
-    pub(crate) fn put(&mut self, partition: usize, to: usize) {
-        let partition = &mut self.partitions[partition];
+    pub(crate) fn put(&mut self, position: usize, to: usize) {
+        let partition = &mut self.partitions[position];
         partition.broker = to;
         let broker = &mut self.brokers[to];
         let zone = &mut self.zones[broker.zone];
 
-        zone.brokers.remove(&(broker.weight, to));
+        zone.brokers.remove(&WeightedBroker { weight: broker.weight, broker: to });
         broker.weight += partition.weight;
         broker.partitions += 1;
-        zone.brokers.insert((broker.weight, to));
+        zone.brokers.insert(WeightedBroker { weight: broker.weight, broker: to });
         zone.weight += partition.weight;
         self.topics[partition.topic].in_zone[broker.zone] += 1;
     }
@@ -205,10 +254,11 @@ impl Layout {
     }
 
     /// The shard of a partition after the plan; `None` if its new broker has no shard yet.
-    pub(crate) fn shard_of(&self, partition: &PartitionLoad) -> Option<ShardId> {
+    pub(crate) fn shard_of(&self, load: &PartitionLoad) -> Option<ShardId> {
         // A partition of a shard that is being emptied leaves that shard even if it stays on its broker.
-        let stays = partition.broker == partition.origin && partition.reason != Some(Reason::BusyShards);
-        if stays { Some(partition.partition.shard) } else { self.brokers[partition.broker].shard }
+        let is_shard_emptied = load.reason == Some(Reason::BusyShards);
+        let stays_in_shard = load.broker == load.origin && !is_shard_emptied;
+        if stays_in_shard { Some(load.partition.shard) } else { self.brokers[load.broker].shard }
     }
 
     /// Whether a topic's partitions are spread by their number, because its bytes are too few to decide by.
@@ -225,7 +275,8 @@ impl Layout {
         counts
     }
 
-    /// The zone that a new partition with this index would get. It is `None` if that zone already has its share of the topic.
+    /// The zone that the partition would get if it were created now: its index modulo the number of zones. Returns `None` if
+    /// that zone already has its share of the topic's partitions.
     pub(crate) fn preferred_zone(&self, partition: usize) -> Option<usize> {
         let load = &self.partitions[partition];
         let topic = &self.topics[load.topic];
@@ -237,9 +288,9 @@ impl Layout {
     /// The broker for another partition of a topic: the one with the lowest [`Fullness`], within `zone` if that is given.
     /// `counts` has the number of the topic's partitions on each broker.
     pub(crate) fn receiver(&self, topic: usize, zone: Option<usize>, counts: &[u32]) -> usize {
-        let best = (0..self.brokers.len()).min_by_key(|broker| {
-            let is_outside_zone = Some(self.brokers[*broker].zone) != zone;
-            (is_outside_zone, self.fullness(topic, *broker, counts))
+        let best = (0..self.brokers.len()).min_by_key(|broker| BrokerRank {
+            is_outside_zone: Some(self.brokers[*broker].zone) != zone,
+            fullness: self.fullness(topic, *broker, counts),
         });
         best.expect("a partition has an owner")
     }
@@ -277,13 +328,13 @@ fn receiving_shards(shards: &BTreeMap<ShardId, ShardLoad>) -> BTreeMap<BrokerId,
 fn empty_brokers(
     cluster: &Cluster,
     shards: &BTreeMap<ShardId, ShardLoad>,
-    without_shards_too: bool,
+    includes_brokers_without_shard: bool,
 ) -> (Vec<BrokerLoad>, Vec<ZoneLoad>) {
     let shard_by_broker = receiving_shards(shards);
     let (mut participants, brokers_without_shard): (Vec<_>, Vec<_>) =
         cluster.serving().partition(|broker| shard_by_broker.contains_key(&broker.id));
     // Brokers without a shard come last. Among equals the first broker is chosen, so existing shards are used first.
-    if without_shards_too {
+    if includes_brokers_without_shard {
         participants.extend(brokers_without_shard);
     }
 
@@ -292,10 +343,9 @@ fn empty_brokers(
     let mut zones = vec![ZoneLoad::default(); zone_by_name.len()];
     for (position, broker) in participants.iter().enumerate() {
         let zone = zone_by_name[&*broker.zone];
-        let weight = 0;
-        zones[zone].brokers.insert((weight, position));
+        zones[zone].brokers.insert(WeightedBroker { weight: 0, broker: position });
         let shard = shard_by_broker.get(&broker.id).copied();
-        brokers.push(BrokerLoad { id: broker.id, zone, shard, weight, partitions: 0 });
+        brokers.push(BrokerLoad { id: broker.id, zone, shard, weight: 0, partitions: 0 });
     }
     (brokers, zones)
 }

@@ -8,10 +8,11 @@ pub const SIGNIFICANT_LOAD: u64 = 1 << 20;
 /// A batch counts as at least this many bytes, because its requests take CPU time whatever its size.
 pub const BATCH_WEIGHT: u64 = 4 << 10;
 
-/// Partitions that any broker holds easily. Above this difference, idle ones move too: they need memory, and time in a failover.
+/// A number of partitions that any broker holds easily. If two brokers differ by more, idle partitions move too, because
+/// they take memory and prolong a failover.
 pub const SIGNIFICANT_PARTITIONS: usize = 500;
 
-/// Bytes in and out per second below which a topic counts as idle: its zones cost nothing.
+/// Bytes in and out per second below which a topic counts as idle. Its traffic between zones then costs next to nothing.
 pub const IDLE_LOAD: u64 = 1 << 10;
 
 /// Difference between two brokers, as a share of the mean, above which partitions move.
@@ -20,7 +21,7 @@ pub const START_DIFFERENCE: f64 = 0.2;
 /// Difference at which moves end. Well below the one that starts them, so that noise does not start them again.
 pub const END_DIFFERENCE: f64 = 0.1;
 
-/// Writes per second from which a shard counts as busy. Each costs about $13 a month.
+/// Writes per second from which a shard counts as busy. A busy shard's requests to the bucket cost about $13 a month.
 pub const BUSY_WRITES: f64 = 1.0;
 
 /// How long a difference has to last, so that a burst or a consumer that catches up moves nothing.

@@ -1,6 +1,8 @@
-//! The shards of new partitions: one shard of each broker, evenly over the zones and then over their brokers.
+//! Chooses the shards of new partitions. A topic is spread evenly over the zones, and then over their brokers. All new
+//! partitions of one broker go into the same shard.
 //!
-//! Partition `p` goes to zone `p % zones` in every topic, because range assignors give equal numbers to one consumer.
+//! Partition `p` prefers zone `p % zones` in every topic. Range assignors give the partitions with the same index to one
+//! consumer, which then finds them all in one zone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,12 +21,19 @@ pub struct OwnedShard<'a> {
 /// A broker that can get new partitions.
 struct Receiver {
     zone: usize,
-    /// The number of partitions in the broker's fullest shard, and that shard, which gets the broker's new partitions.
-    fullest: (u64, ShardId),
+    /// The broker's shard with the most partitions. It gets the broker's new partitions.
+    fullest: SizedShard,
     /// The broker's partitions of this topic.
     of_topic: u64,
     /// The broker's partitions of all topics.
     partitions: u64,
+}
+
+/// A shard with its number of partitions, which is compared first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SizedShard {
+    partitions: u64,
+    shard: ShardId,
 }
 
 /// How well a broker suits a new partition. The lowest rank wins, and earlier fields count more.
@@ -36,37 +45,37 @@ struct ReceiverRank {
     all_partitions: u64,
 }
 
-/// Chooses shards for `count` new partitions of a topic, whose existing ones are in `existing`. `None` without shards.
+/// Chooses a shard for each of `count` new partitions of a topic. `existing` has the shard of each partition that the topic
+/// has already. Returns `None` if there is no shard to choose.
 pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: usize) -> Option<Vec<ShardId>> {
-    let mut in_shard: BTreeMap<ShardId, u64> = BTreeMap::new();
+    let mut topic_partitions_by_shard: BTreeMap<ShardId, u64> = BTreeMap::new();
     for shard in existing {
-        *in_shard.entry(*shard).or_default() += 1;
+        *topic_partitions_by_shard.entry(*shard).or_default() += 1;
     }
 
-    let zone_at = zone_positions(shards.iter().map(|shard| shard.zone));
-    let mut in_zone = vec![0; zone_at.len()];
+    let zone_by_name = zone_positions(shards.iter().map(|shard| shard.zone));
+    let mut topic_partitions_by_zone = vec![0; zone_by_name.len()];
     let mut receivers = BTreeMap::new();
-    for shard in shards {
-        let zone = zone_at[shard.zone];
-        let of_topic = in_shard.get(&shard.shard).copied().unwrap_or(0);
-        let receiver = Receiver { zone, fullest: (0, shard.shard), of_topic: 0, partitions: 0 };
-        let receiver = receivers.entry(shard.owner).or_insert(receiver);
-        receiver.fullest = receiver.fullest.max((shard.partitions, shard.shard));
-        receiver.of_topic += of_topic;
-        receiver.partitions += shard.partitions;
-        in_zone[zone] += of_topic;
+    for &OwnedShard { shard, owner, zone: zone_name, partitions } in shards {
+        let zone = zone_by_name[zone_name];
+        let topic_partitions = topic_partitions_by_shard.get(&shard).copied().unwrap_or(0);
+        let sized_shard = SizedShard { partitions, shard };
+
+        let receiver =
+            receivers.entry(owner).or_insert(Receiver { zone, fullest: sized_shard, of_topic: 0, partitions: 0 });
+        receiver.fullest = receiver.fullest.max(sized_shard);
+        receiver.of_topic += topic_partitions;
+        receiver.partitions += partitions;
+        topic_partitions_by_zone[zone] += topic_partitions;
     }
 
-    let zones = zone_at.len().max(1);
-    let total = existing.len() + count;
-    let remainder_start = total - total % zones;
-    let mut placed = Vec::new();
-    for index in existing.len()..total {
-        // The last partitions, which are too few to give each zone one, prefer no zone. Otherwise the first zones would get
-        // more of every topic.
-        let preferred_zone = if index < remainder_start { Some(index % zones) } else { None };
+    let zone_count = zone_by_name.len().max(1);
+    let partition_count = existing.len() + count;
+    let mut chosen_shards = Vec::new();
+    for index in existing.len()..partition_count {
+        let preferred_zone = preferred_zone(index, partition_count, zone_count);
         let receiver = receivers.values_mut().min_by_key(|receiver| ReceiverRank {
-            topic_partitions_in_zone: in_zone[receiver.zone],
+            topic_partitions_in_zone: topic_partitions_by_zone[receiver.zone],
             is_outside_preferred_zone: Some(receiver.zone) != preferred_zone,
             topic_partitions: receiver.of_topic,
             all_partitions: receiver.partitions,
@@ -74,16 +83,23 @@ pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: 
 
         receiver.of_topic += 1;
         receiver.partitions += 1;
-        in_zone[receiver.zone] += 1;
-        let (_, shard) = receiver.fullest;
-        placed.push(shard);
+        topic_partitions_by_zone[receiver.zone] += 1;
+        chosen_shards.push(receiver.fullest.shard);
     }
-    Some(placed)
+    Some(chosen_shards)
+}
+
+/// The zone that the partition with this index prefers. The last partitions, which are too few to give each zone one, prefer
+/// no zone. Otherwise the first zones would get more of every topic.
+fn preferred_zone(index: usize, partition_count: usize, zone_count: usize) -> Option<usize> {
+    let remainder_start = partition_count - partition_count % zone_count;
+    if index < remainder_start { Some(index % zone_count) } else { None }
 }
 
 /// Numbers the zones in the order of their names.
 pub(crate) fn zone_positions<'a>(names: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
-    names.collect::<BTreeSet<_>>().into_iter().zip(0..).collect()
+    let sorted_names: BTreeSet<_> = names.collect();
+    sorted_names.into_iter().enumerate().map(|(position, name)| (name, position)).collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What is uneven in a settled cluster, and the moves that repair it. Both depend only on the cluster and its loads.
+//! Finds the imbalances of a settled cluster, and the moves that repair them. Both depend only on the cluster and its loads.
 //!
 //! A cluster is *settled* if every shard has an owner and nothing is moving. A shard is *busy* if it is written often
 //! enough for its requests to the bucket to cost money. A broker needs only one busy shard; its others are *surplus*.
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::balancer::history::LoadHistory;
-use crate::balancer::layout::Layout;
+use crate::balancer::layout::{Layout, NewShards};
 use crate::balancer::{BrokerId, Cluster, PartitionKey, ShardId, counts, shards, weights, zones};
 
 /// An imbalance that is worth moves if it lasts.
@@ -90,8 +90,7 @@ pub(crate) struct Findings {
 
 /// Lists the cluster's imbalances, without planning moves.
 pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
-    let may_add_shards = room_for_shards(cluster) > 0;
-    let layout = Layout::new(cluster, history, may_add_shards);
+    let layout = current_layout(cluster, history);
 
     let mut found: Vec<_> =
         weights::overloaded(&layout).into_iter().map(|broker| Finding::Overloaded(layout.brokers[broker].id)).collect();
@@ -110,11 +109,11 @@ pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
 /// Plans the moves that even out the cluster, and counts the new shards that they need.
 pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -> Plan {
     let max_new_shards = room_for_shards(cluster);
-    let may_add_shards = max_new_shards > 0;
-    let layout = Layout::new(cluster, history, may_add_shards);
+    let layout = current_layout(cluster, history);
     let has_uneven_counts = counts::are_uneven(&layout);
     let mut moves = plan_moves(cluster, layout, trigger);
 
+    // A new shard is worth its cost only for partitions with traffic, or if the numbers of partitions are uneven.
     let brokers_needing_shard: BTreeSet<_> = moves
         .iter()
         .filter(|planned| planned.to_shard.is_none())
@@ -124,10 +123,16 @@ pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -
 
     // If new shards would get only a few idle partitions, the plan is made again without them.
     if brokers_needing_shard.is_empty() && moves.iter().any(|planned| planned.to_shard.is_none()) {
-        let may_add_shards = false;
-        moves = plan_moves(cluster, Layout::new(cluster, history, may_add_shards), trigger);
+        let layout_without_new_shards = Layout::new(cluster, history, NewShards::Forbidden);
+        moves = plan_moves(cluster, layout_without_new_shards, trigger);
     }
     Plan { shards_to_add: brokers_needing_shard.len().min(max_new_shards) as u32, moves }
+}
+
+/// The layout before any move. It allows new shards if the cluster has room for them.
+fn current_layout(cluster: &Cluster, history: &LoadHistory) -> Layout {
+    let new_shards = if room_for_shards(cluster) > 0 { NewShards::Allowed } else { NewShards::Forbidden };
+    Layout::new(cluster, history, new_shards)
 }
 
 /// How many shards may be added: the balancer adds shards only until there are as many as serving brokers.
@@ -140,11 +145,12 @@ fn has_surplus_shards(cluster: &Cluster, layout: &Layout) -> bool {
     !shards::surplus(layout).is_empty() && shards::busy_count(layout) > cluster.serving().count()
 }
 
+/// Runs the steps of a plan. Surplus shards are emptied first if too many shards are busy, either now or after a trial run
+/// of the other steps.
 fn plan_moves(cluster: &Cluster, mut layout: Layout, trigger: Trigger) -> Vec<Move> {
     if !has_surplus_shards(cluster, &layout) {
         let mut trial_layout = layout.clone();
         even_out(&mut trial_layout, trigger);
-        // The moves may make too many shards busy. Then they are discarded, and the surplus shards are emptied first.
         if !has_surplus_shards(cluster, &trial_layout) {
             return moves_of(&trial_layout);
         }
@@ -155,6 +161,7 @@ fn plan_moves(cluster: &Cluster, mut layout: Layout, trigger: Trigger) -> Vec<Mo
     moves_of(&layout)
 }
 
+/// Evens out the zones, then the weights, and then the numbers of partitions.
 fn even_out(layout: &mut Layout, trigger: Trigger) {
     let topics = match trigger {
         Trigger::Automatic => zones::costly_topics(layout),
@@ -174,7 +181,10 @@ fn even_out(layout: &mut Layout, trigger: Trigger) {
 fn moves_of(layout: &Layout) -> Vec<Move> {
     let mut moves = Vec::new();
     for load in &layout.partitions {
-        let Some(reason) = load.reason else { continue };
+        let Some(reason) = load.reason else {
+            // No step has moved this partition.
+            continue;
+        };
         assert!(!load.partition.is_pinned, "a pinned partition is never moved");
 
         let from_shard = load.partition.shard;

@@ -1,4 +1,7 @@
-//! Empties shards, so that a cluster does not pay for more busy ones than it has brokers.
+//! Empties shards, so that a cluster does not pay for more busy shards than it has brokers.
+//!
+//! A shard is *busy* from [`BUSY_WRITES`] writes per second on. Each broker keeps its *receiving* shard, into which
+//! partitions move. Its other busy shards are *surplus*, unless they have a pinned partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +12,12 @@ use crate::balancer::{Reason, ShardId};
 /// Counts the shards that are busy after the moves so far.
 pub(crate) fn busy_count(layout: &Layout) -> usize {
     // The key includes the broker, because shards that have yet to be added have no number.
-    let mut writes: BTreeMap<_, f64> = BTreeMap::new();
+    let mut writes_by_shard: BTreeMap<_, f64> = BTreeMap::new();
     for partition in &layout.partitions {
-        *writes.entry((partition.broker, layout.shard_of(partition))).or_default() += partition.writes;
+        let broker_and_shard = (partition.broker, layout.shard_of(partition));
+        *writes_by_shard.entry(broker_and_shard).or_default() += partition.writes;
     }
-    writes.values().filter(|writes| **writes >= BUSY_WRITES).count()
+    writes_by_shard.values().filter(|writes| **writes >= BUSY_WRITES).count()
 }
 
 /// Returns the busy shards that can be emptied, because their owner has another one.
@@ -30,17 +34,20 @@ pub(crate) fn surplus(layout: &Layout) -> BTreeSet<ShardId> {
 /// Empties the surplus shards. A move to another broker costs the same as one to the owner's other shard, so each
 /// partition goes where it fits best.
 pub(crate) fn empty_surplus(layout: &mut Layout) {
-    let surplus = surplus(layout);
-    let leaves: Vec<_> = layout.partitions.iter().map(|load| surplus.contains(&load.partition.shard)).collect();
-    for partition in (0..leaves.len()).filter(|partition| leaves[*partition]) {
+    let surplus_shards = surplus(layout);
+    let must_move: Vec<bool> =
+        layout.partitions.iter().map(|load| surplus_shards.contains(&load.partition.shard)).collect();
+
+    // All of these partitions are taken out first, so that their old places do not affect the choice of the new ones.
+    for partition in (0..must_move.len()).filter(|partition| must_move[*partition]) {
         layout.take(partition, Reason::BusyShards);
     }
 
     for topic in 0..layout.topics.len() {
-        let (leaving, staying): (Vec<usize>, Vec<usize>) =
-            layout.topics[topic].partitions.iter().partition(|partition| leaves[**partition]);
-        let mut counts = layout.count_by_broker(&staying);
-        for partition in leaving {
+        let (moving_partitions, staying_partitions): (Vec<usize>, Vec<usize>) =
+            layout.topics[topic].partitions.iter().partition(|partition| must_move[**partition]);
+        let mut counts = layout.count_by_broker(&staying_partitions);
+        for partition in moving_partitions {
             let to = layout.receiver(topic, layout.preferred_zone(partition), &counts);
             layout.put(partition, to);
             counts[to] += 1;

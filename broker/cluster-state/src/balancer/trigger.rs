@@ -76,21 +76,22 @@ pub struct Balancer {
     /// The brokers and the owners of shards, as the balancer has last seen them.
     brokers: Vec<Broker>,
     owners: BTreeMap<ShardId, BrokerId>,
-    /// Whether the loads of all present brokers are known.
+    /// `Ok` if the loads of all present brokers are known, or else the reason why they are not.
     measured: Result<(), Unsettled>,
     /// Whether the cluster has been settled since the last poll. If not, the loads are distorted: clients have paused
     /// or caught up.
     is_undisturbed: bool,
     /// The measured time since a broker has joined or left.
     since_change: Duration,
-    /// The part of `since_change` in which the cluster was not quiet.
+    /// The part of `since_change` in which some broker had a significant load.
     loaded_since_change: Duration,
     /// No broker had a significant load at the last poll.
     is_quiet: bool,
     /// The current findings, and how long each has lasted.
     findings: BTreeMap<Finding, Duration>,
-    /// The rest of the current plan.
+    /// The moves of the current plan that have not been started.
     planned: VecDeque<Move>,
+    /// Whether a command or the balancer itself has asked for the current plan.
     trigger: Trigger,
 }
 
@@ -123,17 +124,22 @@ impl Balancer {
         if let Some(broker) = silent_broker {
             self.measured = Err(Unsettled::NoReport(broker.id));
         } else if self.measured.is_err() {
+            // All brokers have reported, so a missing report is no longer the reason to wait.
             self.measured = Err(Unsettled::Measuring);
         }
 
         // The loads count only if the cluster was undisturbed from the previous poll until this one.
         let are_loads_usable = was_undisturbed && self.is_undisturbed && !interval.is_zero();
-        if !are_loads_usable {
-            return;
+        if are_loads_usable {
+            self.add_measurement(cluster, interval, reports);
         }
+    }
 
+    /// Adds the reported loads to the history, and updates the findings and their ages.
+    fn add_measurement(&mut self, cluster: &Cluster, interval: Duration, reports: &LoadReports) {
         self.measured = Ok(());
         self.history.add(self.timing.window, interval, reports.values().flatten());
+
         let findings = plan::examine(cluster, &self.history);
         let earlier_findings = std::mem::take(&mut self.findings);
         for finding in findings.found {
@@ -148,7 +154,8 @@ impl Balancer {
         }
     }
 
-    /// What to do now. Without `is_automatic`, only the plan of a command is continued.
+    /// Decides what to do now, and removes the returned moves from the plan. If `is_automatic` is false, the current plan is
+    /// continued, but no new one is made.
     pub fn decide(&mut self, cluster: &Cluster, is_automatic: bool) -> Decision {
         self.follow(cluster);
         if let Err(reason) = self.check_ready(cluster) {
@@ -173,9 +180,16 @@ impl Balancer {
             self.adopt(plan.moves, Trigger::Automatic);
         }
 
+        self.take_next_batch()
+    }
+
+    /// Takes the next moves out of the current plan.
+    fn take_next_batch(&mut self) -> Decision {
         if self.planned.is_empty() {
             return Decision::Wait(Wait::NothingToMove);
         }
+
+        // The moves will distort the loads of the next poll.
         self.is_undisturbed = false;
         let batch_size = self.planned.len().min(limits::MOVES_AT_ONCE);
         let moves = self.planned.drain(..batch_size).collect();

@@ -12,9 +12,11 @@ use crate::balancer::Reason;
 use crate::balancer::layout::Layout;
 use crate::balancer::limits::{END_DIFFERENCE, SIGNIFICANT_LOAD, START_DIFFERENCE};
 
-/// Share of a partition's weight by which a move has to lower the higher load. Otherwise noise would move it back.
+/// After a move, the target must be lighter than the source was before, by at least this share of the partition's weight.
+/// Otherwise noise would move the partition back.
 const MIN_GAIN: f64 = 0.25;
-/// The smallest partitions of a broker stay, up to this share of its weight: many moves would gain little.
+/// A broker's smallest partitions are not moved while their sum is below this share of its weight. Moving them would take
+/// many moves and gain little.
 const SMALL_SHARE: f64 = 0.05;
 /// The maximum number of passes, which bounds the time for a plan. A few are usual.
 const MAX_PASSES: usize = 32;
@@ -49,7 +51,7 @@ enum AllowedMoves {
     All,
 }
 
-/// Brokers whose load is worth moves.
+/// The brokers that have a partition which is worth moving away.
 pub(crate) fn overloaded(layout: &Layout) -> BTreeSet<usize> {
     let candidates = Pass::new(layout, START).candidates(layout);
     candidates.into_iter().map(|partition| layout.partitions[partition].broker).collect()
@@ -57,6 +59,7 @@ pub(crate) fn overloaded(layout: &Layout) -> BTreeSet<usize> {
 
 /// Evens out the zones that have an overloaded broker.
 pub(crate) fn even_out(layout: &mut Layout) {
+    // A zone stays in this set when its brokers fall below `START`, so that its moves continue down to `END`.
     let mut zones = BTreeSet::new();
     for _ in 0..MAX_PASSES {
         zones.extend(overloaded(layout).into_iter().map(|broker| layout.brokers[broker].zone));
@@ -79,10 +82,13 @@ fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, allowed: Allowe
     let mut has_moved = false;
     for partition in pass.candidates(layout) {
         let load = &layout.partitions[partition];
-        if zones.contains(&layout.brokers[load.broker].zone)
-            && let Some(target) = pass.target(layout, partition)
-            && (target.fits || allowed == AllowedMoves::All)
-        {
+        if !zones.contains(&layout.brokers[load.broker].zone) {
+            continue;
+        }
+
+        // Earlier moves have changed the weights, so a candidate may have another target now, or none.
+        let Some(target) = pass.target(layout, partition) else { continue };
+        if target.fits || allowed == AllowedMoves::All {
             pass.largest[target.broker] = pass.largest[target.broker].max(load.weight);
             layout.relocate(partition, target.broker, Reason::Load);
             has_moved = true;
@@ -120,8 +126,8 @@ impl Pass {
         for (partition, load) in layout.partitions.iter().enumerate().rev() {
             let Some(target) = self.target(layout, partition) else { continue };
             movable_weight[load.broker] += load.weight;
-            let staying_weight = layout.brokers[load.broker].weight as f64 * SMALL_SHARE;
-            if target.is_urgent || movable_weight[load.broker] as f64 >= staying_weight {
+            let small_weight_limit = layout.brokers[load.broker].weight as f64 * SMALL_SHARE;
+            if target.is_urgent || movable_weight[load.broker] as f64 >= small_weight_limit {
                 candidates.push(partition);
             }
         }
@@ -144,27 +150,25 @@ impl Pass {
     fn target_in_own_zone(&self, layout: &Layout, partition: usize) -> Option<Target> {
         let load = &layout.partitions[partition];
         let zone = &layout.zones[layout.brokers[load.broker].zone];
-        let &(_, lightest) = zone.brokers.first()?;
+        let lightest = zone.brokers.first()?;
         let zone_mean = zone.weight as f64 / zone.brokers.len() as f64;
-        self.judge(layout, partition, lightest, zone_mean)
+        self.judge(layout, partition, lightest.broker, zone_mean)
     }
 
     /// Looks only at the zones that have fewer partitions of the topic than the partition's own.
     fn target_in_other_zone(&self, layout: &Layout, partition: usize) -> Option<Target> {
         let load = &layout.partitions[partition];
         let own_zone = layout.brokers[load.broker].zone;
-        let in_zone = &layout.topics[load.topic].in_zone;
-        let &(_, lightest) = layout
-            .zones
-            .iter()
-            .zip(in_zone)
-            .filter(|(_, count)| **count < in_zone[own_zone])
-            .filter_map(|(zone, _)| zone.brokers.first())
-            .min()?;
-        self.judge(layout, partition, lightest, self.mean)
+        let partitions_in_zone = &layout.topics[load.topic].in_zone;
+
+        let emptier_zones =
+            (0..layout.zones.len()).filter(|zone| partitions_in_zone[*zone] < partitions_in_zone[own_zone]);
+        let lightest = emptier_zones.filter_map(|zone| layout.zones[zone].brokers.first()).min()?;
+        self.judge(layout, partition, lightest.broker, self.mean)
     }
 
-    /// Returns the broker as a target if a move of the partition to it is urgent or worthwhile.
+    /// Returns the broker as a target if a move of the partition to it is urgent or worthwhile. `mean` is the weight that both
+    /// brokers should approach: the zone's mean for a move within a zone, and otherwise the cluster's.
     fn judge(&self, layout: &Layout, partition: usize, broker: usize, mean: f64) -> Option<Target> {
         let load = &layout.partitions[partition];
         let source_weight = layout.brokers[load.broker].weight as f64;

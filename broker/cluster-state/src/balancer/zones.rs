@@ -1,4 +1,4 @@
-//! Gives each topic equally many partitions in each zone, so that clients can stay in theirs.
+//! Gives each topic equally many partitions in each zone, so that clients can keep their traffic within their own zone.
 //!
 //! Topics, partitions, brokers and zones are positions in the lists of the [`Layout`].
 
@@ -33,7 +33,7 @@ fn is_uneven(layout: &Layout, topic: usize) -> bool {
     })
 }
 
-/// The uneven topics that are not idle, if together they have a significant load.
+/// The uneven topics that are not idle. Returns no topic if even their combined load is too small to be worth moves.
 pub(crate) fn costly_topics(layout: &Layout) -> Vec<usize> {
     let mut topics = uneven_topics(layout);
     topics.retain(|topic| layout.topics[*topic].bytes >= IDLE_LOAD);
@@ -45,7 +45,12 @@ pub(crate) fn costly_topics(layout: &Layout) -> Vec<usize> {
 pub(crate) fn spread(layout: &mut Layout, topic: usize) {
     let mut counts = layout.count_by_broker(&layout.topics[topic].partitions);
     move_to_preferred_zones(layout, topic, &mut counts);
+    move_from_fullest_zones(layout, topic, &mut counts);
+}
 
+/// Moves one partition at a time from the fullest broker to the emptiest, until their zones are even or no partition can
+/// move. `counts` has the number of the topic's partitions on each broker, and is kept up to date.
+fn move_from_fullest_zones(layout: &mut Layout, topic: usize, counts: &mut [u32]) {
     let mut zone_weight = vec![0; layout.zones.len()];
     let mut movable_by_broker = vec![BTreeSet::new(); layout.brokers.len()];
     for &partition in &layout.topics[topic].partitions {
@@ -57,22 +62,24 @@ pub(crate) fn spread(layout: &mut Layout, topic: usize) {
     }
 
     loop {
-        let in_zone = &layout.topics[topic].in_zone;
+        // Fullness compares the zones first. So `from` is in the fullest zone with a movable partition, and `to` is in the
+        // emptiest zone.
         let sources = (0..layout.brokers.len()).filter(|broker| !movable_by_broker[*broker].is_empty());
-        let fullest = sources.max_by_key(|broker| layout.fullness(topic, *broker, &counts));
-        let Some(from) = fullest else { return };
+        let fullest_source = sources.max_by_key(|broker| layout.fullness(topic, *broker, counts));
+        let Some(from) = fullest_source else { return };
+        let to = layout.receiver(topic, None, counts);
 
-        let preferred_zone = None;
-        let to = layout.receiver(topic, preferred_zone, &counts);
         let from_zone = layout.brokers[from].zone;
         let to_zone = layout.brokers[to].zone;
-        let difference = in_zone[from_zone] - in_zone[to_zone];
-        if difference < MIN_UNEVEN_DIFFERENCE {
+        let partitions_in_zone = &layout.topics[topic].in_zone;
+        let count_difference = partitions_in_zone[from_zone] - partitions_in_zone[to_zone];
+        if count_difference < MIN_UNEVEN_DIFFERENCE {
             return;
         }
 
-        // If all moved partitions have this weight, the two zones reach equal weights when they reach equal numbers.
-        let ideal_weight = zone_weight[from_zone].saturating_sub(zone_weight[to_zone]) / u64::from(difference);
+        // If all moved partitions have the ideal weight, the two zones reach equal weights when they reach equal numbers.
+        let weight_difference = zone_weight[from_zone].saturating_sub(zone_weight[to_zone]);
+        let ideal_weight = weight_difference / u64::from(count_difference);
         let chosen = nearest(&movable_by_broker[from], ideal_weight).expect("the broker has a movable partition");
         movable_by_broker[from].remove(&chosen);
 
@@ -87,6 +94,7 @@ pub(crate) fn spread(layout: &mut Layout, topic: usize) {
 
 /// Finds the partition whose weight is nearest to `ideal_weight`.
 fn nearest(partitions: &BTreeSet<MovablePartition>, ideal_weight: u64) -> Option<MovablePartition> {
+    // The boundary sorts before every partition that has at least the ideal weight.
     let boundary = MovablePartition { weight: ideal_weight, partition: 0 };
     let below = partitions.range(..boundary).next_back();
     let above = partitions.range(boundary..).next();

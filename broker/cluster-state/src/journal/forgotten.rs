@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::JournalMember;
 use crate::{Address, Incarnation, ShardId, View};
 
-/// What `lockgate broker forget` has said to this broker.
+/// The addresses that `lockgate broker forget` has declared lost.
 #[derive(Debug, Default)]
 pub struct ForgottenMembers {
     addresses: BTreeMap<Address, Exceptions>,
 }
 
-/// What a command does not cover.
+/// The processes and shards that one such command does not apply to.
 #[derive(Debug, Default)]
 struct Exceptions {
     /// Processes that were registered at the address at the time of the command, or later.
@@ -25,31 +25,31 @@ struct Exceptions {
 }
 
 impl ForgottenMembers {
-    /// Declares the earlier processes at an address lost. `running` is the process there in the view of the broker that
-    /// got the command, which may be newer than `view`.
-    pub fn forget(&mut self, view: &View, address: Address, running: Option<Incarnation>) {
+    /// Declares the earlier processes at an address lost, but not `running_process`. That is the address's current process
+    /// according to the broker that got the command, whose view may be newer than `view`.
+    pub fn forget(&mut self, view: &View, address: Address, running_process: Option<Incarnation>) {
         let mut exceptions = Exceptions::default();
-        if let Some(running) = running {
-            exceptions.incarnations.insert(running);
+        if let Some(incarnation) = running_process {
+            exceptions.incarnations.insert(incarnation);
         }
         self.addresses.insert(address, exceptions);
         self.observe(view);
     }
 
-    /// Exempts the processes and the owned shards of a view from earlier commands. It has to see every view.
+    /// Exempts the processes and the owned shards of a view from earlier commands. Call it with every new view.
     pub fn observe(&mut self, view: &View) {
         for (address, exceptions) in &mut self.addresses {
-            let running = view.brokers.values().filter(|broker| broker.address == *address);
-            exceptions.incarnations.extend(running.map(|broker| broker.incarnation));
+            let brokers_at_address = view.brokers.values().filter(|broker| broker.address == *address);
+            exceptions.incarnations.extend(brokers_at_address.map(|broker| broker.incarnation));
             exceptions.shards.extend(view.shards.keys());
         }
     }
 
     /// Whether a shard may be opened without the writes of this member.
     pub fn contains(&self, shard: ShardId, member: &JournalMember) -> bool {
-        self.addresses.get(&member.address).is_some_and(|exceptions| {
-            !exceptions.incarnations.contains(&member.incarnation) && !exceptions.shards.contains(&shard)
-        })
+        let Some(exceptions) = self.addresses.get(&member.address) else { return false };
+        let is_exempt = exceptions.incarnations.contains(&member.incarnation) || exceptions.shards.contains(&shard);
+        !is_exempt
     }
 }
 

@@ -10,17 +10,20 @@ use crate::{BrokerView, Feature, Incarnation, ShardId, View};
 /// The number of members of a journal. With the owner, a write is in the memory of three machines.
 const MEMBERS: usize = 2;
 
-/// What speaks against a candidate. The lowest value wins, and earlier fields count more.
+/// The reasons not to choose a candidate. The lowest value wins, and earlier fields count more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Drawbacks {
+    /// The candidate runs on the machine of the owner, or of a member that is already chosen.
     shares_machine: bool,
     is_in_owners_zone: bool,
+    /// The candidate is not a member at present.
     is_new: bool,
+    /// The candidate is in the zone of a member that is already chosen.
     is_in_members_zone: bool,
 }
 
 /// Chooses the members of a shard. They are on different machines and in other zones than the owner, if there are such brokers.
-/// Apart from that, working ones stay, and new ones are in other zones than each other if possible.
+/// Apart from that, present members stay, and new members are in different zones if possible.
 ///
 /// `working` has the present members. `excluded` has the shard's owner first, and then the failed members.
 pub fn choose_members(
@@ -35,54 +38,59 @@ pub fn choose_members(
     let count = candidates.len().max(1);
     candidates.rotate_left(shard as usize % count);
 
-    let owner = view.brokers.values().find(|broker| excluded.first() == Some(&broker.incarnation));
-    let mut zones = Vec::new();
-    let mut machines = Vec::new();
+    let owner_incarnation = excluded.first().copied();
+    let owner = view.brokers.values().find(|broker| Some(broker.incarnation) == owner_incarnation);
+    let mut member_zones = Vec::new();
+    let mut used_machines = Vec::new();
     if let Some(owner) = owner {
-        machines.push(&owner.machine);
+        used_machines.push(&owner.machine);
     }
 
-    let mut chosen = Vec::new();
-    while chosen.len() < MEMBERS {
-        let best = candidates.iter().enumerate().min_by_key(|(_, broker)| Drawbacks {
-            shares_machine: !broker.machine.is_empty() && machines.contains(&&broker.machine),
+    let mut members = Vec::new();
+    while members.len() < MEMBERS {
+        let best_candidate = candidates.iter().enumerate().min_by_key(|(_, broker)| Drawbacks {
+            shares_machine: !broker.machine.is_empty() && used_machines.contains(&&broker.machine),
             is_in_owners_zone: owner.is_some_and(|owner| owner.zone == broker.zone),
             is_new: !working.iter().any(|member| member.incarnation == broker.incarnation),
-            is_in_members_zone: zones.contains(&&broker.zone),
+            is_in_members_zone: member_zones.contains(&&broker.zone),
         });
-        let Some((best, _)) = best else { break };
+        let Some((position, _)) = best_candidate else { break };
 
-        let broker = candidates.remove(best);
-        zones.push(&broker.zone);
-        machines.push(&broker.machine);
-        chosen.push(JournalMember { incarnation: broker.incarnation, address: broker.address.clone() });
+        let broker = candidates.remove(position);
+        member_zones.push(&broker.zone);
+        used_machines.push(&broker.machine);
+        members.push(JournalMember { incarnation: broker.incarnation, address: broker.address.clone() });
     }
-    chosen.sort();
-    chosen
+    members.sort();
+    members
 }
 
-/// Compares the copies that the owner of a shard reports with those that it could have. `None` without a journal.
+/// Compares `kept`, the number of copies that a shard's owner reports, with the number that it could have. Returns `None` if
+/// the shard has no owner or no journal. An owner without a journal reports 0 copies.
 pub fn describe_copies(view: &View, shard: ShardId, kept: u32) -> Option<JournalCopies> {
     if kept == 0 || !view.is_active(Feature::Journal) {
         return None;
     }
 
     let owner = view.shards.get(&shard)?.incarnation;
-    let working_members = [];
-    let possible_members = choose_members(view, shard, &working_members, &[owner]);
+    let possible_members = choose_members(view, shard, &[], &[owner]);
     // The owner has a copy too.
     let wanted = 1 + possible_members.len() as u32;
-    // A member that has begun to drain counts until it is replaced.
+    // `kept` can be higher, because a draining member keeps its copy until it is replaced.
     Some(JournalCopies { kept, wanted: wanted.max(kept) })
 }
 
 /// Whether some journals have two copies on one machine.
 pub fn copies_share_machines(view: &View) -> bool {
-    let machines = view.brokers.values().map(|broker| &broker.machine).filter(|machine| !machine.is_empty());
-    let repeated_machines = machines.clone().count() - machines.collect::<BTreeSet<_>>().len();
+    let machine_names = view.brokers.values().map(|broker| &broker.machine).filter(|machine| !machine.is_empty());
+    let distinct_names: BTreeSet<_> = machine_names.clone().collect();
     // A broker that does not name its machine counts as having its own.
-    let distinct_machines = view.brokers.len() - repeated_machines;
-    repeated_machines > 0 && distinct_machines <= MEMBERS
+    let unnamed_machines = view.brokers.len() - machine_names.count();
+    let machine_count = distinct_names.len() + unnamed_machines;
+
+    let brokers_share_machine = machine_count < view.brokers.len();
+    let owner_and_members = 1 + MEMBERS;
+    brokers_share_machine && machine_count < owner_and_members
 }
 
 #[cfg(test)]

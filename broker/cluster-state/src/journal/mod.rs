@@ -1,9 +1,9 @@
 //! The journal: brokers that keep the newest writes of a shard in memory until the bucket has them, so that producers do
 //! not have to wait for the bucket.
 //!
-//! A write is acknowledged when the bucket has it, or when all journal members have it. The members are a row in the
-//! shard's own database. The bucket still decides who owns the shard. A new owner fences the old one, and then reads
-//! what the bucket lacks from any one member.
+//! A write is acknowledged when the bucket has it, or when all journal members have it. The owner *names* the members by
+//! writing their list, the *row*, to the shard's own database. The bucket still decides who owns the shard. A new owner
+//! fences the old one, and then reads the writes that the bucket lacks, the *tail*, from any one member.
 //!
 //! * [`JournalOwner`] knows which writes are acknowledged.
 //! * [`JournalTails`] are the writes that a broker keeps for others.

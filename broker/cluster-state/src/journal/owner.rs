@@ -28,9 +28,9 @@ struct Follower {
     member: JournalMember,
     /// Number of the row that first named the member. The member gets all writes after that row.
     joined: Sequence,
-    /// The last write that the member holds. Each earlier write is with the member too, or comes before it joined, or is durable.
+    /// The number of the last write that the member has confirmed. It starts at `joined`.
     held: Sequence,
-    /// A failed member gets no more writes. What it has still counts.
+    /// A failed member gets no more writes. The writes that it holds still count towards acknowledgements.
     failed: bool,
     /// The current row names the member.
     is_current: bool,
@@ -49,21 +49,23 @@ impl JournalOwner {
         self.next_row.is_none()
     }
 
-    /// Returns the members to name now, if they should change. `excluded` has this broker, and those that failed a short
-    /// time ago.
+    /// Returns the members to name now, if they should change. `excluded` has this broker first, and then the brokers that
+    /// failed a short time ago.
     ///
     /// A failed member is not named again until a row without it is durable. Joining again discards the writes that the
     /// member keeps, and until then a new owner may need them.
     pub fn next_members(&self, view: &View, shard: ShardId, excluded: &[Incarnation]) -> Option<Vec<JournalMember>> {
-        let (failed, working): (Vec<_>, Vec<_>) = self.followers.iter().partition(|follower| follower.failed);
-        let mut excluded = excluded.to_vec();
-        excluded.extend(failed.iter().map(|follower| follower.member.incarnation));
-        let mut working_members: Vec<_> = working.iter().map(|follower| follower.member.clone()).collect();
-        let next = choose_members(view, shard, &working_members, &excluded);
+        let (failed_followers, working_followers): (Vec<_>, Vec<_>) =
+            self.followers.iter().partition(|follower| follower.failed);
+        let mut excluded_brokers = excluded.to_vec();
+        excluded_brokers.extend(failed_followers.iter().map(|follower| follower.member.incarnation));
+        let mut working_members: Vec<_> = working_followers.iter().map(|follower| follower.member.clone()).collect();
+        let chosen_members = choose_members(view, shard, &working_members, &excluded_brokers);
 
+        // The chosen members are sorted too, so the lists can be compared.
         working_members.sort();
-        let needs_new_row = next != working_members || !failed.is_empty();
-        if self.may_change() && needs_new_row { Some(next) } else { None }
+        let needs_new_row = chosen_members != working_members || !failed_followers.is_empty();
+        if self.may_change() && needs_new_row { Some(chosen_members) } else { None }
     }
 
     /// All members that get the next write, with the number of the row that named them first.
@@ -71,14 +73,15 @@ impl JournalOwner {
         self.followers.iter().filter(|follower| !follower.failed).map(|follower| (&follower.member, follower.joined))
     }
 
-    /// From now on, only the bucket acknowledges, and the members row can be removed: the shard is handed over.
+    /// Drops all members, because the shard is being handed over. From now on only the bucket acknowledges writes, so the
+    /// caller can remove the row.
     pub fn close(&mut self) {
         self.followers.clear();
     }
 
     /// Whether the member that the row `joined` has named still gets writes.
     pub fn is_follower(&self, member: Incarnation, joined: Sequence) -> bool {
-        self.followers().any(|(follower, since)| follower.incarnation == member && since == joined)
+        self.followers().any(|(follower, first_row)| follower.incarnation == member && first_row == joined)
     }
 
     /// The members that lack a write, with the number of the row that named them.
@@ -170,7 +173,8 @@ impl JournalOwner {
         held_by_all.max(self.durable)
     }
 
-    /// Whether the members acknowledge the next writes, so that the bucket can have them later.
+    /// Whether the members can acknowledge new writes, so that producers need not wait for the bucket. That takes a durable row
+    /// whose members all work.
     pub fn acknowledges(&self) -> bool {
         self.may_change()
             && !self.followers.is_empty()

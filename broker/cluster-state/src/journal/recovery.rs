@@ -3,7 +3,7 @@
 use super::{JournalMember, JournalRow, Sequence};
 use crate::Incarnation;
 
-/// The answer of a member that was asked for its writes. It refuses older owners since then.
+/// The answer of a journal member that a new owner has asked for its writes. Once asked, the member refuses older owners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TailAnswer<W> {
     Writes(Vec<(Sequence, W)>),
@@ -23,7 +23,7 @@ pub enum SearchStep<W> {
     Lost,
 }
 
-/// All members of a row are asked at once, and the first one that answers with its writes ends the search: each of them
+/// All journal members are asked at once, and the first one that answers with its writes ends the search: each of them
 /// has every acknowledged write. Members that cannot be reached are asked again.
 #[derive(Debug)]
 pub struct TailSearch {
@@ -54,15 +54,17 @@ impl TailSearch {
 
     /// The writes that follow the last one in the bucket without a gap.
     fn missing<W>(&self, writes: Vec<(Sequence, W)>) -> Vec<(Sequence, W)> {
-        let newer = writes.into_iter().skip_while(|(sequence, _)| *sequence <= self.last);
-        let mut missing = Vec::new();
-        for (expected, (sequence, write)) in (self.last + 1..).zip(newer) {
-            if sequence != expected {
+        let newer_writes = writes.into_iter().skip_while(|(sequence, _)| *sequence <= self.last);
+        let mut missing_writes = Vec::new();
+        let mut previous_sequence = self.last;
+        for (sequence, write) in newer_writes {
+            if sequence != previous_sequence + 1 {
                 break;
             }
-            missing.push((sequence, write));
+            missing_writes.push((sequence, write));
+            previous_sequence = sequence;
         }
-        missing
+        missing_writes
     }
 }
 

@@ -12,8 +12,10 @@ use crate::{Epoch, Incarnation, ShardId};
 
 const VERSION: u8 = 1;
 const CHECKSUM_BYTES: usize = 4;
+/// Enough room for the checksum, the version and all fields before `origin`.
+const FIXED_FIELDS_CAPACITY: usize = 64;
 
-/// Whose writes a stream has, and where.
+/// Says which shard, owner and member a stream belongs to, and which part of the stream is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TailHeader {
     pub shard: ShardId,
@@ -33,7 +35,7 @@ impl TailHeader {
     /// Writes a CRC-32C of all that follows, the version, and the fields. The fields that change are in the first page,
     /// which a killed process writes completely or not at all.
     pub fn encode(&self) -> Vec<u8> {
-        let mut header = Vec::with_capacity(64 + self.origin.len());
+        let mut header = Vec::with_capacity(FIXED_FIELDS_CAPACITY + self.origin.len());
         // The checksum is filled in below.
         header.put_u32(0);
         header.put_u8(VERSION);
@@ -72,8 +74,8 @@ impl TailHeader {
         })
     }
 
-    /// The bytes before a write in the stream: its length and its CRC-32C. The checksum starts from the write's number,
-    /// because reused files still contain earlier records.
+    /// The bytes before a write in the stream: its length and its CRC-32C, in four bytes each. The checksum is seeded with the
+    /// write's number, so that an old record in a reused file does not pass as this write.
     pub fn record_prefix(sequence: Sequence, write: &[u8]) -> [u8; 8] {
         let len = write.len() as u64;
         let checksum = crc32c::crc32c_append(sequence as u32, write);
@@ -82,7 +84,8 @@ impl TailHeader {
 
     /// Decodes `records`, the stream from `start` to `end`. Returns `None` if any part of it is damaged or missing.
     pub fn decode_records(&self, mut records: Bytes) -> Option<InheritedTail<Bytes>> {
-        if self.end.checked_sub(self.start)? != records.len() as u64 {
+        let expected_len = self.end.checked_sub(self.start)?;
+        if records.len() as u64 != expected_len {
             return None;
         }
 
@@ -90,7 +93,10 @@ impl TailHeader {
         while !records.is_empty() {
             let sequence = self.durable.checked_add(writes.len() as Sequence + 1)?;
             let prefix = records.try_get_u64().ok()?;
+            // The length is the upper half of the prefix.
             let len = (prefix >> 32) as usize;
+
+            // A write that is cut short gets another prefix, and so fails the comparison.
             let write = records.split_to(records.len().min(len));
             if Self::record_prefix(sequence, &write) != prefix.to_be_bytes() {
                 return None;

@@ -50,9 +50,9 @@ pub struct JournalTails<W> {
 
 #[derive(Debug)]
 struct ShardTail<W> {
-    /// The newest owner that this broker has heard of. Older ones are refused.
+    /// The epoch of the newest owner that this broker has heard of. Older owners are refused.
     newest: Epoch,
-    /// The owner whose writes are kept, or 0 before this broker has joined any.
+    /// The epoch of the owner whose writes are kept, or 0 before this broker has joined any.
     epoch: Epoch,
     /// Number of the row that named this broker.
     joined: Sequence,
@@ -62,6 +62,15 @@ struct ShardTail<W> {
 }
 
 impl<W: JournalWrite> ShardTail<W> {
+    /// Records `epoch` as that of the newest owner, so that older owners are refused. Fails if a newer owner is known.
+    fn accept_owner(&mut self, epoch: Epoch) -> Result<(), JournalRefusal> {
+        if epoch < self.newest {
+            return Err(JournalRefusal::NewerOwner(self.newest));
+        }
+        self.newest = epoch;
+        Ok(())
+    }
+
     /// The number of the last kept write, or of the last durable one if none is kept.
     fn end(&self) -> Sequence {
         self.durable + self.writes.len() as Sequence
@@ -69,7 +78,8 @@ impl<W: JournalWrite> ShardTail<W> {
 
     /// Removes the writes that the bucket has, and returns their size.
     fn trim(&mut self, durable: Sequence) -> usize {
-        let count = durable.saturating_sub(self.durable).min(self.writes.len() as Sequence);
+        let newly_durable_writes = durable.saturating_sub(self.durable);
+        let count = newly_durable_writes.min(self.writes.len() as Sequence);
         self.durable = self.durable.max(durable);
         self.writes.drain(..count as usize).map(|write| write.size()).sum()
     }
@@ -95,9 +105,11 @@ impl<W: JournalWrite> JournalTails<W> {
         self.shards.get(&shard).is_some_and(|tail| !tail.writes.is_empty())
     }
 
-    /// Starts to keep the writes of an owner after its row `joined`, instead of any earlier ones of the shard.
+    /// Starts to keep an owner's writes that follow its row `joined`. Discards the writes that were kept for the shard so far.
     pub fn join(&mut self, shard: ShardId, epoch: Epoch, joined: Sequence) -> Result<(), JournalRefusal> {
-        let tail = self.known(shard, epoch)?;
+        let tail = self.known(shard);
+        tail.accept_owner(epoch)?;
+
         debug_assert!(tail.epoch <= epoch, "a journal member never returns to an older owner");
         if tail.epoch == epoch && tail.joined == joined {
             // The request was repeated.
@@ -126,11 +138,12 @@ impl<W: JournalWrite> JournalTails<W> {
         durable: Sequence,
         (sequence, write): (Sequence, W),
     ) -> Result<Sequence, JournalRefusal> {
+        // This also refuses an owner that is outdated, or that this broker has not joined.
         self.trim(shard, epoch, joined, durable)?;
 
         let size = write.size();
         let exceeds_limit = self.bytes + size > self.max_bytes;
-        let tail = self.known(shard, epoch)?;
+        let tail = self.known(shard);
         if sequence <= tail.end() {
             // The write is kept or durable already.
             return Ok(tail.end());
@@ -156,7 +169,8 @@ impl<W: JournalWrite> JournalTails<W> {
         joined: Sequence,
         durable: Sequence,
     ) -> Result<Sequence, JournalRefusal> {
-        let tail = self.known(shard, epoch)?;
+        let tail = self.known(shard);
+        tail.accept_owner(epoch)?;
         if tail.epoch != epoch || tail.joined != joined {
             return Err(JournalRefusal::NotJoined);
         }
@@ -169,9 +183,7 @@ impl<W: JournalWrite> JournalTails<W> {
 
     /// Refuses all owners before `epoch` from now on.
     pub fn seal(&mut self, shard: ShardId, epoch: Epoch) -> Result<(), JournalRefusal> {
-        // Recording the owner as the newest one is all that it takes.
-        self.known(shard, epoch)?;
-        Ok(())
+        self.known(shard).accept_owner(epoch)
     }
 
     /// The kept writes of the owner `epoch` after the write `after`, which is the last one in the bucket.
@@ -182,8 +194,8 @@ impl<W: JournalWrite> JournalTails<W> {
             return Err(JournalRefusal::Gap);
         }
 
-        let numbered = (tail.durable + 1..).zip(&tail.writes).filter(|(sequence, _)| *sequence > after);
-        Ok(numbered.map(|(sequence, write)| (sequence, write.clone())).collect())
+        let newer_writes = (tail.durable + 1..).zip(&tail.writes).filter(|(sequence, _)| *sequence > after);
+        Ok(newer_writes.map(|(sequence, write)| (sequence, write.clone())).collect())
     }
 
     /// Forgets the writes of owners before `epoch`. That owner serves the shard, so they are not needed any more.
@@ -194,32 +206,25 @@ impl<W: JournalWrite> JournalTails<W> {
         self.bytes -= freed_bytes;
     }
 
-    /// What a journal folder has of these tails.
+    /// The tails as the next process would find them in the journal folder.
     #[cfg(test)]
     pub(crate) fn stored(&self) -> impl Iterator<Item = (ShardId, super::InheritedTail<W>)> {
-        self.shards.iter().filter(|(_, tail)| tail.epoch > 0).map(
-            |(shard, ShardTail { epoch, durable, writes, .. })| {
-                (*shard, super::InheritedTail { epoch: *epoch, durable: *durable, writes: writes.clone().into() })
-            },
-        )
+        let joined_tails = self.shards.iter().filter(|(_, tail)| tail.epoch > 0);
+        joined_tails.map(|(shard, tail)| {
+            let writes = tail.writes.clone().into();
+            (*shard, super::InheritedTail { epoch: tail.epoch, durable: tail.durable, writes })
+        })
     }
 
-    /// Records `epoch` as the shard's newest owner, and returns the shard's tail, which is created if necessary. Fails if a
-    /// newer owner is known.
-    fn known(&mut self, shard: ShardId, epoch: Epoch) -> Result<&mut ShardTail<W>, JournalRefusal> {
-        let tail = self.shards.entry(shard).or_insert_with(|| ShardTail {
-            newest: epoch,
+    /// Returns the shard's tail. A shard that was unknown so far gets an empty tail without an owner.
+    fn known(&mut self, shard: ShardId) -> &mut ShardTail<W> {
+        self.shards.entry(shard).or_insert_with(|| ShardTail {
+            newest: 0,
             epoch: 0,
             joined: 0,
             durable: 0,
             writes: VecDeque::new(),
-        });
-
-        if epoch < tail.newest {
-            return Err(JournalRefusal::NewerOwner(tail.newest));
-        }
-        tail.newest = epoch;
-        Ok(tail)
+        })
     }
 }
 

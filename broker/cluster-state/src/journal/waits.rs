@@ -1,8 +1,8 @@
 //! Measures how long the openings of shards have waited for journal members.
 //!
 //! An attempt to open a shard is given up after some seconds, and the next attempt may be on another broker. So each attempt
-//! reports the members' states to the controller, which adds up the time. A new controller starts at 0: a wait may become
-//! longer, but never shorter.
+//! reports the members' states to the controller, which adds up the time. A new controller starts counting at 0, so a change
+//! of controller can delay the moment at which a member counts as lost, but never brings it forward.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::JournalMember;
 use crate::{Epoch, Incarnation, ShardId, View};
 
 /// At most this much of the time between two reports counts as silence (ms). It is enough for the pause between two
-/// openings. During a longer gap, such as an outage of the bucket, nobody has asked the member.
+/// openings. During a longer gap, such as an outage of the bucket, no broker has asked the member.
 const MAX_REPORT_GAP_MS: u64 = 30_000;
 
 /// Why an opening does not have the writes of a member.
@@ -20,9 +20,10 @@ const MAX_REPORT_GAP_MS: u64 = 30_000;
 pub enum MemberState {
     /// No broker answers at its address.
     Silent,
-    /// The member is registered, completes TLS or has its journal files, but its writes were not read.
+    /// There is a sign of life: the member is registered, completes a TLS handshake or has its journal files. But its writes
+    /// have not been read.
     Running,
-    /// Its writes are gone, and only an operator may accept that.
+    /// The member has restarted and lost its writes. Only an operator may accept that loss.
     Restarted,
     /// The member is not waited for any more.
     Settled,
@@ -52,6 +53,10 @@ pub struct AwaitedMember {
 }
 
 impl AwaitedMember {
+    fn is_silent(&self) -> bool {
+        self.report.state == MemberState::Silent
+    }
+
     /// Whether the member has been silent for so long that it counts as lost.
     pub fn is_overdue(&self) -> bool {
         self.lost_in_ms() == Some(0)
@@ -59,7 +64,7 @@ impl AwaitedMember {
 
     /// Time until the member counts as lost, if it is silent and there is a limit (ms).
     pub fn lost_in_ms(&self) -> Option<u64> {
-        if self.report.state != MemberState::Silent {
+        if !self.is_silent() {
             return None;
         }
         let limit_ms = self.report.limit_ms?;
@@ -91,42 +96,49 @@ struct WaitKey {
     member: Incarnation,
 }
 
+#[derive(Debug)]
+struct Wait {
+    member: AwaitedMember,
+    /// The monotonic time of the newest report.
+    reported_at_ms: u64,
+}
+
 /// The members that shards wait for.
 #[derive(Debug, Default)]
 pub struct JournalWaits {
-    /// The controller under which the times were measured.
+    /// The epoch of the controller under which the times were measured.
     controller: Epoch,
-    /// The awaited members, each with the time of its newest report.
-    members: BTreeMap<WaitKey, (AwaitedMember, u64)>,
+    members: BTreeMap<WaitKey, Wait>,
 }
 
 impl JournalWaits {
-    /// Takes a report at the monotonic time `now_ms`, and returns the member unless it is settled.
+    /// Records a report at the monotonic time `now_ms`, and returns the member with its updated times. A report of
+    /// [`MemberState::Settled`] ends the wait, and returns `None`.
     pub fn report(&mut self, now_ms: u64, view: &View, mut report: MemberReport) -> Option<AwaitedMember> {
         self.observe(view);
 
         let key = WaitKey { shard: report.shard, owner: report.owner, member: report.member.incarnation };
-        let previous_entry = self.members.remove(&key);
+        let previous_wait = self.members.remove(&key);
         match report.state {
             MemberState::Settled => return None,
             MemberState::Silent if is_registered(view, &report.member) => report.state = MemberState::Running,
             MemberState::Silent | MemberState::Running | MemberState::Restarted => {}
         }
 
-        let mut awaited = AwaitedMember { report, waited_ms: 0, silent_ms: 0 };
-        if let Some((previous_wait, reported_at_ms)) = previous_entry {
-            let gap_ms = now_ms.saturating_sub(reported_at_ms);
-            awaited.waited_ms = previous_wait.waited_ms + gap_ms;
-            if previous_wait.report.state == MemberState::Silent && awaited.report.state == MemberState::Silent {
-                awaited.silent_ms = previous_wait.silent_ms + gap_ms.min(MAX_REPORT_GAP_MS);
+        let mut member = AwaitedMember { report, waited_ms: 0, silent_ms: 0 };
+        if let Some(previous_wait) = previous_wait {
+            let gap_ms = now_ms.saturating_sub(previous_wait.reported_at_ms);
+            member.waited_ms = previous_wait.member.waited_ms + gap_ms;
+            if previous_wait.member.is_silent() && member.is_silent() {
+                member.silent_ms = previous_wait.member.silent_ms + gap_ms.min(MAX_REPORT_GAP_MS);
             }
         }
 
-        self.members.insert(key, (awaited.clone(), now_ms));
-        Some(awaited)
+        self.members.insert(key, Wait { member: member.clone(), reported_at_ms: now_ms });
+        Some(member)
     }
 
-    /// Ends the waits of shards that have a new owner, and the silence of registered members. It has to see every view.
+    /// Ends the waits of shards that have a new owner, and the silence of registered members. Call it with every new view.
     pub fn observe(&mut self, view: &View) {
         if self.controller != view.controller {
             self.controller = view.controller;
@@ -137,17 +149,17 @@ impl JournalWaits {
             !has_new_owner
         });
 
-        for (awaited, _) in self.members.values_mut() {
-            if awaited.report.state == MemberState::Silent && is_registered(view, &awaited.report.member) {
-                awaited.report.state = MemberState::Running;
-                awaited.silent_ms = 0;
+        for Wait { member, .. } in self.members.values_mut() {
+            if member.is_silent() && is_registered(view, &member.report.member) {
+                member.report.state = MemberState::Running;
+                member.silent_ms = 0;
             }
         }
     }
 
     /// The awaited members, in the order of their shards.
     pub fn members(&self) -> impl Iterator<Item = &AwaitedMember> {
-        self.members.values().map(|(awaited, _)| awaited)
+        self.members.values().map(|wait| &wait.member)
     }
 }
 

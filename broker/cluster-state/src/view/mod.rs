@@ -30,18 +30,21 @@ const NO_ID: BrokerId = -1;
 /// A request waits once, before it reads anything. Its lease checks for these shards then pass for as long as this broker
 /// has them in the same epoch. A check that has to hold after a write needs a new wait.
 #[derive(Clone, Debug)]
-pub struct ConfirmedLeases(Option<Vec<(ShardId, Epoch)>>);
+pub struct ConfirmedLeases {
+    /// The confirmed shards with their epochs; `None` if the request has not waited.
+    shards: Option<Vec<(ShardId, Epoch)>>,
+}
 
 impl ConfirmedLeases {
     /// The value of a caller that has not waited: only leases that are valid now count.
-    pub const NONE: Self = Self(None);
+    pub const NONE: Self = Self { shards: None };
 
     pub fn has_waited(&self) -> bool {
-        self.0.is_some()
+        self.shards.is_some()
     }
 
     fn shards(&self) -> &[(ShardId, Epoch)] {
-        self.0.as_deref().unwrap_or_default()
+        self.shards.as_deref().unwrap_or_default()
     }
 }
 
@@ -70,7 +73,7 @@ pub type LeaseCheck = Arc<dyn Fn(ShardId) -> bool + Send + Sync>;
 pub trait LateLeases: Send + Sync {
     /// The shards whose leases arrive late, with their epochs; usually none.
     fn late_shards(&self) -> Vec<(ShardId, Epoch)>;
-    /// Waits for a limited time, and returns those of `shards` that a lease has covered at the call or later.
+    /// Waits for a limited time, and returns those of `shards` that have got a lease which lasted at least until this call.
     fn confirm(&self, shards: Vec<(ShardId, Epoch)>) -> Confirmation<'_>;
 }
 
@@ -93,7 +96,7 @@ struct ClusterView {
 
 /// Brokers that have left the view.
 struct Departures {
-    /// The last departure, or the start of this broker, which knows of no earlier ones.
+    /// The time of the last departure. At first it is the start of this broker, which cannot rule out a departure just before.
     last: Instant,
     /// The brokers whose shards have no new owner yet. They stay in Metadata: librdkafka stops looking for the
     /// successor of a coordinator that is not listed there.
@@ -162,10 +165,10 @@ impl Membership {
 
     /// A broker in a cluster, without a view yet.
     pub fn in_cluster(may_read: LeaseCheck) -> Arc<Self> {
-        let late_leases = None;
-        Self::with_late_leases(may_read, late_leases)
+        Self::with_late_leases(may_read, None)
     }
 
+    /// Like [`Self::in_cluster`], but requests can wait for late leases if `late` gives their source.
     pub fn with_late_leases(may_read: LeaseCheck, late: Option<Arc<dyn LateLeases>>) -> Arc<Self> {
         let departures =
             ArcSwap::from_pointee(Departures { last: Instant::now(), listed: BTreeMap::new(), lost: Vec::new() });
@@ -250,11 +253,11 @@ impl Membership {
     pub async fn confirm(&self, is_wanted: impl Fn(ShardId) -> bool) -> ConfirmedLeases {
         let mut shards = self.late_shards();
         shards.retain(|(shard, _)| is_wanted(*shard));
-        let confirmed = match self.late() {
-            Some(late) if !shards.is_empty() => late.confirm(shards).await,
+        let confirmed_shards = match self.late() {
+            Some(late_leases) if !shards.is_empty() => late_leases.confirm(shards).await,
             _ => Vec::new(),
         };
-        ConfirmedLeases(Some(confirmed))
+        ConfirmedLeases { shards: Some(confirmed_shards) }
     }
 
     /// Whether the shard's lease was confirmed, and this broker still has the shard in the same epoch.
@@ -262,7 +265,7 @@ impl Membership {
         leases
             .shards()
             .iter()
-            .any(|&(confirmed, epoch)| confirmed == shard && self.late_shards().contains(&(shard, epoch)))
+            .any(|&(confirmed_shard, epoch)| confirmed_shard == shard && self.late_shards().contains(&(shard, epoch)))
     }
 
     /// Whether the local catalog had all acknowledged changes at the time of the call. Waits if leases arrive late.
@@ -290,8 +293,8 @@ impl Membership {
         self.may_read(CATALOG_SHARD)
     }
 
-    /// The controller's id, as shown to clients. If clients of `listener` cannot reach the controller, or there is
-    /// none, this broker's id: all brokers answer administrators.
+    /// The controller's id, as shown to clients. If there is no controller, or clients of `listener` cannot reach it, this
+    /// broker names itself. That works because every broker answers administrative requests.
     pub fn controller(&self, listener: &str) -> BrokerId {
         if let Some(view) = self.view()
             && let Some(id) = view.controller_id
@@ -303,11 +306,9 @@ impl Membership {
     }
 
     /// All brokers in the order of their ids, with their addresses on `listener`, including lost ones whose shards have
-    /// no new owner yet. `own` is the host and port that this broker advertises there.
-    pub fn nodes(&self, listener: &str, own: &(StrBytes, i32)) -> Vec<Node> {
-        let (host, port) = own;
-        let itself = || Node { id: self.id(), host: host_of(self.id(), host), port: *port, rack: None };
-        let Some(cluster) = &self.cluster else { return vec![itself()] };
+    /// no new owner yet. `own_address` is the host and port that this broker advertises there.
+    pub fn nodes(&self, listener: &str, own_address: &(StrBytes, i32)) -> Vec<Node> {
+        let Some(cluster) = &self.cluster else { return vec![own_node(self.id(), own_address)] };
 
         let view = cluster.view.load();
         let departures = cluster.departures.load();
@@ -316,20 +317,22 @@ impl Membership {
         let mut nodes: Vec<_> = brokers.into_iter().filter_map(|(id, broker)| node_at(*id, broker, listener)).collect();
 
         // The view may not show this broker yet, and clients need at least one broker.
-        if nodes.is_empty() && self.id() >= 0 {
-            nodes.push(itself());
+        if nodes.is_empty() && is_assigned(self.id()) {
+            nodes.push(own_node(self.id(), own_address));
         }
         nodes
     }
 
     /// One broker with its address on `listener`.
-    pub fn node(&self, id: BrokerId, listener: &str, own: &(StrBytes, i32)) -> Option<Node> {
-        let (host, port) = own;
-        match self.view() {
-            Some(view) if view.brokers.contains_key(&id) => node_of(&view, id, listener),
-            _ if id == self.id() && id >= 0 => Some(Node { id, host: host_of(id, host), port: *port, rack: None }),
-            _ => None,
+    pub fn node(&self, id: BrokerId, listener: &str, own_address: &(StrBytes, i32)) -> Option<Node> {
+        if let Some(view) = self.view()
+            && view.brokers.contains_key(&id)
+        {
+            return node_of(&view, id, listener);
         }
+
+        // A single broker has no view, and a cluster's view may not show this broker yet.
+        if id == self.id() && is_assigned(id) { Some(own_node(id, own_address)) } else { None }
     }
 
     /// The ids of all brokers, in order.
@@ -369,12 +372,12 @@ impl Membership {
         Some(self.view()?.brokers.get(&id)?.address.clone())
     }
 
-    /// The broker that clients see as the replica of a partition without a leader. It depends only on the set of
-    /// brokers.
-    pub fn replica_without_leader(&self, index: i32) -> Option<BrokerId> {
+    /// The broker that clients see as the replica of a partition without a leader. It depends only on the partition's index
+    /// and the set of brokers, so all brokers name the same one.
+    pub fn replica_without_leader(&self, partition_index: i32) -> Option<BrokerId> {
         let ids = self.ids();
-        let position = usize::try_from(index).ok()? % ids.len().max(1);
-        ids.get(position).copied().filter(|id| *id >= 0)
+        let position = usize::try_from(partition_index).ok()? % ids.len().max(1);
+        ids.get(position).copied().filter(|id| is_assigned(*id))
     }
 }
 
@@ -407,17 +410,31 @@ fn has_broker_at(view: &View, address: &Address) -> bool {
     view.brokers.values().any(|broker| broker.address == *address)
 }
 
+/// Whether this is a real id, and not [`NO_ID`].
+fn is_assigned(id: BrokerId) -> bool {
+    id >= 0
+}
+
+/// Describes this broker without the help of a view.
+fn own_node(id: BrokerId, own_address: &(StrBytes, i32)) -> Node {
+    let (host, port) = own_address;
+    Node { id, host: host_of(id, host), port: *port, rack: None }
+}
+
+/// Looks a broker up in the view, and returns its address on `listener`.
 fn node_of(view: &View, id: BrokerId, listener: &str) -> Option<Node> {
     node_at(id, view.brokers.get(&id)?, listener)
 }
 
+/// The broker's address on `listener`; `None` if it has no such listener.
 fn node_at(id: BrokerId, broker: &BrokerView, listener: &str) -> Option<Node> {
     let address = broker.listeners.iter().find(|address| &*address.name == listener)?;
     let rack = if broker.zone.is_empty() { None } else { Some(StrBytes::from_string(broker.zone.to_string())) };
     Some(Node { id, host: host_of(id, &address.host), port: i32::from(address.port), rack })
 }
 
-/// The host that clients get for a broker. Brokers behind one address register as `*.DOMAIN`, because they have no id yet.
+/// The host that clients get for a broker. An advertised `*.DOMAIN` becomes `b<id>.DOMAIN`. Brokers that share one address
+/// advertise that pattern, because they do not know their id when they register.
 fn host_of(id: BrokerId, advertised: &str) -> StrBytes {
     match advertised.strip_prefix("*.") {
         Some(domain) => format!("b{id}.{domain}").into(),

@@ -1,5 +1,5 @@
-//! The zones of shards. A shard without an owner stays in the zone of its last one: groups with racks rebalance when
-//! the zone of a partition changes, and would otherwise do so twice for each failover.
+//! The availability zones of shards. A shard without an owner stays in the zone of its last owner. Rack-aware consumer groups
+//! rebalance when the zone of a partition changes, and would otherwise do so twice for each failover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ impl ClusterView {
     pub(super) fn update_zones(&self, view: &View) {
         let before = self.zones.load();
         let mut zones = ShardZones::clone(&before);
-        for (&shard, served) in &view.shards {
-            let Some(owner) = view.brokers.get(&served.owner) else { continue };
+        for (&shard, shard_view) in &view.shards {
+            let Some(owner) = view.brokers.get(&shard_view.owner) else { continue };
             if owner.zone.is_empty() {
                 zones.remove(&shard);
             } else {
@@ -23,7 +23,7 @@ impl ClusterView {
             }
         }
 
-        // Readers recognize unchanged zones by the pointer.
+        // Readers compare pointers to detect a change, so an equal map must not replace the old one.
         if zones != **before {
             self.zones.store(Arc::new(zones));
         }
@@ -44,8 +44,9 @@ impl Membership {
         let departures = cluster.departures.load();
 
         let zone = zones.get(&shard)?;
-        let lost = departures.listed.iter().map(|(id, departed)| (id, &departed.broker));
-        view.brokers.iter().chain(lost).find(|(_, broker)| broker.zone == *zone).map(|(id, _)| *id)
+        let departed_brokers = departures.listed.iter().map(|(id, departed)| (id, &departed.broker));
+        let (id, _) = view.brokers.iter().chain(departed_brokers).find(|(_, broker)| broker.zone == *zone)?;
+        Some(*id)
     }
 }
 
