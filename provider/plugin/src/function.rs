@@ -23,12 +23,12 @@ pub struct Signature {
 
 impl Signature {
     pub(super) fn to_wire(&self) -> wire::Function {
-        let kind = |kind: &Type| kind.to_json().to_string().into_bytes();
         let parameters = self.parameters.iter().map(|parameter| wire::function::Parameter {
             name: parameter.name.to_owned(),
-            r#type: kind(&parameter.kind),
+            r#type: parameter.kind.to_wire(),
             allow_null_value: false,
-            // Without this, Terraform makes the whole result unknown, and for_each needs a map with known keys.
+            // Without this, one unknown argument makes Terraform treat the whole result as unknown. The result could then not
+            // be used in `for_each`, which needs a map with known keys.
             allow_unknown_values: true,
             description: parameter.description.to_owned(),
             description_kind: wire::StringKind::Markdown.into(),
@@ -36,7 +36,7 @@ impl Signature {
 
         wire::Function {
             parameters: parameters.collect(),
-            r#return: Some(wire::function::Return { r#type: kind(&self.returns) }),
+            r#return: Some(wire::function::Return { r#type: self.returns.to_wire() }),
             summary: self.summary.to_owned(),
             description: self.description.to_owned(),
             description_kind: wire::StringKind::Markdown.into(),

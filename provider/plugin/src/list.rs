@@ -1,4 +1,7 @@
 //! Resource identities, and the lists by which `terraform query` finds resources.
+//!
+//! An *identity* is an object of a few attributes that identifies a resource. An *import id* identifies it as one string.
+//! A list is sent to Terraform as a stream of *events*, one for each resource.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -8,10 +11,11 @@ use tonic::{Status, async_trait};
 use super::proto::tfplugin6::{
     ListResourceEvent, ResourceIdentityData, ResourceIdentitySchema, resource_identity_schema,
 };
-use super::server::{decode, encode};
-use super::{Attribute, Diagnostic, Diagnostics, DynResource, PrivateState, Schema, Type, Value};
+use super::schema::object_type;
+use super::server::encode;
+use super::{Attribute, Diagnostic, Diagnostics, DynResource, PrivateState, Type, Value};
 
-/// The identity of a type of resource, and how to find all that exist.
+/// Defines the identity of one type of resource, and lists the existing resources of that type.
 #[async_trait]
 pub trait ListResource: Send + Sync + 'static {
     /// The type name of the resource that is listed.
@@ -28,6 +32,7 @@ pub trait ListResource: Send + Sync + 'static {
     async fn list(&self) -> Result<(Vec<String>, Option<Diagnostic>), Diagnostic>;
 }
 
+/// A [`ListResource`] with the type of its identities, which is computed once.
 pub(super) struct ListEntry {
     handler: Arc<dyn ListResource>,
     pub(super) identity_type: Type,
@@ -35,14 +40,14 @@ pub(super) struct ListEntry {
 
 impl ListEntry {
     pub(super) fn new(handler: Arc<dyn ListResource>) -> Self {
-        Self { identity_type: Schema::new("", handler.identity_attributes()).value_type(), handler }
+        Self { identity_type: object_type(&handler.identity_attributes()), handler }
     }
 
     pub(super) fn identity_schema(&self) -> ResourceIdentitySchema {
         let attributes =
             self.handler.identity_attributes().into_iter().map(|attribute| resource_identity_schema::Attribute {
                 name: attribute.name.to_owned(),
-                r#type: attribute.value_type().to_json().to_string().into_bytes(),
+                r#type: attribute.value_type().to_wire(),
                 required_for_import: attribute.is_required(),
                 optional_for_import: !attribute.is_required(),
                 description: attribute.description().to_owned(),
@@ -50,7 +55,7 @@ impl ListEntry {
         ResourceIdentitySchema { version: 0, attributes: attributes.collect() }
     }
 
-    /// The encoded identity of a state. `None` without a resource, and while the identity is unknown.
+    /// The encoded identity of a state. It is `None` if the resource does not exist, or if a part of its identity is unknown.
     pub(super) fn identity(&self, state: &Value) -> Result<Option<ResourceIdentityData>, Status> {
         let identity = self.handler.identity(state);
         if state.is_null() || !identity.is_wholly_known() {
@@ -59,12 +64,8 @@ impl ListEntry {
         Ok(Some(ResourceIdentityData { data: encode(&identity, &self.identity_type)? }))
     }
 
-    /// The import id for an identity. The inner error is for the user, and the outer one fails the RPC.
-    pub(super) async fn import_id(
-        &self,
-        identity: &ResourceIdentityData,
-    ) -> Result<Result<String, Diagnostic>, Status> {
-        Ok(self.handler.import_id(&decode(identity.data.as_ref(), &self.identity_type)?).await)
+    pub(super) async fn import_id(&self, identity: &Value) -> Result<String, Diagnostic> {
+        self.handler.import_id(identity).await
     }
 
     /// Lists the first `limit` resources, with their states if `state_type` is given.
@@ -80,42 +81,60 @@ impl ListEntry {
         };
 
         let mut events = Vec::new();
-        let mut identities = HashSet::new();
+        let mut seen_identities = HashSet::new();
         for id in &ids {
             if events.len() == limit {
-                let detail =
-                    format!("There are {} of {}. Raise limit in the list block.", ids.len(), resource.type_name());
-                diagnostics.push(Diagnostic::warning(format!("The list ends after {limit} resources"), detail));
+                diagnostics.push(truncation_warning(resource.type_name(), ids.len(), limit));
                 break;
             }
 
+            // An import gives enough of the state for the identity. The complete state takes a read.
             let mut state = resource.import(id).await.map_err(|error| Status::internal(error.detail))?;
             if state_type.is_some() {
                 let outcome = resource.read(state, PrivateState::default()).await;
                 diagnostics.extend(outcome.diagnostics);
-                let Some(read) = outcome.state else { continue };
-                state = read;
+                let Some(current_state) = outcome.state else {
+                    // The resource no longer exists.
+                    continue;
+                };
+                state = current_state;
             }
 
             let identity = self.identity(&state)?;
-            let is_new_identity = identities.insert(identity.clone());
+            let is_new_identity = seen_identities.insert(identity.clone());
             if is_new_identity {
-                let state = match state_type {
-                    Some(kind) => encode(&state, kind)?,
+                let encoded_state = match state_type {
+                    Some(state_type) => encode(&state, state_type)?,
                     None => None,
                 };
-                events.push(ListResourceEvent { identity, display_name: id.clone(), state, diagnostics: Vec::new() });
+                events.push(ListResourceEvent {
+                    identity,
+                    display_name: id.clone(),
+                    state: encoded_state,
+                    diagnostics: Vec::new(),
+                });
             }
         }
 
-        // The first event has all diagnostics, because Terraform stops reading at the limit and at an event without a
-        // resource.
-        if !diagnostics.is_empty() {
-            if events.is_empty() {
-                events.push(ListResourceEvent::default());
-            }
-            events[0].diagnostics = diagnostics.to_wire();
-        }
+        attach_diagnostics(&mut events, &diagnostics);
         Ok(events)
     }
+}
+
+fn truncation_warning(type_name: &str, total: usize, limit: usize) -> Diagnostic {
+    let detail = format!("There are {total} of {type_name}. Raise limit in the list block.");
+    Diagnostic::warning(format!("The list ends after {limit} resources"), detail)
+}
+
+/// Puts all diagnostics into the first event. They cannot have an event of their own beside the resources: Terraform stops
+/// reading at an event without a resource, and reads no event beyond the limit.
+fn attach_diagnostics(events: &mut Vec<ListResourceEvent>, diagnostics: &Diagnostics) {
+    if diagnostics.is_empty() {
+        return;
+    }
+
+    if events.is_empty() {
+        events.push(ListResourceEvent::default());
+    }
+    events[0].diagnostics = diagnostics.to_wire();
 }

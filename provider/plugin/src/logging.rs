@@ -19,7 +19,8 @@ pub(super) fn init_logging() {
     let _ = subscriber.try_init();
 }
 
-/// The level for all targets but the transport's, whose frames do not help to debug a provider.
+/// Translates Terraform's log level into a filter. The gRPC and TLS libraries log only warnings and errors, because their
+/// details do not help to debug a provider.
 fn filter_directives(terraform_level: &str) -> String {
     let level = match terraform_level.to_ascii_lowercase().as_str() {
         "trace" | "json" => "trace",
@@ -44,7 +45,7 @@ where
         event.record(&mut event_fields);
         let metadata = event.metadata();
         let text = format!("{}: {}{}", metadata.target(), event_fields.message, event_fields.fields);
-        // Terraform takes each line for one message.
+        // Terraform treats each line as a separate message, so line breaks are replaced.
         writeln!(writer, "[{}] {}", metadata.level(), text.replace('\n', " "))
     }
 }

@@ -225,7 +225,7 @@ impl Field<BTreeMap<String, Field<String>>> {
 /// A set of strings, some of which may be null or unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StringSet(
-    /// The elements are sorted, so that equal sets are equal values. Two unknown elements may turn out to be different ones.
+    /// The elements are sorted, so that equal sets are equal values.
     Vec<Field<String>>,
 );
 
@@ -273,6 +273,7 @@ impl FromIterator<Field<String>> for StringSet {
     fn from_iter<I: IntoIterator<Item = Field<String>>>(elements: I) -> Self {
         let mut elements: Vec<_> = elements.into_iter().collect();
         elements.sort();
+        // Unknown elements are not duplicates of each other, because they may turn out to differ.
         elements.dedup_by(|a, b| a == b && !a.is_unknown());
         Self(elements)
     }
@@ -315,7 +316,7 @@ macro_rules! model {
     };
 }
 
-/// The attributes of an object that is converted to a model, and the code that all expansions of [`model!`] share.
+/// The attributes of an object while it is converted to a model. Only the code that [`model!`] generates uses this type.
 #[doc(hidden)]
 pub struct ModelAttributes(BTreeMap<String, Value>);
 
@@ -325,6 +326,7 @@ impl ModelAttributes {
         Self(attributes)
     }
 
+    /// Removes the attribute for a field of the model, and converts it to that field's type.
     pub fn take<T: TypedValue>(&mut self, field: &str) -> T {
         T::from_value(self.take_value(field))
     }

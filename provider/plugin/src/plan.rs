@@ -1,4 +1,9 @@
 //! The part of planning that follows from the schema alone.
+//!
+//! Terraform sends three objects: the *prior* state, the *configuration*, and the *proposed* state, which it has merged from
+//! the other two. A *computed* attribute gets its value from the provider if the configuration leaves it out.
+
+use std::collections::BTreeMap;
 
 use super::{Attribute, AttributePath, Schema, TypedValue, Value};
 
@@ -48,22 +53,23 @@ impl ResourcePlan<Value> {
 /// when nothing does, so that a second plan is empty.
 #[cfg_attr(not(feature = "testing"), allow(unreachable_pub, reason = "exported only for tests"))]
 pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, config: Value) -> ResourcePlan<Value> {
-    let prior_attribute = |name: &str| prior.as_ref().map_or(&Value::Null, |prior| prior.attr(name));
-    let mut state = Value::object::<String>([]);
-    // These attributes keep their prior values for now, so that they do not count as changes themselves.
+    let mut state = Value::Map(BTreeMap::new());
     let mut unknown_on_change = Vec::new();
     for attribute in &schema.attributes {
         let name = attribute.name;
-        let is_configured = !config.attr(name).is_null();
-        let value = if is_configured || !attribute.computed {
+        let is_left_to_provider = attribute.computed && config.attr(name).is_null();
+        let value = if !is_left_to_provider {
             without_write_only(attribute, proposed.attr(name))
         } else if let Some(default) = &attribute.default {
             default.clone()
-        } else if attribute.keeps_prior && !prior_attribute(name).is_null() {
-            prior_attribute(name).clone()
         } else {
-            unknown_on_change.push(name);
-            prior_attribute(name).clone()
+            // The attribute keeps its prior value for now, so that it does not count as a change itself.
+            let prior_value = prior.as_ref().map_or(&Value::Null, |prior| prior.attr(name));
+            let survives_changes = attribute.keeps_prior && !prior_value.is_null();
+            if !survives_changes {
+                unknown_on_change.push(name);
+            }
+            prior_value.clone()
         };
         state.set_attr(name, value);
     }
@@ -88,16 +94,21 @@ pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, c
 
 /// The value of an attribute, with null for everything in it that is write-only.
 fn without_write_only(attribute: &Attribute, value: &Value) -> Value {
-    let mut kept = if attribute.write_only { Value::Null } else { value.clone() };
-    if kept.as_map().is_some() {
-        for inner in attribute.object_attributes() {
-            kept.set_attr(inner.name, without_write_only(inner, value.attr(inner.name)));
+    if attribute.write_only {
+        return Value::Null;
+    }
+
+    let mut stripped_value = value.clone();
+    if matches!(value, Value::Map(_)) {
+        for child in attribute.object_attributes() {
+            let child_value = without_write_only(child, value.attr(child.name));
+            stripped_value.set_attr(child.name, child_value);
         }
     }
-    kept
+    stripped_value
 }
 
-/// What Terraform and the schema make of a configuration.
+/// Runs [`plan_by_schema`] on typed models, for tests. The configuration also serves as the proposed state.
 #[cfg(any(test, feature = "testing"))]
 pub fn plan_model<M: TypedValue + Clone>(schema: &Schema, prior: Option<&M>, config: &M) -> ResourcePlan<M> {
     let config = config.clone().into_value();

@@ -21,10 +21,12 @@ pub(super) struct PluginServices {
 }
 
 impl PluginServices {
-    /// A stream without messages that stays open until the shutdown: Terraform takes an earlier end for an error.
+    /// A stream without messages. It stays open until the shutdown, because Terraform treats an earlier end as an error.
     fn empty_stream<T: Send + 'static>(&self) -> Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>> {
         let (sender, receiver) = tokio::sync::mpsc::channel(1);
         let stop = self.stop.clone();
+
+        // The stream ends when its sender is dropped, so this task only holds the sender.
         tokio::spawn(async move {
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -67,6 +69,7 @@ impl GrpcController for PluginServices {
 impl Health for PluginServices {
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
         match request.into_inner().service.as_str() {
+            // In gRPC's health check, the empty name stands for the whole server.
             "" | "plugin" => Ok(Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() })),
             other => Err(Status::not_found(format!("unknown service {other:?}"))),
         }

@@ -1,7 +1,7 @@
 //! The traits that a provider implements.
 //!
-//! Resources and data sources work on typed models. [`DynResource`] and [`DynDataSource`] are the same over [`Value`]s, so
-//! that the server can hold those of all schemas; they are implemented for every resource and data source.
+//! Resources and data sources work on typed models. [`DynResource`] and [`DynDataSource`] have the same methods for untyped
+//! [`Value`]s, so that the server can keep all types in one map. Every resource and data source gets them automatically.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tonic::async_trait;
 
 use super::{Diagnostic, Diagnostics, Function, ListResource, ResourcePlan, Schema, Type, TypedValue, Value};
 
-/// What a provider keeps with a resource's state and Terraform does not show: small texts by name.
+/// Small named strings that the provider stores with a resource's state. Terraform does not show them to the user.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PrivateState(BTreeMap<String, String>);
 
@@ -40,9 +40,10 @@ impl PrivateState {
     }
 }
 
-/// The result of a read, create, update or delete. `state` is what exists now, after a failure too: `None` when nothing does.
+/// The result of a read, create, update or delete.
 #[derive(Debug, Clone)]
 pub struct ResourceOutcome<M> {
+    /// The resource as it exists now, even if the call has failed; `None` if it does not exist.
     pub state: Option<M>,
     pub private: PrivateState,
     pub diagnostics: Diagnostics,
@@ -75,7 +76,7 @@ impl<M: TypedValue> ResourceOutcome<M> {
 /// A type of managed resource.
 #[async_trait]
 pub trait Resource: Send + Sync + 'static {
-    /// The attributes of its schema: of a configuration, a plan or a state.
+    /// The struct with the schema's attributes. It holds a configuration, a plan or a state.
     type Model: TypedValue + PartialEq + Send + Sync;
 
     fn type_name(&self) -> &'static str;
@@ -215,7 +216,7 @@ impl<R: Resource> DynResource for R {
 /// A type of data source.
 #[async_trait]
 pub trait DataSource: Send + Sync + 'static {
-    /// The attributes of its schema: of a configuration or a state.
+    /// The struct with the schema's attributes. It holds a configuration or a state.
     type Model: TypedValue + Send + Sync;
 
     fn type_name(&self) -> &'static str;
@@ -290,11 +291,11 @@ pub trait Provider: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Called when Terraform passes a resource that this process has created. That shows that it uses the process for several
-    /// plans and applies, as `terraform test` does with a provider block in a test file.
+    /// Tells the provider that Terraform uses this process for several plans and applies, as `terraform test` does with a
+    /// provider block in a test file. The server notices that when Terraform passes a resource which this process has created.
     fn set_reused(&self) {}
 
-    /// The import id for a `moved` block from another type of resource, which had this state.
+    /// The import id for a `moved` block from the resource type `source` to the type `target`, given the source's state.
     fn moved_id(&self, source: &str, target: &str, _state: &serde_json::Value) -> Result<String, Diagnostic> {
         Err(Diagnostic::error(format!("Could not move {source} to {target}"), "Import it instead."))
     }
@@ -309,7 +310,8 @@ pub trait Provider: Send + Sync + 'static {
 
 /// The calls of a [`Provider`] that the server makes after its start, over values of any configuration.
 ///
-/// A server that knew the provider's type would be compiled in the provider's crate, with all of gRPC and HTTP/2.
+/// This trait keeps the server from being generic. Otherwise it would be compiled in the provider's crate, with all of gRPC
+/// and HTTP/2.
 #[async_trait]
 pub(super) trait DynProvider: Send + Sync + 'static {
     fn validate(&self, config: Value) -> Diagnostics;

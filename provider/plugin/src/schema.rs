@@ -18,8 +18,8 @@ pub enum AttributeShape {
     Nested(NestingMode, Vec<Attribute>),
 }
 
-/// One attribute: made by [`Attribute::required`], `optional`, `computed`, `nested`, `computed_list` or `required_map`, and
-/// refined by the methods that take and return it.
+/// One attribute of a schema. Start with a constructor such as [`Attribute::required`], and add properties with builder
+/// methods such as [`Attribute::sensitive`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Attribute {
     pub(super) name: &'static str,
@@ -30,7 +30,9 @@ pub struct Attribute {
     pub(super) computed: bool,
     pub(super) sensitive: bool,
     pub(super) write_only: bool,
+    /// A change of the value replaces the resource.
     pub(super) replaces: bool,
+    /// The computed value stays the same when the resource is updated.
     pub(super) keeps_prior: bool,
     pub(super) default: Option<Value>,
 }
@@ -96,22 +98,23 @@ impl Attribute {
         Self { optional: true, ..Self::new(name, AttributeShape::Nested(NestingMode::Map, attributes), description) }
     }
 
-    /// The provider sets it when the configuration leaves it out.
+    /// Lets the provider set the value when the configuration leaves it out.
     #[must_use]
     pub fn or_computed(mut self) -> Self {
         self.computed = true;
         self
     }
 
-    /// Has this value when the configuration leaves it out.
+    /// Sets the value that applies when the configuration leaves the attribute out.
     #[must_use]
     pub fn default(mut self, value: impl Into<Value>) -> Self {
         self.default = Some(value.into());
+        // Terraform accepts a value that is not in the configuration only for a computed attribute.
         self.computed = true;
         self
     }
 
-    /// Terraform never prints it.
+    /// Keeps Terraform from printing the value.
     #[must_use]
     pub fn sensitive(mut self) -> Self {
         self.sensitive = true;
@@ -125,14 +128,14 @@ impl Attribute {
         self
     }
 
-    /// A change of it replaces the resource.
+    /// Makes a change of the value replace the resource.
     #[must_use]
     pub fn replaces(mut self) -> Self {
         self.replaces = true;
         self
     }
 
-    /// An update of the resource does not change it, so a plan shows the present value instead of "known after apply".
+    /// Declares that updates do not change the computed value, so that a plan shows it instead of "known after apply".
     #[must_use]
     pub fn keeps_prior(mut self) -> Self {
         self.keeps_prior = true;
@@ -155,7 +158,7 @@ impl Attribute {
         self.required
     }
 
-    /// Whether only the provider sets it.
+    /// Whether only the provider sets the value.
     pub fn is_read_only(&self) -> bool {
         !self.required && !self.optional
     }
@@ -168,7 +171,7 @@ impl Attribute {
         self.write_only
     }
 
-    /// Whether a change of it keeps the resource.
+    /// Whether the value can change without replacing the resource.
     pub fn changes_in_place(&self) -> bool {
         !self.replaces
     }
@@ -196,27 +199,21 @@ impl Attribute {
     }
 
     fn to_wire(&self) -> wire::schema::Attribute {
-        use wire::schema::object::NestingMode as WireNestingMode;
-
-        let (kind, nested_type) = match &self.shape {
-            AttributeShape::Plain(kind) => (kind.to_json().to_string().into_bytes(), None),
+        // A plain attribute has only `type` on the wire, and a nested one only `nested_type`.
+        let mut plain_type = Vec::new();
+        let mut nested_type = None;
+        match &self.shape {
+            AttributeShape::Plain(kind) => plain_type = kind.to_wire(),
             AttributeShape::Nested(nesting, attributes) => {
-                let nesting = match nesting {
-                    NestingMode::Single => WireNestingMode::Single,
-                    NestingMode::List => WireNestingMode::List,
-                    NestingMode::Map => WireNestingMode::Map,
-                };
-                let attributes = attributes.iter().map(Self::to_wire).collect();
-                (Vec::new(), Some(wire::schema::Object { attributes, nesting: nesting.into() }))
+                nested_type = Some(nested_type_on_wire(*nesting, attributes))
             }
-        };
+        }
 
         wire::schema::Attribute {
             name: self.name.to_owned(),
-            r#type: kind,
+            r#type: plain_type,
             description: self.description.to_owned(),
             required: self.required,
-            // Terraform wants attributes with a default to be optional and computed.
             optional: self.optional,
             computed: self.computed,
             sensitive: self.sensitive,
@@ -228,7 +225,20 @@ impl Attribute {
     }
 }
 
-fn object_type(attributes: &[Attribute]) -> Type {
+fn nested_type_on_wire(nesting: NestingMode, attributes: &[Attribute]) -> wire::schema::Object {
+    use wire::schema::object::NestingMode as WireNestingMode;
+
+    let nesting = match nesting {
+        NestingMode::Single => WireNestingMode::Single,
+        NestingMode::List => WireNestingMode::List,
+        NestingMode::Map => WireNestingMode::Map,
+    };
+    let attributes = attributes.iter().map(Attribute::to_wire).collect();
+    wire::schema::Object { attributes, nesting: nesting.into() }
+}
+
+/// The type of an object with these attributes.
+pub(super) fn object_type(attributes: &[Attribute]) -> Type {
     Type::Object(attributes.iter().map(|attribute| (attribute.name.to_owned(), attribute.value_type())).collect())
 }
 

@@ -1,7 +1,7 @@
 //! The plugin's process: handshake, socket, connections and shutdown.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ use super::server::GrpcProvider;
 use super::tls::{PluginTls, TlsError};
 use super::{Provider, logging};
 
-/// The largest message in either direction. gRPC's own 4 MiB is less than the state of a large resource, or a schema, may
-/// take; Terraform itself stops at 64 MiB.
+/// The largest message in either direction. gRPC's default of 4 MiB may be too small for a schema or for the state of a large
+/// resource. Terraform's own limit is 64 MiB.
 const MESSAGE_LIMIT: usize = 256 * 1024 * 1024;
 
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,6 +36,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Time between checks whether Terraform is still the parent process.
 const PARENT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Passes connections to the gRPC server after their TLS handshake.
+type ConnectionSender = mpsc::Sender<io::Result<TlsStream<UnixStream>>>;
 
 /// Why the plugin could not serve.
 #[derive(Debug, thiserror::Error)]
@@ -78,21 +81,24 @@ async fn handshake_and_serve(provider: GrpcProvider) -> Result<(), ServeError> {
     logging::init_logging();
     let tls = PluginTls::for_client(&environment.client_certificate_pem).map_err(|e| HandshakeFailure(e.into()))?;
 
-    let parent = environment.socket_dir.map_or_else(std::env::temp_dir, PathBuf::from);
-    let socket_error = |source| ServeError::Socket { dir: parent.clone(), source };
+    let parent_dir = environment.socket_dir.map_or_else(std::env::temp_dir, PathBuf::from);
+    let socket_error = |source| ServeError::Socket { dir: parent_dir.clone(), source };
     // The folder is private to this user, and is deleted with its socket when this function returns.
-    let folder = tempfile::Builder::new().prefix("lockgate-").tempdir_in(&parent).map_err(socket_error)?;
-    let path = folder.path().join("plugin.sock");
-    let listener = UnixListener::bind(&path).map_err(socket_error)?;
+    let folder = tempfile::Builder::new().prefix("lockgate-").tempdir_in(&parent_dir).map_err(socket_error)?;
+    let socket_path = folder.path().join("plugin.sock");
+    let listener = UnixListener::bind(&socket_path).map_err(socket_error)?;
 
     let stop = CancellationToken::new();
     spawn_shutdown_watcher(stop.clone())?;
-    {
-        let mut stdout = io::stdout().lock();
-        writeln!(stdout, "{}", handshake::handshake_line(&path, &tls.certificate))?;
-        stdout.flush()?;
-    }
+    print_handshake_line(&socket_path, &tls)?;
     serve_on(listener, &tls, provider, stop).await
+}
+
+/// Tells Terraform where to connect, and which certificate to trust.
+fn print_handshake_line(socket_path: &Path, tls: &PluginTls) -> io::Result<()> {
+    let mut stdout = io::stdout().lock();
+    writeln!(stdout, "{}", handshake::handshake_line(socket_path, &tls.certificate))?;
+    stdout.flush()
 }
 
 /// Serves on a socket until `stop`.
@@ -102,16 +108,16 @@ pub(super) async fn serve_on(
     provider: GrpcProvider,
     stop: CancellationToken,
 ) -> Result<(), ServeError> {
-    let (connections, accepted) = mpsc::channel(1);
+    let (connection_sender, connection_receiver) = mpsc::channel(1);
     let acceptor = TlsAcceptor::from(Arc::clone(&tls.config));
-    tokio::spawn(accept_connections(listener, acceptor, connections, stop.clone()));
+    tokio::spawn(accept_connections(listener, acceptor, connection_sender, stop.clone()));
 
     let services = PluginServices { stop: stop.clone() };
     let provider =
         ProviderServer::new(provider).max_decoding_message_size(MESSAGE_LIMIT).max_encoding_message_size(MESSAGE_LIMIT);
     let server = tonic::transport::Server::builder().serve_with_incoming_shutdown(
         Router { provider, services },
-        ReceiverStream::new(accepted),
+        ReceiverStream::new(connection_receiver),
         stop.clone().cancelled_owned(),
     );
 
@@ -120,24 +126,24 @@ pub(super) async fn serve_on(
         tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
     };
     tokio::select! {
-        served = server => served.map_err(ServeError::from),
+        result = server => result.map_err(ServeError::from),
         () = grace_period => Ok(()),
     }
 }
 
-/// Accepts connections and passes on those that finish their TLS handshake, each in a task of its own.
+/// Accepts connections until `stop`, and starts a task for the TLS handshake of each.
 async fn accept_connections(
     listener: UnixListener,
     acceptor: TlsAcceptor,
-    connections: mpsc::Sender<io::Result<TlsStream<UnixStream>>>,
+    connections: ConnectionSender,
     stop: CancellationToken,
 ) {
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+        let accept_result = tokio::select! {
+            result = listener.accept() => result,
             () = stop.cancelled() => return,
         };
-        let stream = match accepted {
+        let stream = match accept_result {
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::error!(%error, "connection from Terraform not accepted");
@@ -146,18 +152,19 @@ async fn accept_connections(
             }
         };
 
-        let acceptor = acceptor.clone();
-        let connections = connections.clone();
-        tokio::spawn(async move {
-            match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-                Ok(Ok(stream)) => {
-                    // The channel is closed when the server has ended.
-                    let _ = connections.send(Ok(stream)).await;
-                }
-                Ok(Err(error)) => tracing::error!(%error, "TLS handshake failed"),
-                Err(_) => tracing::error!("TLS handshake timed out"),
-            }
-        });
+        tokio::spawn(complete_tls_handshake(stream, acceptor.clone(), connections.clone()));
+    }
+}
+
+/// Does the TLS handshake of a new connection, and passes the connection to the server if it succeeds.
+async fn complete_tls_handshake(stream: UnixStream, acceptor: TlsAcceptor, connections: ConnectionSender) {
+    match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+        Ok(Ok(stream)) => {
+            // The channel is closed when the server has ended.
+            let _ = connections.send(Ok(stream)).await;
+        }
+        Ok(Err(error)) => tracing::error!(%error, "TLS handshake failed"),
+        Err(_) => tracing::error!("TLS handshake timed out"),
     }
 }
 
@@ -166,7 +173,7 @@ async fn accept_connections(
 fn spawn_shutdown_watcher(stop: CancellationToken) -> io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let parent = std::os::unix::process::parent_id();
+    let terraform_pid = std::os::unix::process::parent_id();
     let mut parent_check = tokio::time::interval(PARENT_CHECK_INTERVAL);
 
     tokio::spawn(async move {
@@ -175,7 +182,8 @@ fn spawn_shutdown_watcher(stop: CancellationToken) -> io::Result<()> {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => stop.cancel(),
                 _ = parent_check.tick() => {
-                    if std::os::unix::process::parent_id() != parent {
+                    // A process gets another parent when its parent ends.
+                    if std::os::unix::process::parent_id() != terraform_pid {
                         stop.cancel();
                     }
                 }

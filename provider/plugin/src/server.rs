@@ -1,4 +1,9 @@
 //! The RPCs of the plugin protocol: each decodes its request, calls the provider, and encodes the response.
+//!
+//! There are two kinds of errors. A [`Diagnostic`] is meant for the user, and is part of a successful response. A [`Status`]
+//! fails the RPC, and means that the request or the provider itself is faulty.
+//!
+//! A null state stands for a resource that does not exist: the prior state of a create, or the planned state of a delete.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -71,6 +76,13 @@ struct FunctionEntry {
     signature: Signature,
 }
 
+/// The result of an import or a move.
+enum ImportOutcome {
+    Imported(ImportedResource),
+    /// The provider has refused, with an error for the user.
+    Refused(Diagnostics),
+}
+
 /// Serves a provider.
 pub(super) struct GrpcProvider {
     provider: Box<dyn DynProvider>,
@@ -81,7 +93,7 @@ pub(super) struct GrpcProvider {
     ephemeral_resources: BTreeMap<String, TypeEntry<dyn DynDataSource>>,
     lists: BTreeMap<String, ListEntry>,
     functions: BTreeMap<String, FunctionEntry>,
-    /// A random name of this process. Process ids repeat in containers.
+    /// A random name of this process. The process id would not do, because it repeats in containers.
     token: String,
 }
 
@@ -108,7 +120,7 @@ impl GrpcProvider {
             value_type: schema.value_type(),
             schema,
             provider: Box::new(provider),
-            token: RandomState::new().hash_one(()).to_string(),
+            token: random_token(),
         }
     }
 
@@ -130,10 +142,12 @@ impl GrpcProvider {
         self.resources.get(name).ok_or_else(|| Status::invalid_argument(format!("unknown resource type {name:?}")))
     }
 
+    /// Looks up the entry that defines the identities and lists of a resource type.
     fn list(&self, name: &str) -> Result<&ListEntry, Status> {
         self.lists.get(name).ok_or_else(|| Status::invalid_argument(format!("{name:?} has no identity")))
     }
 
+    /// The encoded identity of a resource; `None` if its type has no identities, or if the state does not tell the identity.
     fn identity(&self, name: &str, state: &Value) -> Result<Option<ResourceIdentityData>, Status> {
         match self.lists.get(name) {
             Some(list) => list.identity(state),
@@ -141,24 +155,21 @@ impl GrpcProvider {
         }
     }
 
-    /// Makes the first state of an import or a move. The inner error is for the user, and the outer one fails the RPC.
-    async fn import(
-        &self,
-        type_name: String,
-        id: Result<String, Diagnostic>,
-    ) -> Result<Result<ImportedResource, Diagnostics>, Status> {
+    /// Makes the first state of an import or a move. `id_lookup` has the import id, or the reason why the provider found none.
+    async fn import(&self, type_name: String, id_lookup: Result<String, Diagnostic>) -> Result<ImportOutcome, Status> {
         let entry = self.resource(&type_name)?;
-        let id = match id {
+        let id = match id_lookup {
             Ok(id) => id,
-            Err(error) => return Ok(Err(error.into())),
+            Err(error) => return Ok(ImportOutcome::Refused(error.into())),
         };
         let state = match entry.handler.import(&id).await {
             Ok(state) => state,
-            Err(error) => return Ok(Err(error.into())),
+            Err(error) => return Ok(ImportOutcome::Refused(error.into())),
         };
 
         let identity = self.identity(&type_name, &state)?;
-        Ok(Ok(ImportedResource { type_name, state: entry.encode(&state)?, private: Vec::new(), identity }))
+        let resource = ImportedResource { type_name, state: entry.encode(&state)?, private: Vec::new(), identity };
+        Ok(ImportOutcome::Imported(resource))
     }
 
     fn ephemeral_resource(&self, name: &str) -> Result<&TypeEntry<dyn DynDataSource>, Status> {
@@ -172,10 +183,16 @@ impl GrpcProvider {
     }
 }
 
+fn random_token() -> String {
+    // Each `RandomState` has random keys, so even the hash of a constant is a random number.
+    RandomState::new().hash_one(()).to_string()
+}
+
 pub(super) fn decode(value: Option<&DynamicValue>, kind: &Type) -> Result<Value, Status> {
     wire::decode(value, kind).map_err(|e| Status::invalid_argument(format!("Terraform sent an invalid value: {e}")))
 }
 
+/// Encodes a value for a response. The result is always `Some`, because the fields of the generated messages are optional.
 pub(super) fn encode(value: &Value, kind: &Type) -> Result<Option<DynamicValue>, Status> {
     // Only a mistake in the provider makes a value that its own schema refuses.
     wire::encode(value, kind).map(Some).map_err(|error| {
@@ -213,16 +230,16 @@ fn write_only_errors(attributes: &[super::Attribute], parent: &AttributePath, co
 #[async_trait]
 impl ProviderRpc for GrpcProvider {
     async fn get_provider_schema(&self, _: Request<GetProviderSchemaRequest>) -> RpcResult<GetProviderSchemaResponse> {
+        // A `list` block takes no arguments, so all lists have the same empty schema.
+        let list_schema = Schema::new("", Vec::new());
+        let list_resource_schemas = self.lists.keys().map(|name| (name.clone(), list_schema.to_wire())).collect();
+
         Ok(Response::new(GetProviderSchemaResponse {
             provider: Some(self.schema.to_wire()),
             resource_schemas: schemas_on_wire(&self.resources),
             data_source_schemas: schemas_on_wire(&self.data_sources),
             ephemeral_resource_schemas: schemas_on_wire(&self.ephemeral_resources),
-            list_resource_schemas: self
-                .lists
-                .keys()
-                .map(|name| (name.clone(), Schema::new("", Vec::new()).to_wire()))
-                .collect(),
+            list_resource_schemas,
             diagnostics: Vec::new(),
             server_capabilities: Some(ServerCapabilities {
                 plan_destroy: true,
@@ -293,8 +310,8 @@ impl ProviderRpc for GrpcProvider {
             return Ok(Response::new(response));
         }
 
-        let stored = request.raw_state.map(|raw| raw.json).unwrap_or_default();
-        match wire::decode_json(&stored, &entry.value_type) {
+        let stored_json = request.raw_state.map(|raw| raw.json).unwrap_or_default();
+        match wire::decode_json(&stored_json, &entry.value_type) {
             Ok(state) => response.upgraded_state = entry.encode(&entry.handler.upgrade(state))?,
             Err(error) => {
                 let error = Diagnostic::error("The stored state cannot be read", error.to_string());
@@ -387,15 +404,20 @@ impl ProviderRpc for GrpcProvider {
         request: Request<ImportResourceStateRequest>,
     ) -> RpcResult<ImportResourceStateResponse> {
         let ImportResourceStateRequest { type_name, id, identity } = request.into_inner();
-        let id = match identity {
-            Some(identity) if id.is_empty() => self.list(&type_name)?.import_id(&identity).await?,
+        // An import names its resource either by an id or by an identity.
+        let id_lookup = match identity {
+            Some(encoded_identity) if id.is_empty() => {
+                let list = self.list(&type_name)?;
+                let identity = decode(encoded_identity.data.as_ref(), &list.identity_type)?;
+                list.import_id(&identity).await
+            }
             _ => Ok(id),
         };
 
         let mut response = ImportResourceStateResponse::default();
-        match self.import(type_name, id).await? {
-            Ok(imported) => response.imported_resources = vec![imported],
-            Err(error) => response.diagnostics = error.to_wire(),
+        match self.import(type_name, id_lookup).await? {
+            ImportOutcome::Imported(resource) => response.imported_resources = vec![resource],
+            ImportOutcome::Refused(diagnostics) => response.diagnostics = diagnostics.to_wire(),
         }
         Ok(Response::new(response))
     }
@@ -405,16 +427,17 @@ impl ProviderRpc for GrpcProvider {
         request: Request<MoveResourceStateRequest>,
     ) -> RpcResult<MoveResourceStateResponse> {
         let MoveResourceStateRequest { source_type_name, source_state, target_type_name } = request.into_inner();
-        let state = serde_json::from_slice(&source_state.unwrap_or_default().json).unwrap_or_default();
-        let id = self.provider.moved_id(&source_type_name, &target_type_name, &state);
+        let source_json = source_state.unwrap_or_default().json;
+        let state = serde_json::from_slice(&source_json).unwrap_or(serde_json::Value::Null);
+        let id_lookup = self.provider.moved_id(&source_type_name, &target_type_name, &state);
 
         let mut response = MoveResourceStateResponse::default();
-        match self.import(target_type_name, id).await? {
-            Ok(moved) => {
-                response.state = moved.state;
-                response.identity = moved.identity;
+        match self.import(target_type_name, id_lookup).await? {
+            ImportOutcome::Imported(resource) => {
+                response.state = resource.state;
+                response.identity = resource.identity;
             }
-            Err(error) => response.diagnostics = error.to_wire(),
+            ImportOutcome::Refused(diagnostics) => response.diagnostics = diagnostics.to_wire(),
         }
         Ok(Response::new(response))
     }
@@ -432,9 +455,12 @@ impl ProviderRpc for GrpcProvider {
         request: Request<UpgradeResourceStateRequest>,
     ) -> RpcResult<UpgradeResourceIdentityResponse> {
         let request = request.into_inner();
-        let kind = &self.list(&request.type_name)?.identity_type;
-        let stored = DynamicValue { json: request.raw_state.unwrap_or_default().json, msgpack: Vec::new() };
-        let identity = Some(ResourceIdentityData { data: encode(&decode(Some(&stored), kind)?, kind)? });
+        let identity_type = &self.list(&request.type_name)?.identity_type;
+
+        // Identities have only one version, so an upgrade just converts the stored JSON to msgpack.
+        let stored_identity = DynamicValue { json: request.raw_state.unwrap_or_default().json, msgpack: Vec::new() };
+        let value = decode(Some(&stored_identity), identity_type)?;
+        let identity = Some(ResourceIdentityData { data: encode(&value, identity_type)? });
         Ok(Response::new(UpgradeResourceIdentityResponse { identity }))
     }
 
@@ -450,7 +476,9 @@ impl ProviderRpc for GrpcProvider {
         let limit = usize::try_from(limit).unwrap_or_default();
         let state_type = if include_state { Some(&entry.value_type) } else { None };
         let events = self.list(&type_name)?.events(&*entry.handler, state_type, limit).await?;
-        Ok(Response::new(tokio_stream::iter(events.into_iter().map(Ok).collect::<Vec<_>>())))
+
+        let stream_items: Vec<_> = events.into_iter().map(Ok).collect();
+        Ok(Response::new(tokio_stream::iter(stream_items)))
     }
 
     async fn validate_ephemeral_resource_config(
@@ -458,7 +486,8 @@ impl ProviderRpc for GrpcProvider {
         request: Request<ReadDataSourceRequest>,
     ) -> RpcResult<DiagnosticsResponse> {
         let entry = self.ephemeral_resource(&request.get_ref().type_name)?;
-        let diagnostics = entry.handler.validate(entry.decode(request.get_ref().config.as_ref())?).to_wire();
+        let config = entry.decode(request.get_ref().config.as_ref())?;
+        let diagnostics = entry.handler.validate(config).to_wire();
         Ok(Response::new(DiagnosticsResponse { diagnostics }))
     }
 

@@ -123,13 +123,11 @@ impl ClientCertVerifier for PinnedClientVerifier {
 }
 
 fn verify_p521(message: &[u8], certificate: &[u8], signature: &[u8]) -> Result<HandshakeSignatureValid, rustls::Error> {
-    let encoding = || rustls::Error::from(CertificateError::BadEncoding);
-    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| encoding())?;
-    let key =
-        VerifyingKey::from_sec1_bytes(&certificate.public_key().subject_public_key.data).map_err(|_| encoding())?;
+    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let key_bytes = &certificate.public_key().subject_public_key.data;
+    let key = VerifyingKey::from_sec1_bytes(key_bytes).map_err(|_| CertificateError::BadEncoding)?;
 
-    Signature::from_der(signature)
-        .and_then(|signature| key.verify(message, &signature))
-        .map(|()| HandshakeSignatureValid::assertion())
-        .map_err(|_| CertificateError::BadSignature.into())
+    let signature = Signature::from_der(signature).map_err(|_| CertificateError::BadSignature)?;
+    key.verify(message, &signature).map_err(|_| CertificateError::BadSignature)?;
+    Ok(HandshakeSignatureValid::assertion())
 }

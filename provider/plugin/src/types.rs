@@ -51,7 +51,12 @@ impl Type {
         }
     }
 
-    /// A value of this type, for messages.
+    /// The JSON form as bytes, for a message of the protocol.
+    pub(super) fn to_wire(&self) -> Vec<u8> {
+        self.to_json().to_string().into_bytes()
+    }
+
+    /// The type's name with its article, for error messages.
     pub(super) fn noun(&self) -> &'static str {
         match self {
             Self::Bool => "a bool",

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// A number. Terraform's numbers are decimal and have no bounds, so a number that does not fit an `i64` stays decimal text: 12.1 as a
-/// float would come back as another number than the configured one.
+/// A number. Terraform's numbers are decimal and have no bounds, so a number that is not an `i64` is kept as decimal text.
+/// A float would not do: it cannot hold 12.1 exactly, and Terraform would get back another number than the configured one.
 #[derive(Debug, Clone, PartialEq, PartialOrd)]
 pub enum Number {
     Int(i64),
@@ -11,7 +11,7 @@ pub enum Number {
 }
 
 impl Number {
-    /// The number, when it is a whole one that fits.
+    /// The number, if it is whole and fits an `i64`.
     pub fn as_i64(&self) -> Option<i64> {
         match self {
             Self::Int(i) => Some(*i),
@@ -60,7 +60,7 @@ impl Value {
     /// A set. Its elements are sorted, so that equal sets are equal values.
     pub fn set(mut elements: Vec<Self>) -> Self {
         elements.sort_by(|a, b| a.partial_cmp(b).unwrap_or(std::cmp::Ordering::Equal));
-        // Two unknown elements may turn out to be different ones.
+        // Unknown elements are not duplicates of each other, because they may turn out to differ.
         elements.dedup_by(|a, b| a == b && a.is_wholly_known());
         Self::List(elements)
     }
@@ -102,7 +102,7 @@ impl Value {
         }
     }
 
-    /// Sets an attribute of an object. Anything but an object becomes one.
+    /// Sets an attribute of an object. If this value is not an object, it is first replaced with an empty one.
     pub fn set_attr(&mut self, name: &str, value: Self) {
         if !matches!(self, Self::Map(_)) {
             *self = Self::Map(BTreeMap::new());
@@ -176,7 +176,8 @@ impl From<i32> for Number {
     }
 }
 
-/// A float becomes the shortest decimal text that means it, so that a configured 12.1 comes back as 12.1.
+/// A whole float becomes an integer. Any other becomes the shortest decimal text that parses to the same float, so that a
+/// configured 12.1 comes back as 12.1.
 impl From<f64> for Number {
     #[allow(clippy::cast_possible_truncation, reason = "the bound keeps the number inside i64")]
     fn from(f: f64) -> Self {
@@ -192,7 +193,8 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     }
 }
 
-/// Builds a map without `collect`, which would compile a sort for each type of iterator, and so several for each model.
+/// Builds a map by inserting each entry. `collect` would sort the entries, and that sort would be compiled again for each
+/// type of iterator, several times for each model.
 pub(crate) fn string_map<K: Into<String>, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<String, V> {
     let mut map = BTreeMap::new();
     for (key, value) in entries {

@@ -1,4 +1,6 @@
-//! Values on the wire: msgpack (what Terraform sends) and JSON (stored states), both read by their type.
+//! Encodes and decodes values. Terraform sends msgpack in requests, and JSON for stored states. Neither format says whether
+//! an array is a list or a set, or whether a map is an object, so every function takes the expected [`Type`] as `kind`.
+//! The `path` of the current value is carried along for error messages.
 //!
 //! Unknown values are msgpack extension values. Terraform may put refinements ("not null", prefixes) into them; they are
 //! promises about the later value that a provider is free to ignore.
@@ -10,7 +12,7 @@ use serde_json::Value as Json;
 use super::proto::tfplugin6::DynamicValue;
 use super::{AttributePath, Number, Type, Value};
 
-/// A value that is not of its type.
+/// A value that is malformed, or does not have the expected type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}{problem}", path_prefix(path))]
 pub struct WireError {
@@ -30,21 +32,23 @@ impl WireError {
 
 /// Decodes a value of a message. A missing one is null.
 pub(super) fn decode(dynamic: Option<&DynamicValue>, kind: &Type) -> Result<Value, WireError> {
-    let root = AttributePath::default();
     match dynamic {
         None => Ok(Value::Null),
-        Some(value) if !value.msgpack.is_empty() => {
-            let mut rest = value.msgpack.as_slice();
-            let packed = rmpv::decode::read_value(&mut rest)
-                .map_err(|e| WireError::new(&root, format!("not a msgpack value: {e}")))?;
-            if !rest.is_empty() {
-                return Err(WireError::new(&root, format!("{} bytes follow the msgpack value", rest.len())));
-            }
-            from_msgpack(packed, kind, &root)
-        }
+        Some(value) if !value.msgpack.is_empty() => decode_msgpack(&value.msgpack, kind),
         Some(value) if !value.json.is_empty() => decode_json(&value.json, kind),
         Some(_) => Ok(Value::Null),
     }
+}
+
+fn decode_msgpack(msgpack: &[u8], kind: &Type) -> Result<Value, WireError> {
+    let root = AttributePath::default();
+    let mut rest = msgpack;
+    let packed =
+        rmpv::decode::read_value(&mut rest).map_err(|e| WireError::new(&root, format!("not a msgpack value: {e}")))?;
+    if !rest.is_empty() {
+        return Err(WireError::new(&root, format!("{} bytes follow the msgpack value", rest.len())));
+    }
+    from_msgpack(packed, kind, &root)
 }
 
 /// Decodes a value from JSON. Attributes that are not in the type are left out: a state may have an older schema.
@@ -76,9 +80,7 @@ fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePath) -> Resul
             let text = s.into_str().ok_or_else(|| WireError::new(path, "a string that is not UTF-8"))?;
             Ok(Value::String(text))
         }
-        (rmpv::Value::Integer(i), Type::Number) => {
-            Ok(Value::Number(i.as_i64().map_or_else(|| Number::Decimal(i.to_string()), Number::Int)))
-        }
+        (rmpv::Value::Integer(integer), Type::Number) => Ok(msgpack_integer(integer)),
         (rmpv::Value::F32(f), Type::Number) => Ok(Value::from(f64::from(f))),
         (rmpv::Value::F64(f), Type::Number) => Ok(Value::from(f)),
         (rmpv::Value::String(s), Type::Number) => decimal(s.as_str().unwrap_or_default(), path),
@@ -98,19 +100,32 @@ fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePath) -> Resul
             }
             Ok(Value::Map(map))
         }
-        (rmpv::Value::Map(entries), Type::Object(attributes)) => {
-            let mut object: BTreeMap<_, _> = attributes.keys().map(|name| (name.clone(), Value::Null)).collect();
-            for (key, value) in entries {
-                let key = text_key(key, path)?;
-                let kind =
-                    attributes.get(&key).ok_or_else(|| WireError::new(path, format!("unknown attribute {key:?}")))?;
-                let value = from_msgpack(value, kind, &path.clone().attribute(&key))?;
-                object.insert(key, value);
-            }
-            Ok(Value::Map(object))
-        }
+        (rmpv::Value::Map(entries), Type::Object(attributes)) => object_from_msgpack(entries, attributes, path),
         (found, kind) => Err(mismatch(kind, path, &found)),
     }
+}
+
+fn msgpack_integer(integer: rmpv::Integer) -> Value {
+    match integer.as_i64() {
+        Some(small_integer) => Value::from(small_integer),
+        None => Value::Number(Number::Decimal(integer.to_string())),
+    }
+}
+
+/// Decodes an object. A missing attribute is null, and one that the type lacks is an error.
+fn object_from_msgpack(
+    entries: Vec<(rmpv::Value, rmpv::Value)>,
+    attributes: &BTreeMap<String, Type>,
+    path: &AttributePath,
+) -> Result<Value, WireError> {
+    let mut object: BTreeMap<_, _> = attributes.keys().map(|name| (name.clone(), Value::Null)).collect();
+    for (key, value) in entries {
+        let key = text_key(key, path)?;
+        let kind = attributes.get(&key).ok_or_else(|| WireError::new(path, format!("unknown attribute {key:?}")))?;
+        let value = from_msgpack(value, kind, &path.clone().attribute(&key))?;
+        object.insert(key, value);
+    }
+    Ok(Value::Map(object))
 }
 
 fn list_or_set(elements: Vec<Value>, kind: &Type) -> Value {
@@ -164,12 +179,12 @@ fn json_number(number: &serde_json::Number) -> Value {
     }
     match number.as_f64() {
         Some(float) if !number.is_u64() => Value::from(float),
-        // An integer above the range of `i64` would lose digits as a float.
+        // An integer above the range of `i64` is kept as text, because it would lose digits as a float.
         _ => Value::Number(Number::Decimal(number.to_string())),
     }
 }
 
-/// Decodes decimal text, as which Terraform sends numbers that msgpack cannot hold.
+/// Decodes a number from decimal text. Terraform uses that form for numbers that msgpack cannot hold.
 fn decimal(text: &str, path: &AttributePath) -> Result<Value, WireError> {
     if let Ok(i) = text.parse::<i64>() {
         return Ok(Value::Number(Number::Int(i)));
@@ -205,21 +220,28 @@ fn to_msgpack(value: &Value, kind: &Type, path: &AttributePath) -> Result<rmpv::
             }
             rmpv::Value::Map(packed)
         }
-        (Value::Map(entries), Type::Object(attributes)) => {
-            if let Some(unknown) = entries.keys().find(|name| !attributes.contains_key(*name)) {
-                return Err(WireError::new(path, format!("unknown attribute {unknown:?}")));
-            }
-
-            let mut packed = Vec::new();
-            for (name, kind) in attributes {
-                let value = entries.get(name).unwrap_or(&Value::Null);
-                let value = to_msgpack(value, kind, &path.clone().attribute(name))?;
-                packed.push((rmpv::Value::from(name.as_str()), value));
-            }
-            rmpv::Value::Map(packed)
-        }
+        (Value::Map(entries), Type::Object(attributes)) => object_to_msgpack(entries, attributes, path)?,
         (found, kind) => return Err(mismatch(kind, path, &format!("{found:?}"))),
     })
+}
+
+/// Encodes an object. A missing attribute is null, and one that the type lacks is an error.
+fn object_to_msgpack(
+    entries: &BTreeMap<String, Value>,
+    attributes: &BTreeMap<String, Type>,
+    path: &AttributePath,
+) -> Result<rmpv::Value, WireError> {
+    if let Some(unknown) = entries.keys().find(|name| !attributes.contains_key(*name)) {
+        return Err(WireError::new(path, format!("unknown attribute {unknown:?}")));
+    }
+
+    let mut packed = Vec::new();
+    for (name, kind) in attributes {
+        let value = entries.get(name).unwrap_or(&Value::Null);
+        let value = to_msgpack(value, kind, &path.clone().attribute(name))?;
+        packed.push((rmpv::Value::from(name.as_str()), value));
+    }
+    Ok(rmpv::Value::Map(packed))
 }
 
 #[cfg(test)]
