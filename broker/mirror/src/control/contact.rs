@@ -29,13 +29,15 @@ pub(super) fn is_due(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> bool
     silent_ms(image, mirror, now_ms) >= INTERVAL_MS
 }
 
-/// The record that stores the start of a pause as the last contact. `None` if the source had been silent before.
+/// The record that stores the start of a pause as the last contact. Returns `None` if the mirror was not running or its source was
+/// silent already, because the silence then has to count from the earlier contact.
 pub(super) fn at_pause(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> Option<CatalogRecord> {
     let has_contact = mirror.is_running() && silent_ms(image, mirror, now_ms) <= TOLERANCE_MS;
     has_contact.then_some(CatalogRecord::MirrorContact { id: mirror.id, at_ms: now_ms })
 }
 
-/// The records that stop overdue topics. `progress` adds partitions that cannot be fetched although the source answers.
+/// The records that stop the compacted topics which have not been mirrored for longer than their `delete.retention.ms`.
+/// That time is the silence of the source, or the lag of a failing partition in `progress` if that is longer.
 pub(super) fn stop_overdue(
     image: &CatalogImage,
     defaults: &TopicDefaults,
@@ -49,9 +51,9 @@ pub(super) fn stop_overdue(
         _ => (TOLERANCE_MS, "the topic could not be fetched"),
     };
     let silent_ms = silent_ms(image, mirror, now_ms);
-    let failing_ms = longest_failures_ms(progress);
+    let failing_ms_by_topic = longest_failures_ms(progress);
 
-    if silent_ms <= tolerance_ms && failing_ms.is_empty() {
+    if silent_ms <= tolerance_ms && failing_ms_by_topic.is_empty() {
         return Vec::new();
     }
 
@@ -62,7 +64,8 @@ pub(super) fn stop_overdue(
         }
 
         let config = topic.log_config(defaults);
-        let missed_ms = silent_ms.max(failing_ms.get(&topic.id).copied().unwrap_or(0));
+        let failing_ms = failing_ms_by_topic.get(&topic.id).copied().unwrap_or(0);
+        let missed_ms = silent_ms.max(failing_ms);
         if config.cleanup.compact && missed_ms.saturating_sub(tolerance_ms) > config.delete_retention_ms {
             let reason = format!(
                 "{cause} for longer than `delete.retention.ms` ({}), so deletions of keys may be missing; \

@@ -1,4 +1,4 @@
-//! The controller's task for what needs no source: failovers, and the topics of deleted mirrors.
+//! The controller's task that carries out failovers, also for the topics of deleted mirrors. It never contacts a source.
 //!
 //! A failover first *seals* a topic, so that nothing more is copied into it. It then asks the leaders for the final end offsets of
 //! the partitions, and stores these in the catalog, which makes the topic writable.
@@ -10,8 +10,9 @@ use lockgate_common::features::Feature;
 use lockgate_services::Services;
 
 use super::transitions::{FAILOVER_SEALED, end_topic, follow_mirrors};
-use super::{limits, local_ends, store};
+use super::{EndKind, limits, local_ends, store};
 
+/// Runs a step after each change of the catalog, while this broker is the controller.
 pub(super) async fn run(services: &Services) {
     let catalog = &services.cluster.catalog;
     let mut versions = catalog.watch();
@@ -60,8 +61,7 @@ async fn step(services: &Services) -> Result<StepOutcome, CatalogError> {
         return Ok(StepOutcome::Done);
     }
 
-    let only_sealed = true;
-    let ends = local_ends(&services.cluster, &sealed_topics, only_sealed).await;
+    let ends = local_ends(&services.cluster, &sealed_topics, EndKind::Sealed).await;
     let now_ms = services.clock.now_ms();
     let has_changed = store(services, |image| {
         sealed_topics.iter().filter_map(|topic| end_topic(image, topic, &ends, now_ms)).collect()

@@ -16,19 +16,19 @@ pub(super) const DELETE_WAIT: Duration = Duration::from_secs(10);
 /// How long a leader waits for the bucket before it answers without an end offset. It is less than the 5 s for which the asking broker waits.
 pub(super) const SEALED_END_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Pause between two looks at the source's topics and groups.
+/// Pause between two rounds, in which the controller reads the source's topics and groups.
 pub(super) const ROUND_INTERVAL: Duration = Duration::from_secs(5);
-/// With many topics, the pause between two looks at them is this time for each topic, so that idle ones cost little.
+/// The pause between two comparisons of a mirror's topics is at least this time for each topic, so that many idle topics cost little.
 pub(super) const ROUND_INTERVAL_PER_TOPIC: Duration = Duration::from_millis(3);
 /// Pause between two comparisons of a promotion with the source.
 pub(super) const PROMOTE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the source's ends must not move before a promotion. A producer that still runs usually writes in this time.
+/// How long the source's end offsets must not move before a promotion. A producer that still runs usually writes in this time.
 pub(super) const STILL_TIME: Duration = Duration::from_secs(3);
-/// Pause before a failover asks the leaders for their ends again.
+/// Pause before a failover asks the leaders for their end offsets again.
 pub(super) const FAILOVER_RETRY: Duration = Duration::from_millis(200);
 /// How often the catalog stores that a source has answered.
 pub(super) const CONTACT_INTERVAL: Duration = Duration::from_secs(60);
-/// Pause between two looks at the source's ACLs, quotas and users, and for offsets that it no longer has.
+/// Pause between two rounds that also copy ACLs, quotas and users, and remove the group offsets that the source no longer has.
 pub(super) const SLOW_ROUND_INTERVAL: Duration = Duration::from_secs(15);
 /// Least time for which lost records count as a problem. It is the topic's retention if that is longer.
 pub(super) const LOSS_MEMORY: Duration = Duration::from_secs(7 * 86_400);

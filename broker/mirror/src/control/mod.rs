@@ -7,7 +7,8 @@
 //!     any ──failover, delete──────────▶ Sealed ──▶ Ended (failed over)    `failover`, without it
 //! ```
 //!
-//! A *sealed* topic takes no records from anyone, so that its final end offsets can be recorded. An *ended* topic is writable.
+//! A *sealed* topic takes no records from producers or the mirror, so that its final end offsets can be recorded.
+//! An *ended* topic is writable.
 //! A topic's *origin* is its entry in the catalog that names its mirror and holds this state.
 
 mod contact;
@@ -42,8 +43,8 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-pub(crate) use self::peers::{copied_groups, local_ends, remove_copied_offsets, store_offsets};
-pub(crate) use self::problems::{diverged_message, stored as stored_problems};
+pub(crate) use self::peers::{EndKind, copied_groups, local_ends, remove_copied_offsets, store_offsets};
+pub(crate) use self::problems::{TopicScope, diverged_message, stored as stored_problems};
 use self::status::MirrorReport;
 pub(crate) use self::transitions::PROMOTION_SEALED;
 use crate::fetch::Fetchers;
@@ -55,7 +56,7 @@ pub struct Mirrors {
     control: OnceLock<Weak<Control>>,
 }
 
-/// What the requests and the background tasks of this broker's mirrors share.
+/// The state that the requests and the background tasks of this broker's mirrors share.
 struct Control {
     services: Arc<Services>,
     fetchers: Arc<Fetchers>,
@@ -71,8 +72,9 @@ impl Mirrors {
         self.control.get_or_init(|| Arc::downgrade(&control));
 
         Box::pin(async move {
+            let fetch_records = control.fetchers.clone().run(stop.clone());
             let supervise = async { tokio::join!(supervisor::run(&control), failover::run(&control.services)) };
-            tokio::join!(control.fetchers.clone().run(stop.clone()), stop.run_until_cancelled(supervise));
+            tokio::join!(fetch_records, stop.run_until_cancelled(supervise));
         })
     }
 
@@ -93,12 +95,14 @@ impl MirrorService for Mirrors {
         Box::pin(async move {
             let control = self.control()?;
             let access = access.clone();
-            let changes = control.services.admin.running_changes.clone();
+            let running_changes = control.services.admin.running_changes.clone();
 
-            // A change is finished and audited even if its client disconnects.
-            let response = changes.spawn(async move { requests::respond(&control, &access, request).await }).await;
-            response
-                .map_err(|_| refusal(ResponseError::UnknownServerError, "outcome unknown; check before retrying"))?
+            // The request gets its own task, so that a change is finished and audited even if its client disconnects.
+            let task = running_changes.spawn(async move { requests::respond(&control, &access, request).await });
+            match task.await {
+                Ok(response) => response,
+                Err(_) => Err(refusal(ResponseError::UnknownServerError, "outcome unknown; check before retrying")),
+            }
         })
     }
 

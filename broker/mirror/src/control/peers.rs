@@ -33,6 +33,15 @@ use crate::follow::{StoreOffsetsRequest, StoreOffsetsResponse, answer_store_offs
 /// With this epoch, `check_epoch` checks only that the partition is open.
 const ANY_LEADER_EPOCH: i32 = -1;
 
+/// Which end offset of a partition is wanted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EndKind {
+    /// The current high watermark, which may still move.
+    HighWatermark,
+    /// The end of a sealed partition. It is unknown until it is final and durable.
+    Sealed,
+}
+
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Query {
@@ -65,7 +74,7 @@ impl PeerQuery for Query {
 /// A group's id, and the topics for which it has copied offsets.
 type GroupTopics = (String, BTreeSet<Uuid>);
 
-/// What brokers know of a mirror.
+/// The progress of a mirror, as one broker reports it, or merged from all brokers.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct MirrorProgress {
     pub(super) partitions: Vec<PartitionProgress>,
@@ -77,6 +86,7 @@ pub(super) struct MirrorProgress {
 /// It stays a tuple, because brokers send it to each other as a JSON array.
 type PartitionEnd = (Uuid, i32, i64);
 
+/// Answers another broker's [`Query`] with JSON.
 pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, String> {
     let services = &control.services;
     let query = serde_json::from_slice(query).map_err(|error| format!("invalid query about mirrors: {error}"))?;
@@ -84,7 +94,8 @@ pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, Str
     Ok(match query {
         Query::Progress { id, name } => to_json(&own_progress(control, id, &name).await),
         Query::Ends { topics, sealed, version } => {
-            to_json(&own_ends(&services.cluster, &topics, sealed, version).await)
+            let kind = if sealed { EndKind::Sealed } else { EndKind::HighWatermark };
+            to_json(&own_ends(&services.cluster, &topics, kind, version).await)
         }
         Query::StoreOffsets(request) => to_json(&answer_store_offsets(services, request).await),
         Query::CopiedGroups => to_json(&services.groups.copied_groups()),
@@ -116,13 +127,13 @@ pub(crate) async fn store_offsets(
     ask(cluster, to, &Query::StoreOffsets(request)).await
 }
 
-/// The groups with copied offsets, of the coordinators that answer.
+/// The groups that have copied offsets. Groups whose coordinator does not answer are missing.
 pub(crate) async fn copied_groups(services: &Services) -> Vec<GroupTopics> {
     let others = ask_others::<Vec<GroupTopics>>(&services.cluster, Query::CopiedGroups).await;
     others.into_iter().flatten().chain(services.groups.copied_groups()).collect()
 }
 
-/// Removes these copied offsets at all coordinators. Failures are ignored, because a later round finds what is left.
+/// Removes these copied offsets at all coordinators. Failures are ignored, because a later round finds the remaining offsets.
 pub(crate) async fn remove_copied_offsets(services: &Services, mirror_created_ms: i64, groups: Vec<GroupTopics>) {
     let query = Query::RemoveCopiedOffsets { mirror_created_ms, groups: groups.clone() };
     tokio::join!(
@@ -131,7 +142,7 @@ pub(crate) async fn remove_copied_offsets(services: &Services, mirror_created_ms
     );
 }
 
-/// Returns the number of groups that this broker has changed.
+/// Removes the copied offsets of the groups that this broker coordinates. Returns the number of removals that succeeded.
 async fn remove_own(coordinator: &Arc<GroupCoordinator>, mirror_created_ms: i64, groups: Vec<GroupTopics>) -> usize {
     let mut removals = Vec::new();
     for (group, topics) in groups {
@@ -165,49 +176,50 @@ async fn own_progress(control: &Control, id: Uuid, name: &str) -> MirrorProgress
     MirrorProgress { partitions: control.fetchers.progress(name, &leases), report }
 }
 
-/// The high watermarks of the topics' partitions in this cluster. Partitions whose leader does not answer are missing.
-/// With `only_sealed`, so are those whose end is not yet final and durable.
+/// The ends of the topics' partitions in this cluster. A partition is missing if its leader does not answer or does not know the end.
 pub(crate) async fn local_ends(
     cluster: &ClusterServices,
     topics: &[Arc<Topic>],
-    only_sealed: bool,
+    kind: EndKind,
 ) -> HashMap<PartitionId, i64> {
     let topic_ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
     let version = cluster.catalog.image().version;
-    let query = Query::Ends { topics: topic_ids.clone(), sealed: only_sealed, version };
-    let (ends_here, ends_by_peer) = tokio::join!(
-        own_ends(cluster, &topic_ids, only_sealed, version),
-        ask_others::<Vec<PartitionEnd>>(cluster, query)
-    );
+    let query = Query::Ends { topics: topic_ids.clone(), sealed: kind == EndKind::Sealed, version };
+    let (ends_here, ends_by_peer) =
+        tokio::join!(own_ends(cluster, &topic_ids, kind, version), ask_others::<Vec<PartitionEnd>>(cluster, query));
 
     let ends = ends_here.into_iter().chain(ends_by_peer.into_iter().flatten());
     ends.map(|(topic, index, end)| (PartitionId { topic, index }, end)).collect()
 }
 
-async fn own_ends(cluster: &ClusterServices, topics: &[Uuid], only_sealed: bool, version: u64) -> Vec<PartitionEnd> {
+/// The ends of the partitions that this broker leads. It reports none while its catalog is older than `min_version`.
+async fn own_ends(cluster: &ClusterServices, topics: &[Uuid], kind: EndKind, min_version: u64) -> Vec<PartitionEnd> {
     let image = cluster.catalog.image();
-    if image.version < version {
+    if image.version < min_version {
         return Vec::new();
     }
 
     let mut lookups = Vec::new();
     for topic in topics.iter().filter_map(|id| image.topic_by_id(*id)) {
-        lookups.extend(partitions(topic).map(|id| own_end(cluster, topic, id.index, only_sealed)));
+        lookups.extend(partitions(topic).map(|id| own_end(cluster, topic, id.index, kind)));
     }
     join_all(lookups).await.into_iter().flatten().collect()
 }
 
 /// Returns `None` unless this broker leads the partition, has its lease, and knows the end.
-async fn own_end(cluster: &ClusterServices, topic: &Topic, index: i32, only_sealed: bool) -> Option<PartitionEnd> {
+async fn own_end(cluster: &ClusterServices, topic: &Topic, index: i32, kind: EndKind) -> Option<PartitionEnd> {
     let partition = cluster.partition(topic, index).ok()?;
-    let end = if only_sealed {
-        let result = tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await.ok()?;
-        let end_if_sealed = result.ok()?;
-        end_if_sealed?
-    } else {
-        // A partition that is not open has no bounds.
-        partition.check_epoch(ANY_LEADER_EPOCH).ok()?;
-        partition.bounds().high_watermark
+    let end = match kind {
+        EndKind::Sealed => {
+            let result = tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await.ok()?;
+            let end_if_sealed = result.ok()?;
+            end_if_sealed?
+        }
+        EndKind::HighWatermark => {
+            // A partition that is not open has no bounds.
+            partition.check_epoch(ANY_LEADER_EPOCH).ok()?;
+            partition.bounds().high_watermark
+        }
     };
 
     cluster.confirm_lease(topic, index).await.ok()?;

@@ -12,20 +12,28 @@ use lockgate_services::Services;
 use uuid::Uuid;
 
 use super::limits;
-use crate::follow::{self, FollowError};
+use crate::follow::{self, FollowError, Mode};
 use crate::source::Source;
 
-/// The problems of a mirror that the catalog has. Without `with_writable`, those of topics that are writable already are left out.
-pub(crate) fn stored(image: &CatalogImage, mirror: &Mirror, with_writable: bool, now_ms: i64) -> Vec<MirrorProblem> {
+/// The topics of a mirror whose problems are wanted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TopicScope {
+    All,
+    /// Leaves out the topics that were promoted or failed over already.
+    NotWritable,
+}
+
+/// The problems of a mirror that are stored in the catalog.
+pub(crate) fn stored(image: &CatalogImage, mirror: &Mirror, scope: TopicScope, now_ms: i64) -> Vec<MirrorProblem> {
     let mut problems = Vec::new();
     for problem in &mirror.findings.problems {
-        if with_writable || !is_about_partitions_of_writable_topic(image, problem) {
+        if scope == TopicScope::All || !is_about_partitions_of_writable_topic(image, problem) {
             problems.push(problem.clone());
         }
     }
 
     for (topic, origin) in image.topics_of_mirror(mirror.id) {
-        if with_writable || topic.active_mirror().is_some() {
+        if scope == TopicScope::All || topic.active_mirror().is_some() {
             problems.extend(of_topic(topic, origin, now_ms));
         }
     }
@@ -90,18 +98,25 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
 /// Whether lost records no longer count, because the copy's own retention would have deleted them too.
 fn has_loss_expired(topic: &Topic, lost_at_ms: i64, now_ms: i64) -> bool {
     let retention_ms = topic.configs.get("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
-    let ages_out = retention_ms.is_none_or(|ms| ms >= 0)
-        && topic.configs.get("cleanup.policy").is_none_or(|policy| policy == "delete");
-    let kept_ms = retention_ms.unwrap_or(0).max(limits::LOSS_MEMORY.as_millis() as i64);
-    ages_out && now_ms.saturating_sub(lost_at_ms) >= kept_ms
+    let has_time_limit = retention_ms.is_none_or(|ms| ms >= 0);
+    let has_delete_policy = topic.configs.get("cleanup.policy").is_none_or(|policy| policy == "delete");
+    let expires_after_ms = retention_ms.unwrap_or(0).max(limits::LOSS_MEMORY.as_millis() as i64);
+    has_time_limit && has_delete_policy && now_ms.saturating_sub(lost_at_ms) >= expires_after_ms
 }
 
 pub(crate) fn diverged_message(old: &str, copy: &str) -> String {
     format!("{old} has diverged: clients that use this name get the old records, and the source's are in {copy}")
 }
 
-/// Inspects the source for a promotion. Returns the new findings, which include `group_findings`, and all problems that stand in
-/// the way: those among the findings, and those stored with the topics.
+/// The result of inspecting a source for a promotion.
+pub(super) struct Inspection {
+    /// The mirror's new findings about its source.
+    pub(super) findings: Findings,
+    /// All problems that block the promotion: those among the findings, and those stored with the topics.
+    pub(super) problems: Vec<MirrorProblem>,
+}
+
+/// Inspects the source for a promotion. The caller has inspected the groups already, and passes the result as `group_findings`.
 ///
 /// `only_topics` has the topics that are promoted, or is `None` if the whole mirror is.
 pub(super) async fn of_promotion(
@@ -110,21 +125,19 @@ pub(super) async fn of_promotion(
     source: &Source,
     only_topics: Option<&[Uuid]>,
     group_findings: Findings,
-) -> Result<(Findings, Vec<MirrorProblem>), FollowError> {
+) -> Result<Inspection, FollowError> {
     let mut findings = follow::inspect_topics(services, mirror, source).await?;
     findings.extend(group_findings);
     if only_topics.is_none() {
-        let applies_changes = false;
-        findings.extend(follow::AccessFollower::default().follow(services, mirror, source, applies_changes).await?);
+        findings.extend(follow::AccessFollower::default().follow(services, mirror, source, Mode::DryRun).await?);
     }
 
     let image = services.cluster.catalog.image();
     let updated_mirror = Mirror { findings: findings.clone(), ..mirror.clone() };
-    let with_writable = false;
-    let mut problems = stored(&image, &updated_mirror, with_writable, services.clock.now_ms());
+    let mut problems = stored(&image, &updated_mirror, TopicScope::NotWritable, services.clock.now_ms());
     if let Some(ids) = only_topics {
         let names = BTreeSet::from_iter(ids.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.as_str())));
         problems.retain(|problem| problem.topic.as_deref().is_none_or(|topic| names.contains(topic)));
     }
-    Ok((findings, problems))
+    Ok(Inspection { findings, problems })
 }

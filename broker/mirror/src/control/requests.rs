@@ -2,15 +2,18 @@
 //!
 //! A request is first checked, against the source if necessary. It then stores records in the catalog, and the controller's tasks
 //! do the rest. The catalog may change during the checks, so the records are computed in a closure that gets the newest image.
+//!
+//! A *copy* is a local topic that a mirror fills, and its *origin* is its catalog entry with the mirror and the mirroring state.
+//! In a promotion or failover, an empty list of topics stands for the whole mirror.
 
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
-use lockgate_catalog::CatalogImage;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::mirrors::{Mirror, TopicMirror, TopicMirrorState};
+use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::extensions::{MirrorProblem, MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
 use lockgate_common::features::Feature;
 use lockgate_services::control::ControlError;
@@ -18,9 +21,11 @@ use lockgate_services::schemas::SCHEMAS_TOPIC;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use super::problems::{self, Inspection};
 use super::transitions::{self, Decision, active_topics, is_ending, topic_record};
 use super::validate::{self, invalid};
-use super::{Control, contact, limits, peers, problems, refusal, status, try_store};
+use super::{Control, contact, limits, peers, refusal, status, try_store};
+use crate::follow::Mode;
 use crate::source::printable;
 use crate::{fetch, follow};
 
@@ -128,7 +133,8 @@ async fn in_time<T>(check: impl Future<Output = Result<T, ControlError>>) -> Res
 
 /// A mirror that would copy no topic is refused if it stops at a time. Otherwise it gets a warning if no topic matches.
 fn check_selection(mirror: &Mirror, status: &mut MirrorStatus) -> Result<(), ControlError> {
-    if status.topics.iter().any(|topic| topic.state != MirrorState::Skipped) {
+    let copies_a_topic = status.topics.iter().any(|topic| topic.state != MirrorState::Skipped);
+    if copies_a_topic {
         return Ok(());
     }
 
@@ -163,6 +169,21 @@ fn follows_more_access(old: &MirrorSpec, new: &MirrorSpec) -> bool {
         || (new.cluster_acls && !old.cluster_acls)
         || (new.quotas && !old.quotas)
         || (new.users && !old.users)
+}
+
+/// The copy named `topic` with its origin, if its state and that of its mirror allow copying it again.
+fn find_recopyable<'a>(
+    image: &'a CatalogImage,
+    mirror: &Mirror,
+    topic: &str,
+) -> Option<(&'a Arc<Topic>, &'a TopicMirror)> {
+    if mirror.state != MirrorState::Mirroring {
+        return None;
+    }
+    active_topics(image, mirror).find(|(copy, origin)| {
+        copy.name.as_str() == topic
+            && matches!(origin.state, TopicMirrorState::Mirroring | TopicMirrorState::Stopped { .. })
+    })
 }
 
 /// Carries out requests with the rights of the client that sent them.
@@ -237,10 +258,9 @@ impl Caller<'_> {
         self.change("resume mirror", name, "", |image, mirror| {
             let mut records = transitions::resume(mirror)?;
             if mirror.state == MirrorState::Paused {
-                // A paused mirror fetches nothing, so only the length of the pause counts.
-                let no_progress = &[];
+                // A paused mirror fetches nothing, so there is no progress to pass: only the length of the pause counts.
                 let defaults = services.topic_defaults(image);
-                records.extend(contact::stop_overdue(image, &defaults, mirror, no_progress, now_ms));
+                records.extend(contact::stop_overdue(image, &defaults, mirror, &[], now_ms));
             }
             Ok(records)
         })
@@ -260,6 +280,8 @@ impl Caller<'_> {
         let image = self.image();
         let mirror = find(&image, name)?;
         let refusal_by_state = transitions::promote(&image, mirror, topics).err();
+
+        // A mirror that is not running does not read its source, so there is nothing to inspect.
         if !mirror.is_running() {
             let status = self.status(&image, mirror).await;
             return match refusal_by_state {
@@ -271,12 +293,13 @@ impl Caller<'_> {
         let ids = Vec::from_iter(topics.iter().filter_map(|name| Some(image.topic(name)?.id)));
         let only_topics = if topics.is_empty() { None } else { Some(ids.as_slice()) };
         let source = validate::source(&services.config, mirror)?;
-        let (findings, problems) = in_time(async {
+        let Inspection { findings, problems } = in_time(async {
             let group_findings =
                 follow::compare_offsets(services, mirror, &source, only_topics).await.map_err(invalid)?;
             problems::of_promotion(services, mirror, &source, only_topics, group_findings).await.map_err(invalid)
         })
         .await?;
+
         // If there are problems, the caller gets their list instead of a refusal.
         if problems.is_empty()
             && let Some(error) = refusal_by_state
@@ -321,15 +344,7 @@ impl Caller<'_> {
     async fn recopy(&self, name: &str, topic: &str) -> Result<(), ControlError> {
         let image = self.image();
         let mirror = find(&image, name)?;
-        let copy_and_origin = if mirror.state == MirrorState::Mirroring {
-            active_topics(&image, mirror).find(|(copy, origin)| {
-                copy.name.as_str() == topic
-                    && matches!(origin.state, TopicMirrorState::Mirroring | TopicMirrorState::Stopped { .. })
-            })
-        } else {
-            None
-        };
-        let Some((copy, origin)) = copy_and_origin else {
+        let Some((copy, origin)) = find_recopyable(&image, mirror, topic) else {
             return Err(invalid(format!(
                 "mirror '{name}' is not copying a topic '{}' at present; see its status",
                 printable(topic)
@@ -360,7 +375,8 @@ impl Caller<'_> {
             names.push(old.name.as_str());
         }
 
-        if names.contains(&SCHEMAS_TOPIC) || origin.diverged.as_ref().is_some_and(|old| !old.only_here.is_empty()) {
+        let has_records_only_here = origin.diverged.as_ref().is_some_and(|old| !old.only_here.is_empty());
+        if names.contains(&SCHEMAS_TOPIC) || has_records_only_here {
             return Err(invalid(format!(
                 "cannot copy '{topic}' again: that would delete schemas, or records that exist only here"
             )));
@@ -406,10 +422,8 @@ impl Caller<'_> {
 
         let source = validate::source(&services.config, mirror)?;
         let mut follower = follow::AccessFollower::default();
-        let applies_changes = false;
         let findings =
-            in_time(async { follower.follow(services, mirror, &source, applies_changes).await.map_err(invalid) })
-                .await?;
+            in_time(async { follower.follow(services, mirror, &source, Mode::DryRun).await.map_err(invalid) }).await?;
         match findings.problems.first() {
             Some(problem) => Err(invalid(&problem.message)),
             None => Ok(findings.warnings),
@@ -505,6 +519,7 @@ impl Caller<'_> {
 
         let mut versions = self.control.services.cluster.catalog.watch();
         let wait_until_writable = versions.wait_for(|_| active_topics(&self.image(), &mirror).next().is_none());
+        // A timeout is no error: the controller finishes the failover in the background.
         let _ = timeout(limits::DELETE_WAIT, wait_until_writable).await;
         Ok(())
     }

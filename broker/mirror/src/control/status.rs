@@ -1,4 +1,6 @@
-//! The status of mirrors, from the catalog and from what the brokers report.
+//! The status of mirrors, from the catalog and from the brokers' progress reports.
+//!
+//! A topic's *origin* is its catalog entry with its mirror and its mirroring state. *Ends* are the end offsets of partitions.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -9,11 +11,11 @@ use lockgate_common::extensions::{MirrorPartitionStatus, MirrorProblem, MirrorSt
 use serde::{Deserialize, Serialize};
 
 use super::peers::MirrorProgress;
-use super::problems;
+use super::problems::{self, TopicScope};
 use super::promote::Waiting;
 use crate::fetch::PartitionProgress;
 
-/// What the controller has learned in its last rounds. It is not stored.
+/// The results of the controller's last rounds of comparing a mirror with its source. They are only in memory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct MirrorReport {
@@ -26,7 +28,7 @@ pub(super) struct MirrorReport {
     pub(super) skipped: Vec<MirrorTopicStatus>,
     /// The number of groups whose offsets are copied.
     pub(super) groups: u64,
-    /// What the promotion waits for, if there is one.
+    /// Why the promotion waits, if there is one.
     pub(super) waiting: Waiting,
 }
 
@@ -47,10 +49,11 @@ pub(super) fn without_topics(mirror: &Mirror) -> MirrorStatus {
     }
 }
 
-/// The full status of a mirror. [`visible`] then removes what the caller may not see.
+/// The full status of a mirror. [`visible`] then removes the parts that the caller may not see.
 pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorProgress, now_ms: i64) -> MirrorStatus {
     let report = progress.report.unwrap_or_default();
-    let partitions: HashMap<_, _> = progress.partitions.iter().map(|it| ((it.topic, it.partition), it)).collect();
+    let progress_by_partition: HashMap<_, _> =
+        progress.partitions.iter().map(|it| ((it.topic, it.partition), it)).collect();
     let mut warnings = [report.source_warnings, report.topic_warnings, report.group_warnings].concat();
 
     let mut topics = Vec::new();
@@ -61,22 +64,12 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
         }
 
         if !status.state.is_final() {
-            let progress: Vec<_> =
-                (0..topic.partitions).map(|index| partitions.get(&(topic.id, index)).copied()).collect();
-            add_progress(&mut status, &progress);
-            // A topic with missing partitions reports no lag, so that it never looks caught up.
-            if mirror.findings.problems.iter().any(|problem| problem.is_missing_partitions_of(&status.name)) {
-                status.lag_records = None;
-                status.lag_seconds = None;
-                status.reason.get_or_insert_with(|| "partitions of the source cannot be created".to_owned());
-            }
-
-            let lost_offsets = progress.iter().flatten().map(|it| it.lost_offsets).fold(0, u64::saturating_add);
-            if lost_offsets > 0 {
-                warnings.push(format!(
-                    "the source deleted {lost_offsets} offsets of topic '{}' before they were copied",
-                    topic.name
-                ));
+            let partitions: Vec<_> =
+                (0..topic.partitions).map(|index| progress_by_partition.get(&(topic.id, index)).copied()).collect();
+            add_progress(&mut status, &partitions);
+            hide_lag_if_partitions_are_missing(&mut status, mirror);
+            if let Some(warning) = lost_offsets_warning(topic, &partitions) {
+                warnings.push(warning);
             }
         }
         topics.push(status);
@@ -85,8 +78,24 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
 
     let status =
         MirrorStatus { error: report.error, warnings, groups: report.groups, topics, ..without_topics(mirror) };
-    let with_writable = true;
-    with_problems(status, problems::stored(image, mirror, with_writable, now_ms), &mirror.findings.warnings)
+    with_problems(status, problems::stored(image, mirror, TopicScope::All, now_ms), &mirror.findings.warnings)
+}
+
+/// A topic that lacks partitions of its source reports an unknown lag, so that it never looks caught up.
+fn hide_lag_if_partitions_are_missing(status: &mut MirrorTopicStatus, mirror: &Mirror) {
+    if mirror.findings.problems.iter().any(|problem| problem.is_missing_partitions_of(&status.name)) {
+        status.lag_records = None;
+        status.lag_seconds = None;
+        status.reason.get_or_insert_with(|| "partitions of the source cannot be created".to_owned());
+    }
+}
+
+fn lost_offsets_warning(topic: &Topic, partitions: &[Option<&PartitionProgress>]) -> Option<String> {
+    let lost_offsets = partitions.iter().flatten().map(|progress| progress.lost_offsets).fold(0, u64::saturating_add);
+    if lost_offsets == 0 {
+        return None;
+    }
+    Some(format!("the source deleted {lost_offsets} offsets of topic '{}' before they were copied", topic.name))
 }
 
 /// Adds problems and warnings to a status. Clients of earlier releases print only warnings, so a problem is repeated as a
@@ -183,9 +192,9 @@ fn total_lag_records(partitions: &[Option<&PartitionProgress>]) -> Option<i64> {
 
 /// Removes the topics that the caller may not describe, and then the warnings, which may name them.
 pub(super) fn visible(mut status: MirrorStatus, access: &Access) -> MirrorStatus {
-    let count = status.topics.len();
+    let topic_count = status.topics.len();
     status.topics.retain(|topic| access.sees_topic(&topic.name));
-    let mut has_hidden = status.topics.len() < count;
+    let mut has_hidden_topics = status.topics.len() < topic_count;
 
     for problem in &mut status.problems {
         if let Some(topic) = &problem.topic
@@ -193,11 +202,11 @@ pub(super) fn visible(mut status: MirrorStatus, access: &Access) -> MirrorStatus
         {
             let message = format!("{} in a topic without Describe permission", problem.reason);
             *problem = MirrorProblem::new(&problem.reason, None, message);
-            has_hidden = true;
+            has_hidden_topics = true;
         }
     }
 
-    if has_hidden {
+    if has_hidden_topics {
         status.warnings = vec!["topics without Describe permission, and other warnings, are not shown".to_owned()];
     }
     status

@@ -21,7 +21,7 @@ use super::status::MirrorReport;
 use super::transitions::is_ending;
 use super::{Control, contact, limits, peers, store, validate};
 use crate::fetch::PartitionProgress;
-use crate::follow::{AccessFollower, FollowError, Follower, copy_offsets, remove_stale_offsets};
+use crate::follow::{AccessFollower, FollowError, Follower, Mode, RoundKind, copy_offsets, remove_stale_offsets};
 use crate::source::{Source, SourceError};
 
 /// Keeps one task running for each mirror. Tasks are never aborted, because a change of topics must not be interrupted.
@@ -34,9 +34,9 @@ pub(super) async fn run(control: &Arc<Control>) {
     loop {
         versions.mark_unchanged();
         let image = catalog.image();
-        let supervised: HashSet<Uuid> = mirror_by_task.values().copied().collect();
+        let supervised_ids: HashSet<Uuid> = mirror_by_task.values().copied().collect();
         for mirror in image.mirrors.values() {
-            if !is_ending(mirror.state) && catalog.leads() && !supervised.contains(&mirror.id) {
+            if !is_ending(mirror.state) && catalog.leads() && !supervised_ids.contains(&mirror.id) {
                 let task = tasks.spawn(supervise(control.clone(), mirror.id));
                 mirror_by_task.insert(task.id(), mirror.id);
             }
@@ -46,16 +46,18 @@ pub(super) async fn run(control: &Arc<Control>) {
             changed = versions.changed() => if changed.is_ok() { continue } else { return },
             Some(task_result) = tasks.join_next_with_id() => task_result,
         };
-        let task = match task_result {
-            Ok((task, ())) => task,
+
+        // A task has ended. Once it is forgotten, the next pass starts a new one if its mirror still needs it.
+        let task_id = match task_result {
+            Ok((task_id, ())) => task_id,
             Err(error) => {
                 tracing::error!(%error, "mirror's task failed, restarting");
                 sleep(limits::ROUND_INTERVAL).await;
                 error.id()
             }
         };
-        if let Some(mirror) = mirror_by_task.remove(&task) {
-            control.reports.lock().remove(&mirror);
+        if let Some(mirror_id) = mirror_by_task.remove(&task_id) {
+            control.reports.lock().remove(&mirror_id);
         }
     }
 }
@@ -102,8 +104,9 @@ struct MirrorTask<'a> {
     /// When ACLs, quotas and users are copied next, and stale offsets are removed.
     slow_round_due: Instant,
     access: AccessFollower,
-    /// What the last rounds that looked at the topics, and at ACLs, quotas and users, have found.
+    /// The findings of the last round that compared the topics.
     topic_findings: Findings,
+    /// The findings of the last slow round, about ACLs, quotas and users.
     access_findings: Findings,
 }
 
@@ -165,22 +168,14 @@ impl<'a> MirrorTask<'a> {
 
         let are_topics_due = self.topics_due <= Instant::now();
         if are_topics_due {
-            // Here only the time since the source last answered counts, and not the progress of single partitions.
-            let no_progress = &[];
-            self.stop_overdue(no_progress).await?;
+            // No progress of partitions is passed, so only the time since the source last answered counts.
+            self.stop_overdue(&[]).await?;
         }
         if mirror.state == MirrorState::Paused {
             return Ok(());
         }
 
-        let source = match &self.source {
-            Some(source) => source.clone(),
-            None => {
-                let source =
-                    validate::source(&services.config, &mirror).map_err(|error| SourceError::Settings(error.reason))?;
-                self.source.insert(source).clone()
-            }
-        };
+        let source = self.get_or_create_source()?;
         self.store_contact_if_due(&source).await?;
         if are_topics_due {
             self.follow_topics(&source).await?;
@@ -193,8 +188,7 @@ impl<'a> MirrorTask<'a> {
         });
 
         if self.slow_round_due <= Instant::now() {
-            let applies_changes = true;
-            self.access_findings = self.access.follow(services, &mirror, &source, applies_changes).await?;
+            self.access_findings = self.access.follow(services, &mirror, &source, Mode::Apply).await?;
             remove_stale_offsets(services, &mirror, &source, &offsets.seen).await?;
             self.slow_round_due = Instant::now() + limits::SLOW_ROUND_INTERVAL;
         }
@@ -202,7 +196,19 @@ impl<'a> MirrorTask<'a> {
         self.store_findings(offsets.findings).await
     }
 
-    /// Checks that the source answers, and stores the time in the catalog.
+    fn get_or_create_source(&mut self) -> Result<Source, SourceError> {
+        if let Some(source) = &self.source {
+            return Ok(source.clone());
+        }
+
+        let config = &self.control.services.config;
+        let source = validate::source(config, &self.mirror).map_err(|error| SourceError::Settings(error.reason))?;
+        self.source = Some(source.clone());
+        Ok(source)
+    }
+
+    /// Checks that the source answers, and stores the time of this contact in the catalog.
+    /// Overdue topics are stopped first, because the new contact hides how long the source was silent.
     async fn store_contact_if_due(&self, source: &Source) -> Result<(), FollowError> {
         let services = &self.control.services;
         let now_ms = services.clock.now_ms();
@@ -243,12 +249,12 @@ impl<'a> MirrorTask<'a> {
         Ok(())
     }
 
+    /// Compares the topics with the source, keeps the results, and schedules the next comparison.
     async fn follow_topics(&mut self, source: &Source) -> Result<(), FollowError> {
         let services = &self.control.services;
-        let thorough = false;
-        let topics = self.follower.follow_topics(services, &self.mirror, source, thorough).await?;
-        let count = services.cluster.catalog.image().topics_of_mirror(self.mirror.id).count();
-        self.topics_due = Instant::now() + limits::ROUND_INTERVAL_PER_TOPIC * count as u32;
+        let topics = self.follower.follow_topics(services, &self.mirror, source, RoundKind::Periodic).await?;
+        let topic_count = services.cluster.catalog.image().topics_of_mirror(self.mirror.id).count();
+        self.topics_due = Instant::now() + limits::ROUND_INTERVAL_PER_TOPIC * topic_count as u32;
 
         self.topic_findings = topics.findings;
         self.report(|report| {

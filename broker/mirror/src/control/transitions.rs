@@ -1,7 +1,8 @@
 //! The records that change the states of mirrors and their topics. These are pure functions of an image.
 //!
 //! A promotion or failover first *seals* a topic, so that nothing more is copied into it. When its *ends* (the end offsets of its
-//! partitions) are known, its mirroring *ends*, and it becomes writable. Until then the topic is *active*.
+//! partitions) are known, it becomes writable, in the state `Ended`. Until then the topic is *active*. A topic's *origin* is its
+//! catalog entry with its mirror and this state.
 //!
 //! When single topics become writable while their mirror goes on, the mirror lists them as *released*, and does not copy them again.
 
@@ -39,6 +40,7 @@ pub(super) fn is_ending(state: MirrorState) -> bool {
     state == MirrorState::FailingOver || state.is_final()
 }
 
+/// The record that sets the mirror's state, or no record if it has that state already.
 fn state_record(mirror: &Mirror, state: MirrorState) -> Vec<CatalogRecord> {
     if mirror.state == state { Vec::new() } else { vec![with_state(mirror, state).into_record()] }
 }
@@ -74,7 +76,7 @@ pub(super) fn resume(mirror: &Mirror) -> Decision {
     Ok(if mirror.is_running() { Vec::new() } else { state_record(mirror, MirrorState::Mirroring) })
 }
 
-/// The named topics that still refuse producers, each once.
+/// Looks up the active topics among `names`, each once. Fails if one is not from this mirror, or is still being adopted by it.
 fn named_topics<'a>(
     image: &'a CatalogImage,
     mirror: &Mirror,
@@ -101,11 +103,10 @@ fn named_topics<'a>(
 
 /// Promotes the named topics. Without names it promotes the whole mirror, and [`follow_mirrors`] then changes its topics.
 pub(super) fn promote(image: &CatalogImage, mirror: &Mirror, names: &[String]) -> Decision {
-    let topics = match names {
-        [] => active_topics(image, mirror).collect(),
-        _ => named_topics(image, mirror, names)?,
-    };
-    let named_topics_are_writable = !names.is_empty() && topics.is_empty();
+    let is_whole_mirror = names.is_empty();
+    let topics =
+        if is_whole_mirror { active_topics(image, mirror).collect() } else { named_topics(image, mirror, names)? };
+    let named_topics_are_writable = !is_whole_mirror && topics.is_empty();
     if mirror.state.is_final() || named_topics_are_writable {
         return Ok(Vec::new());
     }
@@ -123,7 +124,7 @@ pub(super) fn promote(image: &CatalogImage, mirror: &Mirror, names: &[String]) -
         }
     }
 
-    if names.is_empty() {
+    if is_whole_mirror {
         return Ok(state_record(mirror, MirrorState::Promoting));
     }
     let mirroring_topics = topics.into_iter().filter(|(_, origin)| origin.state == TopicMirrorState::Mirroring);
@@ -191,7 +192,7 @@ fn follow_mirror(topic: &Topic, origin: &TopicMirror, mirror_state: Option<Mirro
 fn failover_record(topic: &Topic, origin: &TopicMirror) -> Option<CatalogRecord> {
     match &origin.state {
         TopicMirrorState::Ended { .. } | TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver } => None,
-        // The mirror was only checking whether it can continue in this existing topic, so the topic becomes what it was before.
+        // The mirror was only checking whether it can continue in this existing topic, so the topic gets its previous origin back.
         TopicMirrorState::Adopting { previous } => {
             Some(CatalogRecord::Topic(Topic { mirror: previous.clone(), ..Topic::clone(topic) }))
         }
@@ -221,8 +222,17 @@ pub(super) fn end_topic(
     at_ms: i64,
 ) -> Option<CatalogRecord> {
     let TopicMirrorState::Sealed { outcome } = topic.mirror.as_ref()?.state else { return None };
-    let ends = partitions(topic).map(|id| ends.get(&id).copied()).collect::<Option<_>>()?;
-    is_unchanged(image, topic).then(|| topic_record(topic, TopicMirrorState::Ended { outcome, ends, at_ms }))
+    let topic_ends = partitions(topic).map(|id| ends.get(&id).copied()).collect::<Option<_>>()?;
+    if !is_unchanged(image, topic) {
+        return None;
+    }
+    Some(topic_record(topic, TopicMirrorState::Ended { outcome, ends: topic_ends, at_ms }))
+}
+
+/// The records that complete the promotion of a mirror that has no active topics.
+pub(super) fn end_promotion_without_topics(image: &CatalogImage, mirror: &Mirror) -> Vec<CatalogRecord> {
+    // The ends and the time are stored only with topics, so their values do not matter.
+    end_promotion(image, mirror, &[], &HashMap::new(), 0).unwrap_or_default()
 }
 
 /// Makes all of these sealed topics writable or none, and completes the promotion of the mirror if they are its last ones.
@@ -238,7 +248,9 @@ pub(super) fn end_promotion(
     let mut records: Vec<_> = topics.iter().map(|topic| end_topic(image, topic, ends, at_ms)).collect::<Option<_>>()?;
 
     let mut updated_mirror = Mirror::clone(mirror);
-    if mirror.state == MirrorState::Promoting && active_topics(image, mirror).count() == topics.len() {
+    let completes_mirror =
+        mirror.state == MirrorState::Promoting && active_topics(image, mirror).count() == topics.len();
+    if completes_mirror {
         updated_mirror = with_state(mirror, MirrorState::Promoted);
     } else {
         let source_names = topics.iter().filter_map(|topic| Some(topic.mirror.as_ref()?.source_name.clone()));

@@ -39,6 +39,7 @@ pub(super) fn new_name(image: &CatalogImage, name: &str) -> Result<(), ControlEr
 
 /// Checks the size and the values of a mirror's settings.
 pub(super) fn spec(spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), ControlError> {
+    // Settings that cannot be serialized are refused as too large.
     let bytes = serde_json::to_vec(&(spec, secrets)).map_or(usize::MAX, |json| json.len());
     if bytes > limits::SPEC_BYTES {
         return Err(invalid(format!(
@@ -100,23 +101,24 @@ fn updated_secrets(
 
     let has_certificate = source.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_some());
     let lacks_password = source.sasl.is_some() && secrets.password.is_none();
-    if lacks_password || (has_certificate && secrets.client_key.is_none()) {
+    let lacks_client_key = has_certificate && secrets.client_key.is_none();
+    if lacks_password || lacks_client_key {
         let secret = if lacks_password { "password or client secret" } else { "client key" };
         return Err(invalid(format!("a change of the source of mirror '{}' needs the {secret} again", mirror.name)));
     }
     Ok(secrets)
 }
 
-/// Refuses a change of the mirror's stop (the point up to which it copies) that may contradict what is copied already.
+/// Refuses a change of the mirror's stop (the point up to which it copies) that may contradict the records copied so far.
 fn check_stop_change(
     image: &CatalogImage,
     mirror: &Mirror,
     spec: &MirrorSpec,
     now_ms: i64,
 ) -> Result<(), ControlError> {
-    if let Some(at_ms) = spec.stop_at_ms
-        && at_ms < now_ms
-        && mirror.spec.stop_at_ms.is_none_or(|before| at_ms < before)
+    if let Some(new_stop_ms) = spec.stop_at_ms
+        && new_stop_ms < now_ms
+        && mirror.spec.stop_at_ms.is_none_or(|old_stop_ms| new_stop_ms < old_stop_ms)
     {
         return Err(invalid(
             "`stop_at_ms` cannot move into the past: later records may be copied already; create a new mirror",
@@ -125,8 +127,9 @@ fn check_stop_change(
 
     // Transactions that were left out because they commit after the old stop cannot be added later.
     let has_omitted_transactions = active_topics(image, mirror).any(|(_, origin)| origin.history.omits_transactions);
-    let has_other_time = spec.stop_at_ms != mirror.spec.stop_at_ms;
-    if spec.stop_at_offsets != mirror.spec.stop_at_offsets || (has_omitted_transactions && has_other_time) {
+    let changes_time = spec.stop_at_ms != mirror.spec.stop_at_ms;
+    let changes_offsets = spec.stop_at_offsets != mirror.spec.stop_at_offsets;
+    if changes_offsets || (changes_time && has_omitted_transactions) {
         return Err(invalid(
             "the stop cannot change: the copies may have gaps or records that another one would not; create a new mirror",
         ));

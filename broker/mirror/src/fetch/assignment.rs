@@ -53,6 +53,7 @@ struct FetchedPartitions {
     replicas_to_start: Vec<Replica>,
 }
 
+/// A partition that this broker leads, whether or not it is being fetched.
 pub(super) struct LedPartition {
     /// `None` on a single broker.
     shard: Option<OwnShard>,
@@ -72,7 +73,7 @@ impl LedPartition {
         Self { shard, status: Arc::new(Mutex::new(PartitionStatus::new(Instant::now()))) }
     }
 
-    /// Prepares a released partition for being fetched. Returns false if it was not released.
+    /// Gives a released partition a new status for being fetched, and returns true. Returns false if it is being fetched already.
     fn resume(&mut self) -> bool {
         let new_status = {
             let status = self.status.lock();
@@ -141,6 +142,7 @@ impl Assignment {
         // This broker's share of the mirror's partitions sets its share of the bandwidth limit.
         self.usage.budget.set_limit(mirror.spec.max_bytes_per_second, count_here, count_in_cluster, Instant::now());
         let router = self.router.get_or_insert_with(|| start_router(broker, mirror, &self.usage));
+        // New replicas reach the router through the same queue as those that have failed.
         for replica in replicas_to_start {
             router.context.retry(replica);
         }
@@ -160,7 +162,8 @@ impl Assignment {
             for (index, shard) in own_partitions(topic, shards) {
                 let id = topic.partition_id(index);
                 let mut partition = old_partitions.remove(&id).unwrap_or_else(|| LedPartition::new(shard));
-                if !is_fetched || partition.shard != shard {
+                let has_shard_changed = partition.shard != shard;
+                if !is_fetched || has_shard_changed {
                     let is_sealed = matches!(origin.state, TopicMirrorState::Sealed { .. });
                     partition.release(if is_sealed { ReleaseReason::Sealed } else { ReleaseReason::Other });
                     partition.shard = shard;
@@ -193,7 +196,7 @@ fn fetches_alike(before: &Mirror, after: &Mirror) -> bool {
         && before.spec.follow_retention == after.spec.follow_retention
 }
 
-/// The indexes of the partitions that this broker leads, with their shards.
+/// The indexes of the partitions that this broker leads, each with its shard. On a single broker, the shard is `None`.
 fn own_partitions(topic: &Topic, shards: &OwnShards) -> impl Iterator<Item = (i32, Option<OwnShard>)> {
     (0..topic.partitions).filter_map(move |index| match shards {
         OwnShards::SingleBroker => Some((index, None)),

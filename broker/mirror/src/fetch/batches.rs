@@ -112,8 +112,11 @@ impl<'a> SourceBatches<'a> {
         // and the next fetch gets the batch again. If it comes in place of the wanted ones, its base offset may be damaged,
         // which no CRC would show.
         if header.last_offset() >= self.wanted.end {
-            let is_missing_records = self.previous_end <= self.wanted.start && !self.wanted.is_empty();
-            return if is_missing_records { Err(BatchError::Unstable) } else { Ok(None) };
+            let has_returned_wanted_batch = self.previous_end > self.wanted.start;
+            if has_returned_wanted_batch || self.wanted.is_empty() {
+                return Ok(None);
+            }
+            return Err(BatchError::Unstable);
         }
 
         let kind = self.classify(&header, &bytes)?;
@@ -141,11 +144,13 @@ impl<'a> SourceBatches<'a> {
             return Ok(BatchKind::Control);
         }
 
-        Ok(match header.count {
-            0 => BatchKind::Empty,
-            _ if is_aborting => BatchKind::Aborted,
-            _ => BatchKind::Records,
-        })
+        if header.count == 0 {
+            Ok(BatchKind::Empty)
+        } else if is_aborting {
+            Ok(BatchKind::Aborted)
+        } else {
+            Ok(BatchKind::Records)
+        }
     }
 }
 

@@ -51,10 +51,10 @@ impl FetchBudget {
         self.0.lock().source_brokers = count.max(1);
     }
 
-    /// The size of the next fetch. A source sends at least one batch, also a larger one.
+    /// The size that the next fetch asks for. A source sends at least one batch, even if that batch is larger.
     pub(super) fn fetch_bytes(&self) -> usize {
         let state = self.0.lock();
-        // Together, the fetches ask for at most what the rate allows in one second.
+        // Together, the fetches ask for at most as many bytes as the rate allows in one second.
         let total_bytes = match state.bytes_per_second {
             Some(rate) => (rate as usize).min(MIRROR_TOTAL_FETCH_BYTES),
             None => MIRROR_TOTAL_FETCH_BYTES,
@@ -66,6 +66,7 @@ impl FetchBudget {
     pub(super) fn charge(&self, bytes: usize, now: Instant) {
         let mut state = self.0.lock();
         if let Some(rate) = state.bytes_per_second {
+            // After an idle period, `covered_at` is far in the past. Only `BURST` of that unused time is credited.
             let burst_start = now.checked_sub(BURST).unwrap_or(now);
             let transfer_time = Duration::from_secs_f64(bytes as f64 / rate);
             state.covered_at = state.covered_at.max(burst_start) + transfer_time;

@@ -1,5 +1,5 @@
-//! What the fetch tasks of a mirror share: the broker's services, the mirror's settings and counters, and the queue through which
-//! failed partitions return to the router for another attempt.
+//! The state that the fetch tasks of a mirror share: the broker's services, the mirror's settings and counters, and the queue through
+//! which failed partitions return to the router for another attempt.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use super::limits::MIRROR_FETCH_WAIT;
 use super::replica::{Failure, Replica};
 use super::stop::Stop;
 
-/// Failures that end sooner, such as changes of leaders, are not logged.
+/// A failure is logged only once it has lasted this long, so that short ones, such as changes of leaders, are not.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// A mirror logs each kind of warning for at most this many topics in this time.
 const WARNED_TOPICS: usize = 10;
@@ -100,7 +100,8 @@ pub(super) struct MirrorContext {
 }
 
 impl MirrorContext {
-    /// Reports a failure, and has the partition tried again.
+    /// Shows a failure in the partition's status, and hands the partition back to the router.
+    /// A released partition, which this broker is no longer to fetch, is dropped instead.
     pub(super) fn fail(&self, mut replica: Replica, failure: &Failure) {
         let error = failure.to_string();
         let now = Instant::now();
@@ -148,7 +149,8 @@ impl MirrorContext {
         Some(Stop { at_ms, offset: self.mirror.spec.stop_offset(&replica.key.topic, replica.key.index) })
     }
 
-    /// Applies `change` to a topic's history in the catalog. Returns false if there was nothing to change.
+    /// Applies `change` to a topic's history in the catalog, which lists the ways in which the copy may differ from its source.
+    /// Returns false if there was nothing to change.
     pub(super) async fn record(&self, topic: Uuid, change: impl Fn(&mut CopyHistory) + Sync) -> Result<bool, Failure> {
         let catalog = &self.broker.cluster.catalog;
         if history_record(&catalog.image(), topic, &change).is_none() {
@@ -187,6 +189,7 @@ impl MirrorContext {
         Ok(())
     }
 
+    /// The effective config of a local topic, or `None` if the topic was deleted.
     pub(super) fn log_config(&self, topic: Uuid) -> Option<LogConfig> {
         let image = self.broker.cluster.catalog.image();
         let defaults = image.config_defaults(&self.broker.config.topic_defaults);

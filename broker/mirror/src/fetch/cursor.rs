@@ -15,6 +15,7 @@
 //!
 //! A *hole* is a range of offsets whose records the source no longer has, usually because of compaction.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -88,7 +89,7 @@ impl SourceBounds {
     }
 }
 
-/// What became of a batch of the source.
+/// The result of processing one batch of the source.
 enum BatchOutcome {
     /// The batch was compared, copied or left out. The cursor continues at `next_position`.
     Done { next_position: Offset },
@@ -132,7 +133,7 @@ impl Cursor {
         self.position >= self.end
     }
 
-    /// Copies what a response has for this partition.
+    /// Compares or copies this partition's batches of a fetch response.
     pub(super) async fn copy(
         &mut self,
         mirror: &MirrorContext,
@@ -144,10 +145,7 @@ impl Cursor {
         let wanted_offsets = self.fetch_offset()..self.source.last_stable;
         let stop = mirror.stop(&self.replica);
         if let Some(stop) = stop {
-            for batch in SourceBatches::of_response(data, wanted_offsets.clone()) {
-                let batch = batch.map_err(|error| Failure::Batch(wanted_offsets.start, error))?;
-                self.markers.add(&batch, stop);
-            }
+            self.collect_markers(data, wanted_offsets.clone(), stop)?;
 
             // A response that was fetched to look ahead does not begin at the position, so nothing is copied from it.
             if let Some(waiting_batch) = self.markers.awaited {
@@ -160,6 +158,20 @@ impl Cursor {
         self.process_batches(mirror, batches, stop, appends).await?;
         // If the last batches were left out, the local log still ends before their offsets.
         self.write_gap_up_to_position(appends)
+    }
+
+    /// Remembers the transaction markers of a response, which decide whether the batches before them are in time.
+    fn collect_markers(
+        &mut self,
+        data: &PartitionData,
+        wanted_offsets: Range<Offset>,
+        stop: Stop,
+    ) -> Result<(), Failure> {
+        for batch in SourceBatches::of_response(data, wanted_offsets.clone()) {
+            let batch = batch.map_err(|error| Failure::Batch(wanted_offsets.start, error))?;
+            self.markers.add(&batch, stop);
+        }
+        Ok(())
     }
 
     /// Takes the source's bounds from a response. Fails if the response has an error, or the cursor is outside of those bounds.
@@ -313,6 +325,7 @@ impl Cursor {
         }
 
         let latest_source_time_ms = mirror.broker.clock.now_ms().saturating_add(CLOCK_MARGIN_MS);
+        // While the stop is still in the source's future, every committed transaction is in time.
         if latest_source_time_ms < stop.at_ms {
             return InTime::Yes;
         }
@@ -323,6 +336,7 @@ impl Cursor {
     /// The source keeps tombstones for `delete.retention.ms`, so only a copy that is further behind than that can miss one.
     pub(super) async fn pass_hole(&self, mirror: &MirrorContext) -> Result<(), Failure> {
         let topic = &self.replica.topic;
+        // A copy without records has no key that a tombstone could delete.
         let Some(newest_ms) = self.newest_ms else { return Ok(()) };
         let Some(config) = mirror.log_config(topic.id).filter(|config| config.cleanup.compact) else { return Ok(()) };
 
@@ -348,12 +362,15 @@ impl Cursor {
 
         // A missed tombstone is newer than the last local record. It also matters only if it still existed when copying began,
         // so the age counts from the later of these two times.
-        let copying_began_ms = match &self.replica.topic.mirror {
-            Some(origin) if origin.adopted_ends.is_empty() => origin.history.began_ms.max(mirror.mirror.created_ms),
+        let behind_since_ms = match &self.replica.topic.mirror {
+            Some(origin) if origin.adopted_ends.is_empty() => {
+                let copying_began_ms = origin.history.began_ms.max(mirror.mirror.created_ms);
+                newest_ms.max(copying_began_ms)
+            }
             // The mirror has adopted an existing topic, whose records are older than the mirror. Only the last record counts.
-            _ => 0,
+            _ => newest_ms.max(0),
         };
-        mirror.broker.clock.now_ms().saturating_sub(newest_ms.max(copying_began_ms))
+        mirror.broker.clock.now_ms().saturating_sub(behind_since_ms)
     }
 
     /// Moves on to an offset below which the source has no further committed record.

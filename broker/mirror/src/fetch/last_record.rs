@@ -23,10 +23,17 @@ pub(super) struct LastRecord {
     hash: u64,
 }
 
+/// A batch of the local log that has records.
+struct LocalBatch {
+    header: BatchHeader,
+    bytes: Bytes,
+}
+
 impl LastRecord {
     /// Finds the last record in a range of offsets. The log may end in a gap of any size, so the search steps back exponentially
     /// until it finds a record, and then bisects the offsets after that record.
     pub(super) async fn find(log: &Partition, offsets: Range<Offset>) -> Result<Option<Self>, LogError> {
+        // The offsets that may still have a record after `last_batch`.
         let mut search_range = offsets;
         let mut step = 1_i64;
         let mut last_batch = None;
@@ -38,17 +45,17 @@ impl LastRecord {
             step = step.saturating_mul(2);
 
             match read_until_records(log, read_from..search_range.end).await? {
-                Some((header, batch)) => {
-                    search_range.start = header.last_offset().max(read_from) + 1;
-                    last_batch = Some((header, batch));
+                Some(batch) => {
+                    search_range.start = batch.header.last_offset().max(read_from) + 1;
+                    last_batch = Some(batch);
                 }
                 None => search_range.end = read_from,
             }
         }
 
-        let Some((header, batch)) = last_batch else { return Ok(None) };
+        let Some(batch) = last_batch else { return Ok(None) };
         let mut last_record = None;
-        hash_records(&header, &batch, |record| last_record = Some(record))?;
+        hash_records(&batch.header, &batch.bytes, |record| last_record = Some(record))?;
         Ok(last_record)
     }
 
@@ -68,48 +75,56 @@ impl LastRecord {
             BatchKind::Aborted | BatchKind::Control => {
                 Ok(batch.offsets().contains(&self.offset).then_some(self.offset))
             }
-            BatchKind::Records => {
-                let mut differs = false;
-                let mut first_missing_here = None;
-                hash_records(&batch.header, &batch.bytes, |record| {
-                    differs |= record.offset == self.offset && record != *self;
-                    if record.offset > self.offset && mirrored_offsets.contains(&record.offset) {
-                        first_missing_here.get_or_insert(record.offset);
-                    }
-                })?;
+            BatchKind::Records => self.difference_in_records(batch, mirrored_offsets, is_compacted),
+        }
+    }
 
-                if differs {
-                    Ok(Some(self.offset))
-                } else if first_missing_here.is_some() && !is_compacted() {
-                    Ok(first_missing_here)
-                } else {
-                    Ok(None)
-                }
+    /// Works like [`Self::difference`] for a batch of committed records.
+    fn difference_in_records(
+        &self,
+        batch: &SourceBatch<'_>,
+        mirrored_offsets: Range<Offset>,
+        is_compacted: impl FnOnce() -> bool,
+    ) -> Result<Option<Offset>, RecordError> {
+        let mut record_at_same_offset_differs = false;
+        let mut first_offset_missing_here = None;
+        hash_records(&batch.header, &batch.bytes, |source_record| {
+            if source_record.offset == self.offset && source_record != *self {
+                record_at_same_offset_differs = true;
             }
+            if source_record.offset > self.offset && mirrored_offsets.contains(&source_record.offset) {
+                first_offset_missing_here.get_or_insert(source_record.offset);
+            }
+        })?;
+
+        if record_at_same_offset_differs {
+            return Ok(Some(self.offset));
+        }
+        match first_offset_missing_here {
+            Some(offset) if !is_compacted() => Ok(Some(offset)),
+            _ => Ok(None),
         }
     }
 }
 
 /// Reads until it has found a batch with records, and returns the last such batch of that read.
-async fn read_until_records(
-    log: &Partition,
-    mut offsets: Range<Offset>,
-) -> Result<Option<(BatchHeader, Bytes)>, LogError> {
+/// Returns `None` if these offsets have no records.
+async fn read_until_records(log: &Partition, mut offsets: Range<Offset>) -> Result<Option<LocalBatch>, LogError> {
     while !offsets.is_empty() {
         let slice = log.read_to_log_end(offsets.start, SEARCH_BYTES).await?;
         // A read that makes no progress is the last one.
         offsets.start = if slice.next_offset > offsets.start { slice.next_offset } else { offsets.end };
         let bytes = read_slice(slice).await?;
 
-        let mut last = None;
+        let mut last_batch = None;
         for batch in RecordBatches::new(&bytes) {
             let (header, batch) = batch.map_err(RecordError::from)?;
             if header.count > 0 && !header.attributes.control() {
-                last = Some((header, bytes.slice_ref(batch)));
+                last_batch = Some(LocalBatch { header, bytes: bytes.slice_ref(batch) });
             }
         }
-        if last.is_some() {
-            return Ok(last);
+        if last_batch.is_some() {
+            return Ok(last_batch);
         }
     }
     Ok(None)

@@ -8,6 +8,8 @@
 //!                   └────────── any failure ─────────┘
 //! ```
 //!
+//! A mirror's *assignment* is the set of its partitions that this broker leads, with the tasks that fetch them.
+//!
 //! Two rules keep a copy equal to its source:
 //!
 //! - No record is skipped. The local log end offset moves only past batches that the source has sent, offsets that the source has
@@ -65,7 +67,7 @@ pub struct Fetchers {
     assignments: Mutex<BTreeMap<String, Assignment>>,
 }
 
-/// What the assignments were last computed from.
+/// The catalog image and the shards from which the assignments were last computed.
 struct AssignmentInputs {
     image: Arc<CatalogImage>,
     shards: OwnShards,
@@ -122,7 +124,7 @@ impl Fetchers {
         fetchers
     }
 
-    /// Follows the catalog and the owners of the shards until `stopping`.
+    /// Keeps the assignments in line with the catalog and the owners of the shards, until `stopping` is cancelled.
     pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
         let cluster = &self.broker.cluster;
         let mut versions = cluster.catalog.watch();
@@ -132,7 +134,7 @@ impl Fetchers {
             let image = cluster.catalog.image();
             let shards = OwnShards::of(&cluster.membership);
             let is_current = last_inputs.as_ref().is_some_and(|inputs| inputs.matches(&image, &shards));
-            if !is_current || self.assignments.lock().values().any(Assignment::has_panicked) {
+            if !is_current || self.has_panicked_task() {
                 self.assign(&image, &shards);
             }
             let has_mirrors = !self.assignments.lock().is_empty();
@@ -146,6 +148,10 @@ impl Fetchers {
         }
 
         self.assignments.lock().clear();
+    }
+
+    fn has_panicked_task(&self) -> bool {
+        self.assignments.lock().values().any(Assignment::has_panicked)
     }
 
     /// Updates the assignment of each mirror. Those of ended, deleted or recreated mirrors are dropped, which ends their tasks.

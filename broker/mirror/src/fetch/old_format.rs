@@ -54,6 +54,7 @@ pub(super) fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 /// The batch with the same records and codec as one whole message. `None` if the message is damaged.
 pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
     let outer = Message::parse(message)?;
+    // The old formats do not allow zstd.
     let codec = outer.attributes.codec().filter(|codec| *codec != Codec::Zstd)?;
     // An uncompressed message is treated as its own single inner message.
     let inner_messages =

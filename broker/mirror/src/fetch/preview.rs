@@ -26,7 +26,7 @@ const JOBS: usize = 4;
 const SHOWN_WARNINGS: usize = 20;
 const FETCH_WAIT_MS: i32 = 1_000;
 
-/// Where the stop ends one partition, and what that leaves out.
+/// The offset at which the stop ends one partition, and the records and transactions that the copy will lack.
 #[derive(Default)]
 struct Cut {
     /// The offset before which the copy ends.
@@ -61,6 +61,7 @@ impl Cut {
 /// Finds a partition's cut in its batches, which it visits in ascending order.
 #[derive(Default)]
 struct CutSearch {
+    /// The counts of omitted records and transactions so far. Its `end` and `source_end` are set after the search.
     cut: Cut,
     /// The offset of the cut, once a batch has reached the stop.
     end: Option<Offset>,
@@ -69,10 +70,12 @@ struct CutSearch {
 }
 
 impl CutSearch {
-    /// Looks for the cut in the next batch, and counts what the stop leaves out. `from` is the offset of the fetch.
-    fn visit(&mut self, batch: &SourceBatch<'_>, from: Offset, stop: Stop) -> Result<(), RecordError> {
-        let end_in_batch = stop.in_batch(batch, from)?;
-        self.end = self.end.or(end_in_batch);
+    /// Looks for the cut in the next batch, and counts the records and transactions that the stop leaves out.
+    fn visit(&mut self, batch: &SourceBatch<'_>, fetch_offset: Offset, stop: Stop) -> Result<(), RecordError> {
+        let end_in_batch = stop.in_batch(batch, fetch_offset)?;
+        if self.end.is_none() {
+            self.end = end_in_batch;
+        }
 
         let producer = batch.header.producer_id;
         let is_transactional = batch.header.attributes.transactional();
@@ -87,22 +90,26 @@ impl CutSearch {
             (BatchKind::Records, None) if is_transactional => {
                 self.open.insert(producer);
             }
-            // After the cut, records are counted that are left out although they are not later than the stop.
             (BatchKind::Records, Some(end)) if !is_transactional && stop.offset.is_none() => {
-                each_record(batch, |offset, timestamp| {
-                    if offset >= end && timestamp <= stop.at_ms {
-                        self.cut.earlier_records += 1;
-                        self.cut.earlier_until = offset + 1;
-                    }
-                })?;
+                self.count_earlier_records(batch, end, stop)?;
             }
             _ => {}
         }
         Ok(())
     }
+
+    /// Counts the records from the offset `end` on that are left out although they are not later than the stop.
+    fn count_earlier_records(&mut self, batch: &SourceBatch<'_>, end: Offset, stop: Stop) -> Result<(), RecordError> {
+        each_record(batch, |offset, timestamp| {
+            if offset >= end && timestamp <= stop.at_ms {
+                self.cut.earlier_records += 1;
+                self.cut.earlier_until = offset + 1;
+            }
+        })
+    }
 }
 
-/// Adds the partitions to the topics of a new mirror's status, and warnings. Does nothing without a stop.
+/// Adds each partition's cut to a new mirror's status, with warnings about omitted records. Does nothing without a stop.
 pub(crate) async fn preview(mirror: &Mirror, source: &Source, status: &mut MirrorStatus) -> Result<(), SourceError> {
     let Some(at_ms) = mirror.stop_at_ms() else { return Ok(()) };
     let topics = Vec::from_iter(status.topics.iter_mut().filter(|topic| topic.state != MirrorState::Skipped));
@@ -127,8 +134,8 @@ pub(crate) async fn preview(mirror: &Mirror, source: &Source, status: &mut Mirro
     let mut cuts = BTreeMap::new();
     let mut jobs = stream::iter(jobs).buffer_unordered(JOBS);
     // The loop ends after the last job or at the deadline. Partitions without a result are counted in a warning below.
-    while let Ok(Some((partition, cut))) = timeout_at(deadline, jobs.next()).await {
-        if let Ok(cut) = cut {
+    while let Ok(Some((partition, result))) = timeout_at(deadline, jobs.next()).await {
+        if let Ok(cut) = result {
             cuts.insert(partition, cut);
         }
     }
@@ -173,6 +180,7 @@ async fn find_cut(
     let source_end = list_offset(source, metadata, &partition, OffsetQuery::HighWatermark).await?.unwrap_or(0);
     let after_stop = OffsetQuery::Timestamp(stop.at_ms.saturating_add(1));
     let first_offset_after_stop = list_offset(source, metadata, &partition, after_stop).await?;
+    // A configured stop offset takes precedence over the time. If neither gives an offset, the whole log is copied.
     let estimated_cut = stop.offset.or(first_offset_after_stop).unwrap_or(source_end).min(source_end);
 
     let (topic, index) = partition;
@@ -186,8 +194,7 @@ async fn find_cut(
         let fetch_position = FetchPosition { topic_id: None, leader_epoch: None, offset: position };
         let request = sessionless_request([(&key, &fetch_position)], MIRROR_PARTITION_FETCH_BYTES)
             .with_max_wait_ms(FETCH_WAIT_MS);
-        let by_topic_id = false;
-        let response = connection.fetch(&request, by_topic_id).await?;
+        let response = connection.fetch_by_name(&request).await?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let data = data.filter(|data| data.error_code == 0).ok_or(Failure::Deleted(position))?;
 
@@ -197,7 +204,8 @@ async fn find_cut(
             position = position.max(batch.offsets().end);
             search.visit(&batch, fetch_offset, stop).map_err(|error| Failure::Records(fetch_offset, error))?;
         }
-        if position == fetch_offset {
+        let has_advanced = position != fetch_offset;
+        if !has_advanced {
             break;
         }
     }

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::assignment::Assignment;
 use super::context::BrokerContext;
-use crate::control::stored_problems;
+use crate::control::{TopicScope, stored_problems};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -28,11 +28,11 @@ pub struct PartitionProgress {
     pub end: Offset,
     /// The source's high watermark when it was last seen, or the offset at which `stop_at_ms` ends the partition.
     pub source_end: Option<Offset>,
-    /// The time since the partition last had all that the source had, or since this broker began to lead it.
+    /// The time since the partition last had all records of its source, or since this broker began to lead it.
     pub lag_seconds: u64,
-    /// The local end was compared with the log of the source's present leader.
+    /// Whether the end of the local log was found to match the log of the source's present leader.
     pub verified: bool,
-    /// All records up to `stop_at_ms` are durable.
+    /// Whether all records up to `stop_at_ms` are durable.
     pub reached_stop: bool,
     /// Offsets that the source deleted before they were copied, since this broker began to lead the partition.
     pub lost_offsets: u64,
@@ -91,11 +91,16 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
     for (id, partition) in &assignment.partitions {
         let Some(topic) = image.topic_by_id(id.topic) else { continue };
         let status = partition.status.lock();
-        let state = match topic.mirror.as_ref().map(|origin| &origin.state) {
-            Some(TopicMirrorState::Stopped { .. }) => "stopped",
-            _ if assignment.mirror.state == MirrorState::Paused => "paused",
-            _ if status.error.is_some() => "failing",
-            _ => "mirroring",
+        let is_stopped =
+            topic.mirror.as_ref().is_some_and(|origin| matches!(origin.state, TopicMirrorState::Stopped { .. }));
+        let state = if is_stopped {
+            "stopped"
+        } else if assignment.mirror.state == MirrorState::Paused {
+            "paused"
+        } else if status.error.is_some() {
+            "failing"
+        } else {
+            "mirroring"
         };
         *partitions_by_state.entry(state).or_default() += 1;
 
@@ -114,8 +119,7 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
     // Only the controller reports the problems, so that they are counted once.
     let mut problem_counts = Vec::new();
     if cluster.catalog.leads() {
-        let with_writable = false;
-        let problems = stored_problems(&image, &assignment.mirror, with_writable, broker.clock.now_ms());
+        let problems = stored_problems(&image, &assignment.mirror, TopicScope::NotWritable, broker.clock.now_ms());
         for reason in MirrorProblem::REASONS {
             let count = problems.iter().filter(|problem| problem.reason == reason).count();
             problem_counts.push((reason, count as u64));

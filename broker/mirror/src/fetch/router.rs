@@ -44,7 +44,7 @@ impl Router {
     pub(super) async fn run(mut self, mut inbox: UnboundedReceiver<Replica>) {
         let mut waiting_replicas = Vec::new();
         let mut refresh_at = Instant::now() + self.context.broker.timing.metadata_interval;
-        let mut retry_at = None;
+        let mut retry_at: Option<Instant> = None;
 
         loop {
             tokio::select! {
@@ -53,7 +53,9 @@ impl Router {
                 Some(mut replica) = inbox.recv() => {
                     let due_at = Instant::now() + replica.backoff.next_delay();
                     // All waiting partitions are retried with the earliest one, so that they share one metadata request.
-                    retry_at = Some(retry_at.map_or(due_at, |earliest: Instant| earliest.min(due_at)));
+                    if retry_at.is_none_or(|earliest| due_at < earliest) {
+                        retry_at = Some(due_at);
+                    }
                     waiting_replicas.push(replica);
                 }
                 // `select!` needs a deadline even while this branch is disabled, so `refresh_at` stands in.
@@ -72,15 +74,15 @@ impl Router {
     /// Looks up the leaders of these partitions, and starts to fetch from them.
     async fn route(&mut self, mut replicas: Vec<Replica>) {
         replicas.retain(|replica| !replica.is_released());
-        let diverged = replicas.extract_if(.., |replica| replica.divergence.is_some()).collect();
-        self.stop_topics(diverged).await;
+        let diverged_replicas = replicas.extract_if(.., |replica| replica.divergence.is_some()).collect();
+        self.stop_topics(diverged_replicas).await;
         if replicas.is_empty() {
             return;
         }
 
         let topics = replicas.iter().map(|replica| replica.key.topic.as_str()).collect();
         let (source, metadata) = match self.metadata(topics).await {
-            Ok(found) => found,
+            Ok(source_and_metadata) => source_and_metadata,
             Err(error) => {
                 self.fail_all(replicas, &Failure::Source(error));
                 return;
@@ -118,16 +120,16 @@ impl Router {
 
     /// Stops the topics of diverged partitions.
     /// The partitions are retried until the catalog shows their topic as stopped, so a failed attempt is repeated.
-    async fn stop_topics(&self, diverged: Vec<Replica>) {
+    async fn stop_topics(&self, replicas: Vec<Replica>) {
         let reasons: HashMap<_, _> =
-            diverged.iter().filter_map(|replica| Some((replica.topic.id, replica.divergence.clone()?))).collect();
+            replicas.iter().filter_map(|replica| Some((replica.topic.id, replica.divergence.clone()?))).collect();
         for (topic, reason) in reasons {
             if let Err(error) = (self.context.broker.stop_topic)(topic, reason).await {
                 tracing::debug!(mirror = self.context.mirror.name, %topic, %error, "topic not stopped: it is retried");
             }
         }
 
-        for replica in diverged {
+        for replica in replicas {
             self.context.retry(replica);
         }
     }
@@ -145,19 +147,25 @@ impl Router {
         }
     }
 
-    /// Reads the source's metadata, and ends the fetchers of brokers that are gone. Those hand back their partitions.
-    async fn metadata(&mut self, topics: BTreeSet<&str>) -> Result<(Source, Arc<SourceMetadata>), SourceError> {
-        let Mirror { spec, secrets, source_cluster_id, .. } = &*self.context.mirror;
-        let source = match &self.source {
-            Some(source) => source.clone(),
-            None => {
-                let credentials = &self.context.broker.config.mirror_credentials;
-                self.source.insert(Source::new(&spec.source, secrets, credentials, Some(source_cluster_id))?).clone()
-            }
-        };
+    fn get_or_create_source(&mut self) -> Result<Source, SourceError> {
+        if let Some(source) = &self.source {
+            return Ok(source.clone());
+        }
 
+        let Mirror { spec, secrets, source_cluster_id, .. } = &*self.context.mirror;
+        let credentials = &self.context.broker.config.mirror_credentials;
+        let source = Source::new(&spec.source, secrets, credentials, Some(source_cluster_id))?;
+        self.source = Some(source.clone());
+        Ok(source)
+    }
+
+    /// Returns the source and its metadata for these topics. Also ends the fetchers of source brokers that are gone.
+    async fn metadata(&mut self, topics: BTreeSet<&str>) -> Result<(Source, Arc<SourceMetadata>), SourceError> {
+        let source = self.get_or_create_source()?;
         let topics: Vec<_> = topics.into_iter().map(str::to_owned).collect();
         let metadata = source.metadata(Some(&topics)).await?;
+
+        // A fetcher whose inbox loses its last sender ends, and hands back its partitions.
         self.fetchers.retain(|server, _| metadata.brokers.values().any(|listed| listed == server));
         self.context.usage.budget.set_source_brokers(self.fetchers.len());
         Ok((source, Arc::new(metadata)))

@@ -1,4 +1,7 @@
-//! The client's side of a fetch session (KIP-227): after the first request, a request names only what has changed.
+//! The client's side of a fetch session (KIP-227).
+//!
+//! The first request names all partitions. Each later one names only the partitions that were added or have a new fetch offset, and
+//! those that the source should forget. The session's *epoch* numbers these requests.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
@@ -20,8 +23,10 @@ const NO_SESSION: i32 = -1;
 /// The session id with which a source says that it keeps no session.
 const NO_SESSION_ID: i32 = 0;
 const UNKNOWN_LEADER_EPOCH: i32 = -1;
+/// The size limit that fetches exactly one batch: a source sends the first batch even if it exceeds the limit.
+const ONE_BATCH_BYTES: usize = 1;
 
-/// A partition by its names at the source.
+/// A partition, by its topic name and index at the source.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct FetchKey {
     pub(super) topic: StrBytes,
@@ -108,7 +113,8 @@ impl FetchSession {
         let forgotten = std::mem::take(&mut self.forgotten);
 
         let request = if self.epoch == FIRST_EPOCH {
-            self.by_topic_id = supports_topic_ids && self.positions.values().all(|at| at.topic_id.is_some());
+            self.by_topic_id =
+                supports_topic_ids && self.positions.values().all(|position| position.topic_id.is_some());
             self.full_request(max_bytes)
         } else {
             let positions = changed.iter().filter_map(|key| self.positions.get_key_value(key));
@@ -148,12 +154,11 @@ impl FetchSession {
 
     /// A request for the next batch of one partition, outside of the session, and whether it names the topic by its id.
     pub(super) fn single_request(&self, key: &FetchKey) -> (FetchRequest, bool) {
-        // A source sends the first batch even if it is larger than this.
-        let max_bytes = 1;
-        (sessionless_request(self.positions.get_key_value(key), max_bytes), self.by_topic_id)
+        (sessionless_request(self.positions.get_key_value(key), ONE_BATCH_BYTES), self.by_topic_id)
     }
 }
 
+/// A fetch of committed records from these partitions, in this order. Consecutive partitions of a topic share one entry.
 pub(super) fn sessionless_request<'a>(
     partitions: impl IntoIterator<Item = (&'a FetchKey, &'a FetchPosition)>,
     max_bytes: usize,

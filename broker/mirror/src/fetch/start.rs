@@ -1,5 +1,8 @@
 //! Starts fetching partitions: compares the offsets and leader epochs of the source's leader with the local log, and decides
 //! at which offset to continue. This runs again after each failure.
+//!
+//! Records have the same offsets in both logs. Offsets that the source has deleted before they were copied become a *gap* in the
+//! local log: offsets without records. The result is a [`Cursor`], with which a fetcher reads the partition.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,12 +21,13 @@ use crate::source::{EpochQuery, OffsetQuery, Source, SourceError, SourceMetadata
 /// Maximum number of local partitions that are read or flushed at the same time. Each holds one batch in memory.
 const LOCAL_JOBS: usize = 32;
 
-/// What the source's leader says about its log of one partition. An offset is `None` if the leader has named none.
+/// The answers of the source's leader about its log of one partition. An offset is `None` if the leader has named none.
 struct LeaderLog {
     leader_epoch: Option<i32>,
     log_start: Result<Option<Offset>, SourceError>,
     high_watermark: Result<Option<Offset>, SourceError>,
-    /// Where the epoch of the last mirrored batch ends, if the leader has changed since.
+    /// Where the leader epoch of the last mirrored batch ends. It is asked for only if the leader has changed since, and is
+    /// `Ok(None)` otherwise.
     epoch_end: Result<Option<Offset>, SourceError>,
 }
 
@@ -89,37 +93,41 @@ async fn ask_leader(source: &Source, metadata: &SourceMetadata, replicas: &[Repl
 /// Opens the cursor of one partition. After a failure, hands the partition back to the mirror and returns `None`.
 async fn open(mirror: Arc<MirrorContext>, mut replica: Replica, leader: LeaderLog) -> Option<Cursor> {
     let leader_epoch = leader.leader_epoch;
-    match align(&mirror, &mut replica, leader).await {
-        Ok(AlignedLog { log, end, last_record, source }) => {
-            // The last local record is fetched again, to compare it with the source's.
-            let position = last_record.map_or(end, |last| last.offset.clamp(source.log_start, end));
-            Some(Cursor {
-                replica,
-                log,
-                leader_epoch,
-                position,
-                end,
-                first_end: end,
-                last_record,
-                newest_ms: last_record.map(|last| last.timestamp),
-                markers: Markers::default(),
-                source,
-                has_response: false,
-                stop_offset: None,
-                checked_position: position,
-                stalled_checks: 0,
-            })
-        }
+    let AlignedLog { log, end, last_record, source } = match align(&mirror, &mut replica, leader).await {
+        Ok(aligned_log) => aligned_log,
         Err(failure) => {
             mirror.fail(replica, &failure);
-            None
+            return None;
         }
-    }
+    };
+
+    // The last local record is fetched again, to compare it with the source's.
+    let position = match last_record {
+        Some(record) => record.offset.clamp(source.log_start, end),
+        None => end,
+    };
+    Some(Cursor {
+        replica,
+        log,
+        leader_epoch,
+        position,
+        end,
+        first_end: end,
+        last_record,
+        newest_ms: last_record.map(|last| last.timestamp),
+        markers: Markers::default(),
+        source,
+        has_response: false,
+        stop_offset: None,
+        checked_position: position,
+        stalled_checks: 0,
+    })
 }
 
 /// A local log whose end is within the source's bounds.
 struct AlignedLog {
     log: Arc<Partition>,
+    /// The local log end offset.
     end: Offset,
     last_record: Option<LastRecord>,
     source: SourceBounds,
@@ -127,44 +135,47 @@ struct AlignedLog {
 
 /// Checks that the source has not lost mirrored records, and moves the local log past the offsets that the source has deleted.
 async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog) -> Result<AlignedLog, Failure> {
-    let log_start = leader.log_start?.unwrap_or(0);
-    let high_watermark = leader.high_watermark?.unwrap_or(0);
+    let source_start = leader.log_start?.unwrap_or(0);
+    let source_end = leader.high_watermark?.unwrap_or(0);
     let log = mirror.broker.cluster.partition(&replica.topic, replica.key.index)?;
-    let bounds = log.bounds();
-    let mut end = bounds.log_end;
+    let local_bounds = log.bounds();
+    let local_start = local_bounds.log_start;
+    let local_end = local_bounds.log_end;
 
-    check_epoch_end(replica, leader.epoch_end, end)?;
-    replica.check_source_end(high_watermark, end, mirror.broker.timing.truncation_delay)?;
-    if log_start > high_watermark {
-        return Err(Failure::Deleted(log_start));
+    check_epoch_end(replica, leader.epoch_end, local_end)?;
+    replica.check_source_end(source_end, local_end, mirror.broker.timing.truncation_delay)?;
+    if source_start > source_end {
+        return Err(Failure::Deleted(source_start));
     }
 
     let last_record = match replica.last_record {
-        Some(cache) if cache.log_end == end => cache.record,
-        _ => LastRecord::find(&log, bounds.log_start..end).await?,
+        Some(cache) if cache.log_end == local_end => cache.record,
+        _ => LastRecord::find(&log, local_start..local_end).await?,
     };
-    replica.last_record = Some(CachedLastRecord { log_end: end, record: last_record });
+    replica.last_record = Some(CachedLastRecord { log_end: local_end, record: last_record });
 
     // Records that the source had deleted before copying began do not count as lost.
-    let has_copying_begun = end > 0 || replica.status.lock().source_end.is_some();
-    if log_start > end && has_copying_begun && !mirror.is_repartition_topic(replica) {
-        mirror.note_loss(replica, end, log_start).await?;
+    let has_copying_begun = local_end > 0 || replica.status.lock().source_end.is_some();
+    let are_next_offsets_deleted = source_start > local_end;
+    if are_next_offsets_deleted && has_copying_begun && !mirror.is_repartition_topic(replica) {
+        mirror.note_loss(replica, local_end, source_start).await?;
     }
 
     // An empty local log takes over the source's log start offset. A log with records gets a gap up to that offset.
-    let mut end_before_gap = end;
-    if last_record.is_none() && bounds.log_start < log_start {
-        end_before_gap = start_log_at(mirror, Arc::clone(&log), log_start).await?;
-    }
-    if log_start > end {
-        log.advance_to(end_before_gap, log_start)?;
-        end = log_start;
+    let end_before_gap = if last_record.is_none() && local_start < source_start {
+        start_log_at(mirror, Arc::clone(&log), source_start).await?
+    } else {
+        local_end
+    };
+    if are_next_offsets_deleted {
+        log.advance_to(end_before_gap, source_start)?;
         replica.last_epoch = None;
     }
 
-    replica.status.lock().source_end = Some(high_watermark);
+    replica.status.lock().source_end = Some(source_end);
     // The last stable offset is not known before the first response, so the log start offset stands in for it.
-    Ok(AlignedLog { log, end, last_record, source: SourceBounds { log_start, last_stable: log_start, high_watermark } })
+    let source = SourceBounds { log_start: source_start, last_stable: source_start, high_watermark: source_end };
+    Ok(AlignedLog { log, end: local_end.max(source_start), last_record, source })
 }
 
 /// Makes a local log without records begin at `log_start`, and returns its new end offset.
@@ -178,7 +189,7 @@ async fn start_log_at(mirror: &MirrorContext, log: Arc<Partition>, log_start: Of
 fn check_epoch_end(
     replica: &Replica,
     epoch_end: Result<Option<Offset>, SourceError>,
-    end: Offset,
+    local_end: Offset,
 ) -> Result<(), Failure> {
     if matches!(epoch_end, Err(SourceError::Unsupported { .. })) {
         return Ok(());
@@ -187,9 +198,9 @@ fn check_epoch_end(
     let Some(MirroredEpoch { epoch, fetched_until }) = replica.last_epoch else { return Ok(()) };
 
     // If the epoch ends within the mirrored offsets, the new leader lacks records that were copied from the old one.
-    let mirrored_offsets = 0..fetched_until.min(end);
+    let mirrored_offsets = 0..fetched_until.min(local_end);
     if mirrored_offsets.contains(&end_offset) {
-        let evidence = format!("leader epoch {epoch} ends at offset {end_offset}, below the mirrored end {end}");
+        let evidence = format!("leader epoch {epoch} ends at offset {end_offset}, below the mirrored end {local_end}");
         return Err(replica.truncated(&evidence));
     }
     Ok(())

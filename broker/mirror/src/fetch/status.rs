@@ -1,6 +1,6 @@
-//! What is known about a mirrored partition's source, and the lag that follows from it.
+//! The status of a mirrored partition: its source's end offset, its last error, and its lag.
 //!
-//! A partition has *caught up* when it has all that the source had at some time, and its *lag* is how long ago that time is:
+//! A partition has *caught up* when it has all records that the source had at some time. Its *lag* is how long ago that time is:
 //!
 //! - An idle partition is left out of fetch responses. So each response of its source broker (a *contact*) shows that it is still
 //!   caught up.
@@ -22,10 +22,12 @@ const CONTACT_TOLERANCE: Duration = MIRROR_FETCH_WAIT.saturating_mul(2);
 /// When a source broker last answered a fetch. Its idle partitions share this, so that a fetch does not visit them.
 pub(super) type Contact = Arc<Mutex<Instant>>;
 
-/// When the partition last had all that the source had.
+/// When the partition last had all records of its source.
 #[derive(Clone, Debug)]
 enum CaughtUp {
+    /// At this fixed time, so the lag is growing.
     At(Instant),
+    /// At the source broker's latest response, so each response resets the lag.
     AtLastContact(Contact),
 }
 
@@ -40,7 +42,7 @@ struct SeenEnd {
 pub(super) struct PartitionStatus {
     /// The source's high watermark when it was last seen, or `stop_offset` once that is known.
     pub(super) source_end: Option<Offset>,
-    /// The local end was compared with the present leader's log.
+    /// Whether the end of the local log was found to match the log of the source's present leader.
     pub(super) verified: bool,
     /// Where the partition ends because of `stop_at_ms`.
     pub(super) stop_offset: Option<Offset>,
@@ -48,7 +50,7 @@ pub(super) struct PartitionStatus {
     pub(super) lost_offsets: u64,
     /// Why the last attempt to fetch has failed.
     pub(super) error: Option<String>,
-    /// The partition is not to be fetched with this status any more.
+    /// Tells the task that holds this status to stop fetching the partition.
     pub(super) released: bool,
     /// Whether the lag counts from a time at which the partition had all records, and not from when this broker began to lead it.
     pub(super) has_caught_up: bool,
@@ -88,6 +90,7 @@ impl PartitionStatus {
             return;
         }
 
+        // The partition is behind, so further responses no longer show that it is caught up.
         self.lose_contact();
         if let Some(earlier_end) = self.earlier_end
             && position >= earlier_end.offset
@@ -110,6 +113,7 @@ impl PartitionStatus {
     }
 
     pub(super) fn lag(&self, now: Instant) -> Duration {
+        // A partition that has reached its stop has all records that it will ever get.
         if self.stop_offset.is_some() {
             return Duration::ZERO;
         }

@@ -25,8 +25,9 @@ impl Stop {
     /// Offsets below `from` are copied already.
     pub(super) fn in_batch(self, batch: &SourceBatch<'_>, from: Offset) -> Result<Option<Offset>, RecordError> {
         let offsets = batch.offsets();
-        if let Some(offset) = self.offset {
-            return Ok(if offset <= offsets.end { Some(offset.max(from)) } else { None });
+        if let Some(configured_offset) = self.offset {
+            let is_reached = configured_offset <= offsets.end;
+            return Ok(is_reached.then_some(configured_offset.max(from)));
         }
         if batch.header.max_timestamp <= self.at_ms || offsets.end <= from {
             return Ok(None);
@@ -102,7 +103,7 @@ pub(super) struct Markers {
 
 #[derive(Default)]
 struct ProducerMarkers {
-    /// The offset of the producer's last marker up to the stop.
+    /// The offset of the producer's last marker up to the stop, or 0 if there is none.
     last_in_time: Offset,
     /// Whether the producer has a marker after the stop.
     has_later: bool,
@@ -114,7 +115,10 @@ impl Markers {
         self.known_until = self.known_until.max(batch.offsets().end);
         if batch.kind == BatchKind::Control {
             let markers = self.producers.entry(batch.header.producer_id).or_default();
-            markers.has_later |= batch.header.max_timestamp > stop.at_ms;
+            if batch.header.max_timestamp > stop.at_ms {
+                markers.has_later = true;
+            }
+            // After a producer's first marker beyond the stop, none of its markers counts as in time, even with an earlier timestamp.
             if !markers.has_later {
                 markers.last_in_time = markers.last_in_time.max(batch.header.base_offset);
             }
@@ -124,6 +128,7 @@ impl Markers {
     /// Whether the batch's transaction is in time.
     pub(super) fn is_in_time(&self, batch: TransactionalBatch, high_watermark: Offset) -> InTime {
         match self.producers.get(&batch.producer_id) {
+            // The batch's own marker is the producer's next one, so it is in time if any marker after the batch is.
             Some(markers) if markers.last_in_time > batch.base_offset => InTime::Yes,
             Some(markers) if markers.has_later => InTime::No,
             // Some services do not show their markers. A transaction without one up to the high watermark counts as in time.

@@ -13,8 +13,8 @@ use lockgate_services::Services;
 use lockgate_services::mirrors::access::{check_limits, checked_acls, checked_quota, checked_user};
 use lockgate_services::mirrors::mirror_session;
 
-use super::FollowError;
 use super::limits::{ACCESS_AT_ONCE, NAMED_ITEMS};
+use super::{FollowError, Mode};
 use crate::source::{Source, SourceError, SourceUsers, printable};
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ struct AccessChange<'a> {
 }
 
 impl AccessChange<'_> {
-    /// Whether the change may give somebody more rights: it removes a denying ACL, or adds or changes any other item.
+    /// Whether the change may give a principal more rights: it removes a denying ACL, or adds or changes any other item.
     fn may_allow_more(&self) -> bool {
         let is_denying_acl = matches!(self.item, AccessItem::Acl(acl) if acl.permission == Permission::Deny);
         if self.stays { !is_denying_acl } else { is_denying_acl }
@@ -59,13 +59,13 @@ impl AccessChange<'_> {
 }
 
 impl AccessFollower {
-    /// Reads the source's items, and reports problems. With `applies_changes`, it also makes the local copies equal to them.
+    /// Reads the source's items, and reports problems. With [`Mode::Apply`], it also makes the local copies equal to them.
     pub(crate) async fn follow(
         &mut self,
         services: &Services,
         mirror: &Mirror,
         source: &Source,
-        applies_changes: bool,
+        mode: Mode,
     ) -> Result<Findings, FollowError> {
         let spec = &mirror.spec;
         let mut access = SourceAccess::default();
@@ -90,7 +90,7 @@ impl AccessFollower {
             }
         }
 
-        if applies_changes {
+        if mode == Mode::Apply {
             let outcome = access.apply(services, mirror).await?;
             if let ApplyOutcome::LimitReached { reason } = outcome {
                 findings.problems.push(MirrorProblem::new(MirrorProblem::ACCESS, None, reason));
@@ -98,13 +98,7 @@ impl AccessFollower {
         }
 
         let image = services.cluster.catalog.image();
-        let mut conflicting_items = Vec::new();
-        for (item, source_records) in &access.items {
-            let local_records = item.records(&image);
-            if !local_records.is_empty() && local_records != *source_records && !is_own(&image, mirror, item) {
-                conflicting_items.push(item.to_string());
-            }
-        }
+        let conflicting_items = access.conflicting_items(&image, mirror);
         warn_of(&access.invalid, "not copied", &mut findings);
         warn_of(&conflicting_items, "different here, and not from this mirror", &mut findings);
         Ok(findings)
@@ -163,14 +157,28 @@ fn is_own(image: &CatalogImage, mirror: &Mirror, item: &AccessItem) -> bool {
 }
 
 impl SourceAccess {
+    /// The names of the items that exist here with other values, and that the mirror may not change because it has not copied them.
+    fn conflicting_items(&self, image: &CatalogImage, mirror: &Mirror) -> Vec<String> {
+        let mut names = Vec::new();
+        for (item, source_records) in &self.items {
+            let local_records = item.records(image);
+            let differs_here = !local_records.is_empty() && local_records != *source_records;
+            if differs_here && !is_own(image, mirror, item) {
+                names.push(item.to_string());
+            }
+        }
+        names
+    }
+
+    /// Adds the selected ACLs to the items. An invalid allowing ACL is left out, but an invalid denying ACL fails all of them.
     async fn read_acls(&mut self, services: &Services, mirror: &Mirror, source: &Source) -> Result<(), SourceError> {
         let mut acls = source.acls().await?;
         acls.retain(|acl| selects_acl(mirror, acl.resource_type == ResourceType::Cluster.code()));
 
         let mut items = Vec::new();
-        for (acl, checked) in acls.iter().zip(checked_acls(services, &acls).await) {
+        for (acl, check_result) in acls.iter().zip(checked_acls(services, &acls).await) {
             let name = format!("ACL of {} on {}", acl.principal, acl.resource_name);
-            match checked {
+            match check_result {
                 Ok(binding) => items.push((AccessItem::Acl(binding.clone()), vec![CatalogRecord::Acl(binding)])),
                 Err(reason) if acl.permission_type == Permission::Allow.code() => {
                     self.invalid.push(format!("{name} ({reason})"));
@@ -225,6 +233,7 @@ impl SourceAccess {
             }
         }
 
+        // `false` sorts before `true`, so the changes that may allow more come last.
         changes.sort_by_key(AccessChange::may_allow_more);
         changes.into_iter().take(ACCESS_AT_ONCE).map(|change| change.item.clone()).collect()
     }
@@ -256,6 +265,7 @@ impl SourceAccess {
                 check_limits(image, &records).map(|()| (records, changes))
             });
             let changes = match catalog_change.await {
+                // The mirror or the items have changed meanwhile, and nothing is left to do.
                 Ok(changes) if changes.is_empty() => break,
                 Ok(changes) => changes,
                 Err(ChangeError::Refused(reason)) => return Ok(ApplyOutcome::LimitReached { reason }),

@@ -3,6 +3,7 @@
 //! The topic is first *sealed*, so that it refuses producers. It is adopted if its *ends* (the end offsets of its partitions) are
 //! then still those that were compared with the source.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -11,30 +12,38 @@ use lockgate_catalog::{CatalogError, CatalogRecord, ChangeError, Topic};
 use lockgate_log::store::PartitionId;
 use lockgate_services::Services;
 use lockgate_services::cluster::ClusterServices;
+use uuid::Uuid;
 
 use super::configs::overrides;
 use super::limits::TOPICS_AT_ONCE;
-use crate::control::local_ends;
+use crate::control::{EndKind, local_ends};
 
-/// The ends of each topic, or `None` for a topic with a partition whose end is unknown.
-/// With `only_sealed`, an end counts as known only once it is final and durable.
+/// A change of a topic in the catalog.
+pub(super) struct TopicChange {
+    pub(super) before: Arc<Topic>,
+    pub(super) after: Topic,
+}
+
+/// The ends of each topic, by its id. A topic is missing if the end of one of its partitions is unknown.
 pub(super) async fn topic_ends(
     cluster: &ClusterServices,
     topics: &[Arc<Topic>],
-    only_sealed: bool,
-) -> Vec<Option<Vec<i64>>> {
+    kind: EndKind,
+) -> HashMap<Uuid, Vec<i64>> {
     if topics.is_empty() {
-        return Vec::new();
+        return HashMap::new();
     }
 
-    let ends = local_ends(cluster, topics, only_sealed).await;
-    topics
-        .iter()
-        .map(|topic| {
-            let ids = (0..topic.partitions).map(|index| PartitionId { topic: topic.id, index });
-            ids.map(|id| ends.get(&id).copied()).collect()
-        })
-        .collect()
+    let end_by_partition = local_ends(cluster, topics, kind).await;
+    let mut ends_by_topic = HashMap::new();
+    for topic in topics {
+        let ids = (0..topic.partitions).map(|index| PartitionId { topic: topic.id, index });
+        let ends: Option<Vec<i64>> = ids.map(|id| end_by_partition.get(&id).copied()).collect();
+        if let Some(ends) = ends {
+            ends_by_topic.insert(topic.id, ends);
+        }
+    }
+    ends_by_topic
 }
 
 /// Returns the topic as sealed for an adoption. `origin.adopted_ends` has the ends that it must have to be adopted.
@@ -52,15 +61,14 @@ pub(super) async fn finish(services: &Services, mirror: &Mirror) -> Result<(), C
         .filter(|(_, origin)| matches!(origin.state, TopicMirrorState::Adopting { .. }))
         .map(|(topic, _)| Arc::clone(topic))
         .collect();
-    let only_sealed = true;
-    let ends = topic_ends(&services.cluster, &topics, only_sealed).await;
+    let ends_by_topic = topic_ends(&services.cluster, &topics, EndKind::Sealed).await;
 
     let mut changes = Vec::new();
-    for (topic, ends) in topics.into_iter().zip(ends) {
-        if let Some(ends) = ends
-            && let Some(new_topic) = decide(mirror, &topic, &ends)
+    for topic in topics {
+        if let Some(ends) = ends_by_topic.get(&topic.id)
+            && let Some(new_topic) = decide(mirror, &topic, ends)
         {
-            changes.push((topic, new_topic));
+            changes.push(TopicChange { before: topic, after: new_topic });
         }
     }
 
@@ -87,19 +95,19 @@ fn decide(mirror: &Mirror, topic: &Topic, ends: &[i64]) -> Option<Topic> {
     Some(adopted)
 }
 
-/// Stores changes of topics, each given as the topic before and after. A change is dropped if the catalog's topic is no longer
-/// as before, or if the mirror is no longer running. Returns the topics that were stored.
+/// Stores changes of topics. A change is dropped if the catalog's topic no longer equals its `before`, or if the mirror is no longer
+/// running. Returns the topics that were stored.
 pub(super) async fn replace_topics<'a>(
     services: &Services,
     mirror: &Mirror,
-    changes: &'a [(Arc<Topic>, Topic)],
+    changes: &'a [TopicChange],
 ) -> Result<Vec<&'a Topic>, CatalogError> {
     let mut stored_topics = Vec::new();
     for chunk in changes.chunks(TOPICS_AT_ONCE) {
         let catalog_change = services.change_topics(|image| {
             let is_running = image.mirror_by_id(mirror.id).is_some_and(|mirror| mirror.is_running());
             let mut topics = Vec::new();
-            for (before, after) in chunk {
+            for TopicChange { before, after } in chunk {
                 if is_running && image.topic_by_id(before.id) == Some(before) {
                     topics.push(after);
                 }

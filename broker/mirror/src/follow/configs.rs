@@ -1,4 +1,4 @@
-//! The configs of a mirrored topic, from those of the source and the spec.
+//! Computes the configs of a mirrored topic from those of the source's topic and from the mirror's settings (its *spec*).
 
 use std::collections::BTreeMap;
 
@@ -89,7 +89,8 @@ impl ConfigRules<'_> {
         let default = self.defaults.value_of(config);
         let affects_retention = RETENTION.contains(&config.name);
         let Some(source_config) = source.get(config.name) else {
-            // The source does not report the value, so this cluster's default could delete what the source keeps.
+            // The source does not report the value. A retention config then stays, because this cluster's default could delete
+            // records that the source keeps.
             return if affects_retention { ConfigAction::Keep } else { ConfigAction::UseDefault };
         };
 
@@ -125,7 +126,7 @@ impl ConfigRules<'_> {
     }
 }
 
-/// The value to set on the local topic. `None` if this cluster's default will do.
+/// The value to set on the local topic. `None` if this cluster's default will do. The error says why the source's value is invalid.
 fn value_to_set(
     config: &ConfigDefinition,
     source_config: &SourceConfig,

@@ -19,14 +19,15 @@ use lockgate_services::schemas::{CLEANUP_POLICY, SCHEMAS_TOPIC};
 use lockgate_services::topics::{NewTopic, TopicError};
 use uuid::Uuid;
 
+use super::adoption::{self, TopicChange};
 use super::configs::{ConfigRules, SourceConfigs};
 use super::limits::{MAX_TOPICS, TOPICS_AT_ONCE};
 use super::partitions::add_partitions;
 use super::selection::{has_wildcard, local_name, named_topics, selects};
 use super::topics::unavailable_warning;
 use super::way_back::{self, ExistingTopic, Placement};
-use super::{FollowError, adoption};
-use crate::control::diverged_message;
+use super::{FollowError, Mode};
+use crate::control::{EndKind, diverged_message};
 use crate::source::{Source, SourceError, SourceMetadata, SourceTopic, code_name};
 
 /// The reason for skipping a source topic that mirrors a topic of this cluster. It is only a warning, because the records are here.
@@ -34,15 +35,14 @@ const MIRRORED_FROM_HERE: &str = "the source still mirrors this topic from this 
 /// Asks for the cluster's default replication factor, as in CreateTopics.
 const DEFAULT_REPLICATION_FACTOR: i16 = -1;
 
-/// What a mirror would do with each topic that it does not have yet. Changes nothing.
+/// The status that each topic would get which the mirror does not have yet. Changes nothing.
 pub(crate) async fn plan(
     services: &Services,
     mirror: &Mirror,
     source: &Source,
 ) -> Result<Vec<MirrorTopicStatus>, FollowError> {
     let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
-    let is_dry_run = true;
-    Discovery::new(services, mirror, source, is_dry_run).run(&metadata).await
+    Discovery::new(services, mirror, source, Mode::DryRun).run(&metadata).await
 }
 
 /// Finds the topics and partitions that the mirror cannot add, and the mirrored topics that the source lacks. Changes nothing.
@@ -52,11 +52,10 @@ pub(crate) async fn inspect_topics(
     source: &Source,
 ) -> Result<Findings, FollowError> {
     let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
-    let is_dry_run = true;
-    let statuses = Discovery::new(services, mirror, source, is_dry_run).run(&metadata).await?;
+    let statuses = Discovery::new(services, mirror, source, Mode::DryRun).run(&metadata).await?;
     let mut findings = topic_findings(&statuses);
     findings.extend(missing_topics(&services.cluster.catalog, mirror, &metadata));
-    findings.extend(add_partitions(services, mirror, &metadata, is_dry_run).await);
+    findings.extend(add_partitions(services, mirror, &metadata, Mode::DryRun).await);
     Ok(findings)
 }
 
@@ -103,7 +102,7 @@ pub(super) fn missing_topics(catalog: &Catalog, mirror: &Mirror, metadata: &Sour
     Findings { problems, warnings: Vec::new() }
 }
 
-/// Asks for all topics of the source only if the spec has a wildcard.
+/// Reads the source's metadata for the mirror's topics. It asks for all topics of the source only if the spec has a wildcard.
 pub(super) async fn read_metadata(
     catalog: &Catalog,
     mirror: &Mirror,
@@ -119,15 +118,22 @@ pub(super) async fn read_metadata(
     source.metadata(Some(&Vec::from_iter(names))).await
 }
 
+/// A topic of the source that can get a local topic.
+#[derive(Clone)]
+struct Candidate<'m> {
+    /// The planned status, which has the local name.
+    status: MirrorTopicStatus,
+    source_topic: &'m SourceTopic,
+}
+
 /// The selected source topics that the mirror does not have yet.
 struct NewTopics<'m> {
-    /// The topics that can get a local topic, each with its planned status and its metadata at the source.
-    found: Vec<(MirrorTopicStatus, &'m SourceTopic)>,
+    found: Vec<Candidate<'m>>,
     /// The topics that are skipped because of their metadata or the topic limit.
     refused: Vec<MirrorTopicStatus>,
 }
 
-/// One search for new topics. In a dry run, it reports what it would do and changes nothing.
+/// One search for new topics. A dry run only reports their statuses, and changes nothing.
 pub(super) struct Discovery<'a> {
     services: &'a Services,
     mirror: &'a Mirror,
@@ -139,7 +145,8 @@ pub(super) struct Discovery<'a> {
 }
 
 impl<'a> Discovery<'a> {
-    pub(super) fn new(services: &'a Services, mirror: &'a Mirror, source: &'a Source, is_dry_run: bool) -> Self {
+    pub(super) fn new(services: &'a Services, mirror: &'a Mirror, source: &'a Source, mode: Mode) -> Self {
+        let is_dry_run = mode == Mode::DryRun;
         Self { services, mirror, source, is_dry_run, warnings: Vec::new(), postponed: None }
     }
 
@@ -156,7 +163,7 @@ impl<'a> Discovery<'a> {
 
         let mut creations = Vec::new();
         let mut adoptions = Vec::new();
-        for (mut status, topic) in candidates {
+        for Candidate { mut status, source_topic } in candidates {
             let copy = copies.get(&status.source_name);
             // The two clusters would mirror each other's copy if the source is still mirroring this topic from here.
             let would_form_cycle =
@@ -166,24 +173,24 @@ impl<'a> Discovery<'a> {
                 continue;
             }
             let Some(local_topic) = image.topic(&status.name) else {
-                creations.push((status, topic.id));
+                creations.push(Candidate { status, source_topic });
                 continue;
             };
 
             let config = local_topic.log_config(&self.services.topic_defaults(&image));
             let existing_topic =
                 ExistingTopic { topic: local_topic, config, ends: end_offsets.remove(&local_topic.id) };
-            match way_back::place(self.mirror, topic, copy, existing_topic) {
+            match way_back::place(self.mirror, source_topic, copy, existing_topic) {
                 Placement::InPlace(adopted_ends) => {
-                    let origin = TopicMirror::new(self.mirror, &status.source_name, topic.id);
+                    let origin = TopicMirror::new(self.mirror, &status.source_name, source_topic.id);
                     let sealed_topic = adoption::sealed(local_topic, TopicMirror { adopted_ends, ..origin });
-                    adoptions.push((Arc::clone(local_topic), sealed_topic));
+                    adoptions.push(TopicChange { before: Arc::clone(local_topic), after: sealed_topic });
                     statuses.push(status);
                 }
                 Placement::Diverged(diverged) => {
                     status.name = format!("{}-{}", status.name, self.mirror.name);
                     status.diverged = Some(diverged);
-                    creations.push((status, topic.id));
+                    creations.push(Candidate { status, source_topic });
                 }
                 Placement::Skipped(reason) => statuses.push(skipped(status, reason)),
                 Placement::Unknown => {
@@ -203,7 +210,7 @@ impl<'a> Discovery<'a> {
         Ok(statuses)
     }
 
-    /// Asks the source which of its topics are copies of this cluster's.
+    /// Asks the source which of its topics are copies of this cluster's. Returns their statuses, by their names at the source.
     async fn copies_at_source(&mut self) -> Result<HashMap<String, MirrorTopicStatus>, FollowError> {
         let origins = match self.source.mirrors(&MirrorRequest::Origins).await {
             Ok(origins) => origins,
@@ -232,10 +239,9 @@ impl<'a> Discovery<'a> {
         let mirrored_names: HashSet<_> =
             image.topics_of_mirror(self.mirror.id).map(|(_, origin)| origin.source_name.as_str()).collect();
         let is_new = |name: &str| !mirrored_names.contains(name) && !released_names.contains(name);
-        let is_missing = |topic: &SourceTopic| topic.error == Some(ResponseError::UnknownTopicOrPartition);
 
         for name in named_topics(spec) {
-            if is_new(name) && metadata.topics.get(name).is_none_or(is_missing) {
+            if is_new(name) && metadata.topics.get(name).is_none_or(is_unknown_at_source) {
                 self.warnings
                     .push(format!("topic '{name}' does not exist at the source, or the mirror may not describe it"));
             }
@@ -245,7 +251,7 @@ impl<'a> Discovery<'a> {
         let mut skipped_topics = Vec::new();
         for (name, topic) in &metadata.topics {
             let is_wanted = is_new(name) && selects(spec, name);
-            if !is_wanted || topic.is_internal || is_missing(topic) || self.is_own_copy(image, name) {
+            if !is_wanted || topic.is_internal || is_unknown_at_source(topic) || self.is_own_copy(image, name) {
                 continue;
             }
 
@@ -259,7 +265,7 @@ impl<'a> Discovery<'a> {
             if mirrored_names.len() + candidates.len() + skipped_topics.len() >= MAX_TOPICS {
                 let reason =
                     format!("topic limit reached: a mirror has at most {MAX_TOPICS} topics; use several mirrors");
-                // This topic stands for all later ones, so that a promotion is refused.
+                // Only the first topic over the limit is listed as skipped. One skipped topic is enough to refuse a promotion.
                 skipped_topics.push(skipped(status, format!("{reason} for this topic and those after it")));
                 self.warnings.push(reason);
                 break;
@@ -277,13 +283,13 @@ impl<'a> Discovery<'a> {
                 None if status.name == SCHEMAS_TOPIC && status.partition_count != 1 => {
                     skipped_topics.push(skipped(status, "the registry's topic must have one partition".to_owned()));
                 }
-                None => candidates.push((status, topic)),
+                None => candidates.push(Candidate { status, source_topic: topic }),
             }
         }
         NewTopics { found: candidates, refused: skipped_topics }
     }
 
-    /// Whether the topic is a copy that this cluster has made of its own.
+    /// Whether this cluster is its own source, and the topic is a copy of another topic of this cluster.
     /// Such a topic is left out: with this cluster as the source, a wildcard would match the copies, and then the copies of those.
     fn is_own_copy(&self, image: &CatalogImage, source_name: &str) -> bool {
         let own_id = &*self.services.cluster.id;
@@ -300,11 +306,11 @@ impl<'a> Discovery<'a> {
     async fn ends_of_existing(
         &self,
         image: &CatalogImage,
-        candidates: &[(MirrorTopicStatus, &SourceTopic)],
+        candidates: &[Candidate<'_>],
         copies: &HashMap<String, MirrorTopicStatus>,
     ) -> HashMap<Uuid, Vec<i64>> {
         let mut topics: Vec<Arc<Topic>> = Vec::new();
-        for (status, _) in candidates {
+        for Candidate { status, .. } in candidates {
             let copy = copies.get(&status.source_name);
             if let Some(topic) = image.topic(&status.name)
                 && way_back::may_continue(topic, copy)
@@ -313,30 +319,29 @@ impl<'a> Discovery<'a> {
             }
         }
 
-        let only_sealed = false;
-        let ends = adoption::topic_ends(&self.services.cluster, &topics, only_sealed).await;
-        topics.iter().zip(ends).filter_map(|(topic, ends)| Some((topic.id, ends?))).collect()
+        adoption::topic_ends(&self.services.cluster, &topics, EndKind::HighWatermark).await
     }
 
-    /// Creates the local topics. Each entry has the topic's status and its id at the source.
-    async fn create(&mut self, topics: &[(MirrorTopicStatus, Option<Uuid>)]) -> Vec<MirrorTopicStatus> {
-        let names: Vec<_> = topics.iter().map(|(status, _)| status.source_name.clone()).collect();
+    /// Creates the local topics, and returns a status for each candidate, also for those that are skipped.
+    async fn create(&mut self, candidates: &[Candidate<'_>]) -> Vec<MirrorTopicStatus> {
+        let names: Vec<_> = candidates.iter().map(|candidate| candidate.status.source_name.clone()).collect();
         let source_configs = self.source.topic_configs(&names).await;
 
         let mut statuses = Vec::new();
         // These two lists have the same topics in the same order.
         let mut topics_to_create = Vec::new();
         let mut pending_statuses = Vec::new();
-        for ((status, source_id), configs) in topics.iter().cloned().zip(source_configs) {
+        for (Candidate { status, source_topic }, configs) in candidates.iter().cloned().zip(source_configs) {
             if let Err(error) = &configs
                 && !is_lasting(error)
             {
                 statuses.push(self.postpone(status, format!("cannot read its configs: {error}")));
                 continue;
             }
+
             match self.new_topic(&status, configs) {
                 Ok(topic) => {
-                    let origin = TopicMirror::new(self.mirror, &status.source_name, source_id);
+                    let origin = TopicMirror::new(self.mirror, &status.source_name, source_topic.id);
                     let history = CopyHistory { began_ms: self.services.clock.now_ms(), ..CopyHistory::default() };
                     topics_to_create
                         .push((topic, TopicMirror { diverged: status.diverged.clone(), history, ..origin }));
@@ -375,8 +380,7 @@ impl<'a> Discovery<'a> {
 
         let image = self.services.cluster.catalog.image();
         let rules = ConfigRules { spec: &self.mirror.spec, defaults: self.services.topic_defaults(&image) };
-        let current_configs = None;
-        let (configs, _warnings) = rules.follow(&status.name, current_configs, &source_configs);
+        let (configs, _warnings) = rules.follow(&status.name, None, &source_configs);
         if !configs.contains_key(CLEANUP_POLICY) {
             return Err(format!(
                 "cannot read its configs: {problem}; allow DescribeConfigs at the source, or set {CLEANUP_POLICY} and \
@@ -407,6 +411,10 @@ impl<'a> Discovery<'a> {
             None => tracing::info!(%mirror, %topic, partitions = status.partition_count, "mirrored topic created"),
         }
     }
+}
+
+fn is_unknown_at_source(topic: &SourceTopic) -> bool {
+    topic.error == Some(ResponseError::UnknownTopicOrPartition)
 }
 
 /// Whether the source will not describe configs however often it is asked.

@@ -1,4 +1,4 @@
-//! Limits of what a mirror follows. Most of them bound what a source can make the brokers keep.
+//! Limits of the topics, groups and access rights that a mirror follows. Most of them bound the memory that a source can fill here.
 
 /// Maximum number of entries in each of `topics`, `exclude_topics`, `groups` and `rename`. Every broker keeps the spec in memory.
 pub(super) const MAX_PATTERNS: usize = 1_000;

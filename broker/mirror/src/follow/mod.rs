@@ -1,7 +1,7 @@
 //! Follows everything of a source except its records: topics, partitions, configs, the offsets of groups, ACLs, quotas and users.
 //!
-//! The controller runs rounds. Each compares the source with the catalog and corrects the difference, so a round that fails or is
-//! cancelled leaves nothing that the next one, on any broker, cannot finish.
+//! The controller runs rounds. Each compares the source with the catalog and corrects the difference. So if a round fails or is
+//! cancelled, the next one finishes its work, even on another broker.
 
 mod access;
 mod adoption;
@@ -27,8 +27,16 @@ pub(crate) use self::offsets::{compare_offsets, copy_offsets, unmatched_groups};
 pub(crate) use self::selection::{selects, validate_spec};
 pub(crate) use self::stale_offsets::remove_stale_offsets;
 pub(crate) use self::store_offsets::{StoreOffsetsRequest, StoreOffsetsResponse, answer_store_offsets};
-pub(crate) use self::topics::{Follower, source_name};
+pub(crate) use self::topics::{Follower, RoundKind, source_name};
 use crate::source::SourceError;
+
+/// Whether a comparison with the source corrects the differences that it finds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Apply,
+    /// Only reports problems, and changes nothing.
+    DryRun,
+}
 
 #[derive(Debug, Error)]
 pub(crate) enum FollowError {

@@ -26,7 +26,7 @@ use super::selection::{has_wildcard, matches_any};
 use super::store_offsets::{GroupOffsets, encoded_bytes, store_offsets};
 use super::topics::{recreation, source_name};
 use super::{FollowError, limit_warnings};
-use crate::control::local_ends;
+use crate::control::{EndKind, local_ends};
 use crate::source::{GroupOffset, Source, SourceError, printable};
 
 /// Protocol types of groups that have no offsets.
@@ -58,7 +58,7 @@ pub(crate) async fn copy_offsets(
     run(services, mirror, source, promoted_topics, purpose).await
 }
 
-/// What [`copy_offsets`] would find. Stores nothing, since that could overwrite the last copy.
+/// Finds the problems that [`copy_offsets`] would have. Stores no offsets, because they could overwrite those of a promotion.
 pub(crate) async fn compare_offsets(
     services: &Services,
     mirror: &Mirror,
@@ -89,13 +89,14 @@ fn unmatched(patterns: &[String], groups: &BTreeSet<String>) -> Vec<String> {
         .collect()
 }
 
+/// Why offsets are read from the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+pub(super) enum Purpose {
     /// A periodic round.
     Copy,
     /// The last round before a promotion, which has to be complete.
     LastCopy,
-    /// Only finds problems, and stores nothing.
+    /// A comparison with the source, which stores no offsets.
     Compare,
 }
 
@@ -130,6 +131,7 @@ async fn run(
     if topics.is_empty() {
         return Ok(OffsetsRound::default());
     }
+
     let mut copy = OffsetCopy {
         services,
         mirror,
@@ -156,16 +158,8 @@ async fn run(
 
     let mut groups = groups.into_iter().peekable();
     while groups.peek().is_some() {
-        let require_stable = purpose == Purpose::LastCopy;
-        let mut reads = Vec::new();
-        for SelectedGroup { name, kind } in groups.by_ref().take(GROUPS_AT_ONCE) {
-            reads.push(async move {
-                let offsets = read_group(source, &name, kind, require_stable).await;
-                (name, offsets)
-            });
-        }
-
-        for (group, offsets) in join_all(reads).await {
+        let next_groups = groups.by_ref().take(GROUPS_AT_ONCE).collect();
+        for (group, offsets) in read_groups(source, next_groups, purpose).await {
             let may_exist = match &offsets {
                 Ok(ReadOffsets { offsets, .. }) => !offsets.is_empty(),
                 Err(_) => true,
@@ -175,7 +169,8 @@ async fn run(
             }
             copy.add(group, offsets)?;
         }
-        if copy.bytes >= OFFSET_BATCH_BYTES || groups.peek().is_none() {
+        let is_batch_full = copy.bytes >= OFFSET_BATCH_BYTES;
+        if is_batch_full || groups.peek().is_none() {
             copy.store().await?;
         }
     }
@@ -185,6 +180,22 @@ async fn run(
         Some(problem) if purpose == Purpose::LastCopy => Err(FollowError::Incomplete(problem)),
         _ => Ok(OffsetsRound { warnings: limit_warnings(copy.round.warnings), ..copy.round }),
     }
+}
+
+/// Reads the offsets of these groups concurrently. Returns each group's name with its result.
+async fn read_groups(
+    source: &Source,
+    groups: Vec<SelectedGroup>,
+    purpose: Purpose,
+) -> Vec<(String, Result<ReadOffsets, SourceError>)> {
+    let mut reads = Vec::new();
+    for SelectedGroup { name, kind } in groups {
+        reads.push(async move {
+            let offsets = read_group(source, &name, kind, purpose).await;
+            (name, offsets)
+        });
+    }
+    join_all(reads).await
 }
 
 /// The topics whose offsets are copied: `only_topics`, or else all that are being mirrored. Empty if the mirror selects no groups.
@@ -229,8 +240,10 @@ async fn selected_groups(patterns: &[String], source: &Source) -> Result<Vec<Sel
     Ok(groups.into_iter().map(|(name, kind)| SelectedGroup { name, kind }).collect())
 }
 
+/// The offsets of one group at the source.
 pub(super) struct ReadOffsets {
     pub(super) offsets: Vec<GroupOffset>,
+    /// Whether they are the start offsets of a share group, and not committed offsets.
     is_share: bool,
 }
 
@@ -239,9 +252,11 @@ pub(super) async fn read_group(
     source: &Source,
     group: &str,
     kind: GroupKind,
-    require_stable: bool,
+    purpose: Purpose,
 ) -> Result<ReadOffsets, SourceError> {
     if matches!(kind, GroupKind::Consumer | GroupKind::Unknown) {
+        // The last copy must not miss offsets that an open transaction is about to commit.
+        let require_stable = purpose == Purpose::LastCopy;
         let offsets = source.group_offsets(group, require_stable).await?;
         let is_consumer_group = kind == GroupKind::Consumer || !offsets.is_empty();
         if is_consumer_group {
@@ -259,8 +274,9 @@ struct OffsetCopy<'a> {
     purpose: Purpose,
     /// The topics whose offsets are copied, by their names at the source.
     topics: HashMap<String, Arc<Topic>>,
-    /// Offsets that are read and not yet stored, and their size.
+    /// Offsets that are read and not yet stored.
     batch: Vec<GroupOffsets>,
+    /// The estimated size of `batch`.
     bytes: usize,
     round: OffsetsRound,
     /// The message of the round's first transient problem.
@@ -342,19 +358,18 @@ impl OffsetCopy<'_> {
     /// Caps offsets at the local end offsets, and drops the offsets of recreated topics and of partitions without a leader.
     async fn fit_to_copies(&mut self, batch: &mut [GroupOffsets]) -> Result<(), SourceError> {
         let topics = self.unchanged_topics(batch).await?;
-        let only_sealed = false;
-        let ends = local_ends(&self.services.cluster, &topics, only_sealed).await;
+        let ends = local_ends(&self.services.cluster, &topics, EndKind::HighWatermark).await;
         let unchanged_topic_ids: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
 
         for GroupOffsets { group, offsets, .. } in batch {
             offsets.retain(|offset| unchanged_topic_ids.contains(&offset.topic));
 
-            let previous_count = offsets.len();
+            let lacks_leader = offsets.iter().any(|offset| !ends.contains_key(&partition_of(offset)));
             offsets.retain(|offset| ends.contains_key(&partition_of(offset)));
             for offset in offsets.iter_mut() {
                 offset.offset = offset.offset.min(ends[&partition_of(offset)]);
             }
-            if offsets.len() < previous_count {
+            if lacks_leader {
                 self.report(group, "a mirrored partition has no leader", Persistence::Transient);
             }
         }

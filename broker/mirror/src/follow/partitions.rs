@@ -5,6 +5,7 @@ use lockgate_common::extensions::MirrorProblem;
 use lockgate_services::Services;
 use lockgate_services::mirrors::add_mirrored_partitions;
 
+use super::Mode;
 use super::topics::recreation;
 use crate::control::PROMOTION_SEALED;
 use crate::source::SourceMetadata;
@@ -15,7 +16,7 @@ pub(super) async fn add_partitions(
     services: &Services,
     mirror: &Mirror,
     metadata: &SourceMetadata,
-    is_dry_run: bool,
+    mode: Mode,
 ) -> Findings {
     let catalog = &services.cluster.catalog;
     let image = catalog.image();
@@ -39,11 +40,12 @@ pub(super) async fn add_partitions(
             continue;
         }
 
-        let only_checks = is_dry_run || is_sealed;
+        let only_checks = mode == Mode::DryRun || is_sealed;
         let reason = match add_mirrored_partitions(services, &mirror.name, name, count, only_checks).await {
             // The controller has added them during this dry run.
-            Err(_) if catalog.image().topic(name).is_some_and(|now| now.partitions >= count) => continue,
+            Err(_) if catalog.image().topic(name).is_some_and(|current| current.partitions >= count) => continue,
             Err(error) => error.to_string(),
+            // The partitions could be added, but a sealed topic is no longer changed.
             Ok(()) if is_sealed && earlier_problem.is_none() => "its promotion came first".to_owned(),
             // A check does not show whether the disk would refuse the partitions, so an earlier problem stays.
             Ok(()) if only_checks => {

@@ -1,4 +1,4 @@
-//! Which topics and groups a spec selects, and the local names of the topics.
+//! Which topics and groups a mirror's settings (its *spec*) select, and the local names of the topics.
 
 use lockgate_catalog::{TopicName, topic_config};
 use lockgate_common::extensions::{MirrorSpec, matches_pattern};
@@ -27,7 +27,7 @@ fn is_internal(name: &str) -> bool {
 /// Whether the spec asks for this topic of the source.
 pub(crate) fn selects(spec: &MirrorSpec, source_name: &str) -> bool {
     if source_name == SCHEMAS_TOPIC {
-        // No wildcard may replace this cluster's registry.
+        // The schema registry's topic has to be selected explicitly, so that a wildcard cannot replace this cluster's schemas.
         return spec.schemas || spec.topics.iter().any(|name| name == SCHEMAS_TOPIC);
     }
     !is_internal(source_name)

@@ -2,14 +2,16 @@
 //! that its source has ever had.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
+use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::Mirror;
 use lockgate_services::Services;
 use uuid::Uuid;
 
 use super::FollowError;
 use super::limits::STALE_GROUPS_AT_ONCE;
-use super::offsets::{GroupKind, read_group, topics_by_source_name};
+use super::offsets::{GroupKind, Purpose, read_group, topics_by_source_name};
 use super::selection::matches_any;
 use super::topics::{recreation, source_name};
 use crate::control::{copied_groups, remove_copied_offsets};
@@ -23,8 +25,7 @@ pub(crate) async fn remove_stale_offsets(
     source: &Source,
     seen_topics: &HashMap<String, BTreeSet<Uuid>>,
 ) -> Result<(), FollowError> {
-    let only_topics = None;
-    let topics = topics_by_source_name(&services.cluster.catalog, mirror, only_topics);
+    let topics = topics_by_source_name(&services.cluster.catalog, mirror, None);
     if topics.is_empty() {
         return Ok(());
     }
@@ -41,9 +42,8 @@ pub(crate) async fn remove_stale_offsets(
             continue;
         }
 
-        // The round also misses a group that the mirror may no longer describe, so the source is asked for each candidate.
-        let require_stable = false;
-        let source_offsets = match read_group(source, &group, GroupKind::Unknown, require_stable).await {
+        // The last round may have missed the group only because the mirror may no longer describe it. So the source is asked again.
+        let source_offsets = match read_group(source, &group, GroupKind::Unknown, Purpose::Compare).await {
             Ok(answer) => answer.offsets,
             // The source refuses to tell, so the group keeps its offsets.
             Err(error) if error.code().is_some() => continue,
@@ -62,14 +62,8 @@ pub(crate) async fn remove_stale_offsets(
         return Ok(());
     }
 
-    // The copy of a deleted topic stays, and so do its offsets.
-    let source_names = Vec::from_iter(topics.keys().cloned());
-    let metadata = source.metadata(Some(&source_names)).await?;
-    let topics_at_source = topics.values().filter(|topic| {
-        let Some(source_topic) = metadata.topics.get(source_name(topic)) else { return false };
-        source_topic.error.is_none() && recreation(topic, source_topic).is_none()
-    });
-    let ids_at_source = BTreeSet::from_iter(topics_at_source.map(|topic| topic.id));
+    // If the source has deleted a topic, its copy stays here, and so do the offsets in that copy.
+    let ids_at_source = topics_still_at_source(source, &topics).await?;
     for (_, topic_ids) in &mut stale_groups {
         topic_ids.retain(|id| ids_at_source.contains(id));
     }
@@ -77,4 +71,18 @@ pub(crate) async fn remove_stale_offsets(
 
     remove_copied_offsets(services, mirror.created_ms, stale_groups).await;
     Ok(())
+}
+
+/// The local ids of the topics that the source has neither deleted nor recreated. `topics` is keyed by the names at the source.
+async fn topics_still_at_source(
+    source: &Source,
+    topics: &HashMap<String, Arc<Topic>>,
+) -> Result<BTreeSet<Uuid>, FollowError> {
+    let source_names = Vec::from_iter(topics.keys().cloned());
+    let metadata = source.metadata(Some(&source_names)).await?;
+    let topics_at_source = topics.values().filter(|topic| {
+        let Some(source_topic) = metadata.topics.get(source_name(topic)) else { return false };
+        source_topic.error.is_none() && recreation(topic, source_topic).is_none()
+    });
+    Ok(topics_at_source.map(|topic| topic.id).collect())
 }

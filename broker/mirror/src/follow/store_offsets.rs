@@ -78,7 +78,8 @@ pub(crate) struct StoreOffsetsRequest {
     only_compares: bool,
 }
 
-/// The result for one group. `Ok(false)` means that the group has committed in this cluster, and keeps its own offsets.
+/// The result for one group. `Ok(true)` means that its offsets were stored, or that a request which only compares found no problem.
+/// `Ok(false)` means that the group has committed in this cluster, and keeps its own offsets.
 type Stored = Result<bool, StoreOffsetsError>;
 
 /// One result for each group of the request.
@@ -95,7 +96,7 @@ pub(super) fn encoded_bytes(offset: &MirroredOffset) -> usize {
     OFFSET_BYTES + offset.metadata.len()
 }
 
-/// Returns a result for each group that has offsets.
+/// Sends the offsets to their coordinators. Returns a result for each group that has offsets, by the group's id.
 pub(super) async fn store_offsets(
     services: &Services,
     mirror_created_ms: i64,
@@ -104,11 +105,10 @@ pub(super) async fn store_offsets(
 ) -> BTreeMap<String, Stored> {
     let mut results = BTreeMap::new();
 
-    // This is checked before any request, because a broker of an earlier release would store start offsets as committed ones.
-    if !only_compares
-        && groups.iter().any(|group| group.is_share && !group.offsets.is_empty())
-        && let Err(error) = services.cluster.require_feature(Feature::ShareGroups).await
-    {
+    // Share groups fail unless all brokers support them: a broker of an earlier release would store their start offsets as
+    // committed offsets.
+    let stores_share_offsets = !only_compares && groups.iter().any(|group| group.is_share && !group.offsets.is_empty());
+    if stores_share_offsets && let Err(error) = services.cluster.require_feature(Feature::ShareGroups).await {
         for share_group in groups.extract_if(.., |group| group.is_share) {
             results.insert(share_group.group, Err(StoreOffsetsError::Other(error.reason.clone())));
         }
@@ -139,6 +139,7 @@ pub(super) async fn store_offsets(
     results
 }
 
+/// Sends groups to one broker, one request after the other. Returns each group's id and result, once for each request that has it.
 async fn send(
     services: &Services,
     destination: Destination,
@@ -154,7 +155,11 @@ async fn send(
             Destination::Peer(address) => control::store_offsets(&services.cluster, address.clone(), request).await,
             Destination::ThisBroker => Ok(answer_store_offsets(services, request).await),
         };
-        let group_results = response.unwrap_or_else(|reason| vec![Err(StoreOffsetsError::Other(reason)); names.len()]);
+        let group_results = match response {
+            Ok(group_results) => group_results,
+            // A failed request fails each of its groups.
+            Err(reason) => vec![Err(StoreOffsetsError::Other(reason)); names.len()],
+        };
         results.extend(names.into_iter().zip(group_results));
     }
     results

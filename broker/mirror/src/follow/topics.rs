@@ -16,15 +16,25 @@ use lockgate_services::mirrors::mirror_session;
 use lockgate_services::schemas::SCHEMAS_TOPIC;
 use uuid::Uuid;
 
+use super::adoption::{self, TopicChange};
 use super::configs::{ConfigRules, Configs, overrides};
 use super::discovery::{Discovery, missing_topics, read_metadata, topic_findings};
 use super::limits::TOPICS_AT_ONCE;
 use super::partitions::add_partitions;
-use super::{FollowError, adoption, limit_warnings};
+use super::{FollowError, Mode, limit_warnings};
 use crate::control::stop_topic;
 use crate::source::{Source, SourceMetadata, SourceTopic, code_name};
 
-/// What the rounds of one mirror remember. Losing it only delays their work.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RoundKind {
+    /// Compares the configs of a limited number of topics, and adds no topics while the mirror is being promoted.
+    Periodic,
+    /// The last round before a promotion. It compares the configs of all topics, adds new topics, and fails if one of those has to
+    /// wait for a later round.
+    Thorough,
+}
+
+/// The state that one mirror keeps between its rounds. Losing it only delays their work.
 #[derive(Default)]
 pub(crate) struct Follower {
     /// The last topic whose configs were compared.
@@ -35,8 +45,10 @@ pub(crate) struct Follower {
     shrunk: HashSet<Uuid>,
 }
 
+/// The result of one round.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicsRound {
+    /// The selected topics of the source that are not mirrored, with the reasons.
     pub(crate) skipped: Vec<MirrorTopicStatus>,
     pub(crate) warnings: Vec<String>,
     pub(crate) findings: Findings,
@@ -56,12 +68,15 @@ pub(super) fn recreation(topic: &Topic, source: &SourceTopic) -> Option<Recreati
         return None;
     }
 
-    match (known_id, source.id) {
-        (Some(known), Some(found)) if known == found => None,
-        (Some(_), Some(_)) => Some(Recreation::OtherId),
-        _ if source.partitions.len() < topic.partitions as usize => Some(Recreation::FewerPartitions),
-        _ => None,
+    if let Some(known_id) = known_id
+        && let Some(current_id) = source.id
+    {
+        return if known_id == current_id { None } else { Some(Recreation::OtherId) };
     }
+
+    // Without topic ids, the only evidence is a lower number of partitions, because Kafka never removes partitions from a topic.
+    let has_fewer_partitions = source.partitions.len() < topic.partitions as usize;
+    has_fewer_partitions.then_some(Recreation::FewerPartitions)
 }
 
 pub(crate) fn source_name(topic: &Topic) -> &str {
@@ -76,29 +91,31 @@ fn mirrored_topics(catalog: &Catalog, mirror: &Mirror) -> Vec<Arc<Topic>> {
 }
 
 impl Follower {
-    /// A `thorough` round compares the configs of all topics, and adds topics even while the mirror is being promoted. It fails if
-    /// a topic has to wait for a later round.
+    /// Runs one round.
     pub(crate) async fn follow_topics(
         &mut self,
         services: &Services,
         mirror: &Mirror,
         source: &Source,
-        thorough: bool,
+        kind: RoundKind,
     ) -> Result<TopicsRound, FollowError> {
         // This comes before the source is asked: a topic must not stay sealed because the source is down.
         adoption::finish(services, mirror).await?;
         let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
 
-        let is_dry_run = false;
         let mut round = TopicsRound::default();
-        if thorough || mirror.state == MirrorState::Mirroring {
-            let mut discovery = Discovery::new(services, mirror, source, is_dry_run);
-            round.skipped = discovery.run(&metadata).await?;
-            if thorough && let Some(reason) = discovery.postponed {
+        if kind == RoundKind::Thorough || mirror.state == MirrorState::Mirroring {
+            let mut discovery = Discovery::new(services, mirror, source, Mode::Apply);
+            let new_topics = discovery.run(&metadata).await?;
+            if kind == RoundKind::Thorough
+                && let Some(reason) = discovery.postponed
+            {
                 return Err(FollowError::Incomplete(reason));
             }
             round.warnings = discovery.warnings;
-            round.skipped.retain(|topic| topic.state == MirrorState::Skipped);
+            round.skipped = new_topics.into_iter().filter(|topic| topic.state == MirrorState::Skipped).collect();
+
+            // The discovery may have begun new adoptions.
             adoption::finish(services, mirror).await?;
         }
 
@@ -107,8 +124,8 @@ impl Follower {
         round.warnings.extend(diverged_registry_warning(&services.cluster.catalog, mirror));
 
         let ids_at_source = self.stop_recreated(services, mirror, &metadata, &mut round.warnings).await?;
-        round.findings.extend(add_partitions(services, mirror, &metadata, is_dry_run).await);
-        self.follow_configs(services, mirror, source, &ids_at_source, thorough, &mut round.warnings).await?;
+        round.findings.extend(add_partitions(services, mirror, &metadata, Mode::Apply).await);
+        self.follow_configs(services, mirror, source, &ids_at_source, kind, &mut round.warnings).await?;
         Ok(TopicsRound { warnings: limit_warnings(round.warnings), ..round })
     }
 
@@ -154,14 +171,14 @@ impl Follower {
         mirror: &Mirror,
         source: &Source,
         ids_at_source: &HashSet<Uuid>,
-        thorough: bool,
+        kind: RoundKind,
         warnings: &mut Vec<String>,
     ) -> Result<(), FollowError> {
         let topics = mirrored_topics(&services.cluster.catalog, mirror);
-        let due_topics = self.next_to_compare(&topics, ids_at_source, thorough);
+        let due_topics = self.next_to_compare(&topics, ids_at_source, kind);
         self.compared = due_topics.last().map(|topic| topic.name.clone());
         let mut new_configs = self.read_configs(services, mirror, source, &due_topics).await;
-        self.config_warnings.retain(|id, problems| ids_at_source.contains(id) && !problems.is_empty());
+        self.config_warnings.retain(|id, topic_warnings| ids_at_source.contains(id) && !topic_warnings.is_empty());
 
         let mut changes = Vec::new();
         for topic in topics {
@@ -177,18 +194,12 @@ impl Follower {
             }
 
             if let Err(error) = services.check_topic_rules(&topic, &configs) {
-                let problem = format!("configs are not followed: {error}");
-                let topic_warnings = self.config_warnings.entry(topic.id).or_default();
-                topic_warnings.push(problem.clone());
-                topic_warnings.dedup();
-                if !warnings.contains(&problem) {
-                    warnings.push(problem);
-                }
+                self.add_config_warning(topic.id, format!("configs are not followed: {error}"), warnings);
                 continue;
             }
 
             let new_topic = Topic { configs, ..Topic::clone(&topic) };
-            changes.push((topic, new_topic));
+            changes.push(TopicChange { before: topic, after: new_topic });
         }
 
         for topic in adoption::replace_topics(services, mirror, &changes).await? {
@@ -197,6 +208,17 @@ impl Follower {
             services.audit().log_change(&mirror_session(&mirror.name), "AlterConfigs", &resource);
         }
         Ok(())
+    }
+
+    /// Adds a warning to this round unless it has it already, and remembers it for the rounds that do not compare the topic.
+    fn add_config_warning(&mut self, topic_id: Uuid, warning: String, round_warnings: &mut Vec<String>) {
+        let topic_warnings = self.config_warnings.entry(topic_id).or_default();
+        topic_warnings.push(warning.clone());
+        topic_warnings.dedup();
+
+        if !round_warnings.contains(&warning) {
+            round_warnings.push(warning);
+        }
     }
 
     /// Asks the source for the configs of these topics, and returns those that their copies should have.
@@ -216,30 +238,39 @@ impl Follower {
             let names: Vec<_> = chunk.iter().map(|topic| source_name(topic).to_owned()).collect();
             let results = source.topic_configs(&names).await;
             for (topic, result) in chunk.iter().zip(results) {
-                let problems = match result {
+                let warnings = match result {
                     Ok(source_configs) => {
-                        let (configs, problems) =
+                        let (configs, warnings) =
                             rules.follow(topic.name.as_str(), Some(&topic.configs), &source_configs);
                         new_configs.insert(topic.id, configs);
-                        problems
+                        warnings
                     }
                     Err(error) => vec![format!("topic '{}': configs are not followed: {error}", topic.name)],
                 };
-                self.config_warnings.insert(topic.id, problems);
+                self.config_warnings.insert(topic.id, warnings);
             }
         }
         new_configs
     }
 
     /// The topics whose configs this round compares. They take turns, so that a round costs the same however many there are.
-    fn next_to_compare(&self, topics: &[Arc<Topic>], ids_at_source: &HashSet<Uuid>, thorough: bool) -> Vec<Arc<Topic>> {
+    fn next_to_compare(
+        &self,
+        topics: &[Arc<Topic>],
+        ids_at_source: &HashSet<Uuid>,
+        kind: RoundKind,
+    ) -> Vec<Arc<Topic>> {
+        // The topics are ordered by name. Start after the last compared one, and wrap around.
         let next_index = match &self.compared {
             Some(last) => topics.partition_point(|topic| topic.name <= *last),
             None => 0,
         };
         let (before, after) = topics.split_at(next_index);
 
-        let count = if thorough { topics.len() } else { TOPICS_AT_ONCE };
+        let count = match kind {
+            RoundKind::Periodic => TOPICS_AT_ONCE,
+            RoundKind::Thorough => topics.len(),
+        };
         after.iter().chain(before).filter(|topic| ids_at_source.contains(&topic.id)).take(count).cloned().collect()
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The local topics then still exist. One is continued only if it has exactly the records that the other cluster had copied.
 //! Otherwise it has *diverged*, and the mirror copies into a new topic. *Ends* are the end offsets of a topic's partitions.
+//! In this file, a *copy* is the source's topic, which the source once mirrored from the local one.
 
 use std::collections::HashMap;
 
@@ -68,31 +69,39 @@ pub(super) fn place(
     }
     let Some(ends) = ends else { return Placement::Unknown };
 
-    // Only the registry's topic gets here without a copy at the source. It can be used if it is empty.
     let Some(copy) = copy.filter(|copy| is_copy_of(copy, topic)) else {
-        let is_one_empty_partition = ends == [0];
-        return if is_one_empty_partition {
-            Placement::InPlace(ends)
-        } else {
-            Placement::Skipped(format!(
-                "this cluster's registry already uses topic '{name}', and ids of two registries cannot be merged; mirror into a \
-                 cluster without schemas, or turn schemas off"
-            ))
-        };
+        // `may_continue` accepts only one topic without a copy at the source: that of the schema registry.
+        return place_registry_topic(topic, ends);
     };
 
     let common_ends = shared_ends(mirror, source, copy, topic);
-    if ends == common_ends && ends.len() <= source.partitions.len() && !may_miss_tombstones(topic, &config, copy) {
+    let source_has_all_partitions = ends.len() <= source.partitions.len();
+    if ends == common_ends && source_has_all_partitions && !may_miss_tombstones(topic, &config, copy) {
         return Placement::InPlace(ends);
     }
 
+    // The offsets between the common end and the local end exist only in this cluster.
     let mut only_here = Vec::new();
-    for (partition, (start, end)) in (0..).zip(common_ends.into_iter().zip(ends)) {
-        if start < end {
-            only_here.push(OffsetRange { partition, start, end });
+    for (partition, (common_end, local_end)) in (0..).zip(common_ends.into_iter().zip(ends)) {
+        if common_end < local_end {
+            only_here.push(OffsetRange { partition, start: common_end, end: local_end });
         }
     }
     Placement::Diverged(DivergedTopic { name: name.to_string(), only_here })
+}
+
+/// The schema registry's topic can take the schemas of an unrelated source only while it is empty.
+fn place_registry_topic(topic: &Topic, ends: Vec<i64>) -> Placement {
+    let is_one_empty_partition = ends == [0];
+    if is_one_empty_partition {
+        return Placement::InPlace(ends);
+    }
+
+    let name = &topic.name;
+    Placement::Skipped(format!(
+        "this cluster's registry already uses topic '{name}', and ids of two registries cannot be merged; mirror into a \
+         cluster without schemas, or turn schemas off"
+    ))
 }
 
 /// Whether the source's topic has been writable for so long that compaction may have removed tombstones which the local topic
@@ -111,7 +120,7 @@ fn may_miss_tombstones(topic: &Topic, config: &LogConfig, copy: &MirrorTopicStat
 
 /// For each local partition, the offset below which both sides are known to have the same records.
 fn shared_ends(mirror: &Mirror, source: &SourceTopic, copy: &MirrorTopicStatus, topic: &Topic) -> Vec<i64> {
-    // The source has recorded how far it had copied this topic when its own became writable.
+    // When the copy became writable, the source recorded how far it had copied each partition.
     let recorded_ends: HashMap<_, _> =
         copy.partitions.iter().filter_map(|status| Some((status.partition, status.end?))).collect();
 

@@ -17,7 +17,8 @@ pub(super) fn is_allowed(address: IpAddr) -> bool {
 }
 
 fn is_allowed_v4(address: Ipv4Addr) -> bool {
-    let is_special = address.octets()[0] == 0 || address.is_multicast() || address.is_broadcast();
+    let is_in_network_zero = address.octets()[0] == 0;
+    let is_special = is_in_network_zero || address.is_multicast() || address.is_broadcast();
     !is_special && !address.is_link_local() && !METADATA_V4.contains(&address)
 }
 

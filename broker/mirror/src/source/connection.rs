@@ -50,7 +50,7 @@ pub(super) struct Dialer {
     cluster_id: OnceLock<String>,
     /// Limits concurrent logins. Each may keep a thread busy with hashing, for as long as the source asks for.
     logins: Semaphore,
-    /// Limits the bytes that responses to Fetch have beyond the size that was asked for.
+    /// A response to Fetch can be larger than its request allows. This limits the sum of those extra bytes over all connections.
     excess: Arc<Semaphore>,
     /// The brokers of the last metadata. They stand in for bootstrap servers that are down.
     pub(super) known_brokers: Mutex<Vec<String>>,
@@ -134,7 +134,7 @@ impl SourceConnection {
         Self { dialer, server, state: tokio::sync::Mutex::default() }
     }
 
-    /// The broker's address as `host:port`.
+    /// The broker's address as `host:port`. A connection to any broker returns "the source", for use in messages.
     pub fn server(&self) -> &str {
         self.server.as_deref().unwrap_or("the source")
     }
@@ -150,6 +150,15 @@ impl SourceConnection {
     /// response. The caller has to check the response's error codes.
     pub async fn fetch(&self, request: &FetchRequest, by_topic_id: bool) -> Result<FetchResponse> {
         let api = if by_topic_id { FETCH_BY_ID } else { FETCH_BY_NAME };
+        self.fetch_with(api, request).await
+    }
+
+    /// Works like [`Self::fetch`] with a version that names topics by their names.
+    pub(crate) async fn fetch_by_name(&self, request: &FetchRequest) -> Result<FetchResponse> {
+        self.fetch_with(FETCH_BY_NAME, request).await
+    }
+
+    async fn fetch_with(&self, api: Api, request: &FetchRequest) -> Result<FetchResponse> {
         let mut state = self.state.lock().await;
         let connection = self.connected(&mut state).await?;
         let version = api.version_for::<FetchRequest>(connection)?;
@@ -163,7 +172,8 @@ impl SourceConnection {
     pub(super) async fn call<R: Request + Sync>(&self, api: Api, request: &R) -> Result<R::Response> {
         let call = async {
             let mut state = self.state.lock().await;
-            let version = api.version_for::<R>(self.connected(&mut state).await?)?;
+            let connection = self.connected(&mut state).await?;
+            let version = api.version_for::<R>(connection)?;
             send(&mut state, api, version, request).await
         };
 
@@ -195,7 +205,8 @@ impl SourceConnection {
         let start = Instant::now();
         let result = Box::pin(self.connect(&mut state.attempts)).await;
         if result.is_ok() {
-            // A source that ends each connection at once must not have us spend all time on logins.
+            // Even a successful login delays the next one. Otherwise a source that closes each connection at once would keep this
+            // broker busy with logins.
             let pause = (LOGIN_PAUSE_FACTOR * start.elapsed()).min(Backoff::LONGEST);
             state.not_before = Some(Instant::now() + pause);
         } else {
@@ -220,8 +231,12 @@ impl SourceConnection {
                 Ok(connection) => return Ok(connection),
                 // Other brokers would refuse too, and some sources lock a user after a few failures.
                 Err(error @ (SourceError::Authentication(_) | SourceError::Settings(_))) => return Err(error),
-                // The error of a server that answers is more useful than that of one that is down.
-                Err(error @ SourceError::Connection(_)) => failure = failure.or(Some(error)),
+                // A connection error replaces no earlier error, because that of a server which answers is more useful.
+                Err(error @ SourceError::Connection(_)) => {
+                    if failure.is_none() {
+                        failure = Some(error);
+                    }
+                }
                 Err(error) => failure = Some(error),
             }
         }

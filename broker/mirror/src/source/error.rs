@@ -43,7 +43,7 @@ impl SourceError {
         Self::Malformed { server: printable(server), reason: printable(reason) }
     }
 
-    /// Fails unless `code` is zero.
+    /// Fails unless `code` is zero. `what` names the request for the error's text.
     pub(super) fn check_code(code: i16, what: impl FnOnce() -> String) -> Result<()> {
         match ResponseError::try_from_code(code) {
             Some(error) => Err(Self::Refused { what: printable(&what()), error }),

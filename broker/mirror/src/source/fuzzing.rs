@@ -1,4 +1,4 @@
-//! All that reads a source's responses without I/O, for the fuzz target and its seeded test.
+//! Runs the code that parses a source's responses, without I/O, for the fuzz target and its seeded test.
 
 use bytes::Bytes;
 use kafka_protocol::messages::{
@@ -16,7 +16,8 @@ const LIMITS: DecodeLimits = DecodeLimits { elements: 16, fields: 1_000 };
 /// Reads `body` as a response of each kind, in the version that `selector` picks.
 pub fn read_responses(selector: u8, body: &Bytes) {
     fn decode<T: Decodable + Message>(selector: u8, body: &Bytes) -> Option<T> {
-        let version = T::VERSIONS.min + i16::from(selector) % (T::VERSIONS.max - T::VERSIONS.min + 1);
+        let version_count = T::VERSIONS.max - T::VERSIONS.min + 1;
+        let version = T::VERSIONS.min + i16::from(selector) % version_count;
         decode_within(version, body.clone(), LIMITS).ok()
     }
 

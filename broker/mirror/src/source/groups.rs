@@ -68,16 +68,23 @@ impl Source {
     /// Fails if any broker fails.
     pub async fn list_groups(&self, metadata: &SourceMetadata) -> Result<BTreeMap<String, String>> {
         let requests = metadata.brokers.values().map(|server| (server.clone(), ListGroupsRequest::default())).collect();
-        let mut listed = ListedGroups::default();
-        let mut result = Ok(());
+        let mut groups = ListedGroups::default();
+        let mut first_error = None;
         self.call_brokers::<ListGroupsRequest>(LIST_GROUPS, requests, |server, response| {
-            if result.is_ok() {
-                result = response.and_then(|response| listed.add(server, response));
+            if first_error.is_some() {
+                return;
             }
+            first_error = match response {
+                Ok(response) => groups.add(server, response).err(),
+                Err(error) => Some(error),
+            };
         })
         .await;
-        result?;
-        Ok(listed.protocol_types)
+
+        match first_error {
+            Some(error) => Err(error),
+            None => Ok(groups.protocol_types),
+        }
     }
 
     /// All committed offsets of a group. With `require_stable` it fails with `UNSTABLE_OFFSET_COMMIT` while a transaction has
@@ -91,6 +98,7 @@ impl Source {
         self.read_offsets(group, OffsetKind::ShareStart).await
     }
 
+    /// Reads a group's offsets from its coordinator, which is looked up unless it is cached.
     async fn read_offsets(&self, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
         // The cached coordinator is taken out, and `offsets_from` puts it back if it answers.
         let cached_coordinator = self.shared.coordinators.lock().remove(group);
@@ -167,6 +175,7 @@ fn is_missing_share_group(code: i16) -> bool {
     code == ResponseError::GroupIdNotFound.code() || code == ResponseError::UnsupportedVersion.code()
 }
 
+/// The committed offsets in a response. Invalid topic names, and partitions without an offset (-1), are left out.
 pub(super) fn offsets_of(group: &str, response: OffsetFetchResponse) -> Result<Vec<GroupOffset>> {
     if response.error_code == ResponseError::GroupIdNotFound.code() {
         return Ok(Vec::new());
@@ -191,6 +200,7 @@ pub(super) fn offsets_of(group: &str, response: OffsetFetchResponse) -> Result<V
     Ok(offsets)
 }
 
+/// Works like [`offsets_of`] for the start offsets of a share group.
 pub(super) fn start_offsets_of(group: &str, response: DescribeShareGroupOffsetsResponse) -> Result<Vec<GroupOffset>> {
     let what = || format!("DescribeShareGroupOffsets for group {group}");
 

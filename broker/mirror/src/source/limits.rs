@@ -23,7 +23,7 @@ pub const SOURCE_CONNECTIONS: usize = 128;
 /// Maximum number of brokers that are asked at the same time, and of connections that are being opened.
 /// Each takes memory or a thread.
 pub const SOURCE_PARALLEL_REQUESTS: usize = 8;
-/// What the responses to Fetch of all brokers may have beyond the sizes that were asked for (bytes). The longest response fits.
+/// By how many bytes all responses to Fetch together may exceed the sizes that were asked for. The longest response fits.
 pub const SOURCE_EXCESS_BYTES: usize = 128 << 20;
 /// Maximum number of elements of one array in a response, such as topics. A decoded element takes up to 250 bytes.
 pub const SOURCE_ARRAY_ELEMENTS: usize = 250_000;

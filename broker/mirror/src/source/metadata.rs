@@ -82,9 +82,10 @@ impl SourceMetadata {
                 None => names::TopicName::parse(&name).is_ok(),
             };
             if is_wanted {
-                let topic = metadata.read_topic(topic);
-                let topic = topic.ok_or_else(|| malformed(format!("partitions of {name} are missing or repeated")))?;
-                metadata.topics.insert(name, topic);
+                let Some(source_topic) = metadata.read_topic(topic) else {
+                    return Err(malformed(format!("partitions of {name} are missing or repeated")));
+                };
+                metadata.topics.insert(name, source_topic);
             }
         }
 
@@ -94,7 +95,7 @@ impl SourceMetadata {
         }
     }
 
-    /// Returns `None` if a partition is missing or repeated.
+    /// Converts one topic of a response. Returns `None` if a partition is missing or repeated.
     fn read_topic(&self, mut topic: MetadataResponseTopic) -> Option<SourceTopic> {
         let mut error = ResponseError::try_from_code(topic.error_code);
         if error.is_some() {
@@ -129,7 +130,8 @@ impl Source {
         self.metadata(Some(&[])).await
     }
 
-    /// The metadata of these topics, or of all topics for `None`. It never creates one.
+    /// The metadata of these topics, or of all topics for `None`. It never creates a topic.
+    /// The listed brokers are remembered, to stand in for bootstrap servers that are down.
     pub async fn metadata(&self, topics: Option<&[String]>) -> Result<SourceMetadata> {
         let connection = &self.shared.any_broker;
         let dialer = &self.shared.dialer;
@@ -162,7 +164,7 @@ pub(super) fn cluster_id_of(server: &str, response: &MetadataResponse) -> Result
     Ok(id.to_owned())
 }
 
-/// `host:port`, if these are a host and a port.
+/// Formats an address as `host:port`. Returns `None` if the host or the port is invalid.
 pub(super) fn server_address(host: &str, port: i32) -> Option<String> {
     let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
     let server = if is_bare_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") };

@@ -11,8 +11,8 @@ use super::{Api, Result, Source, SourceError};
 const DESCRIBE_CLUSTER: Api = Api::new("DescribeCluster", 0, 0);
 
 impl Source {
-    /// The answer to a request that changes nothing. Empty if the source does not know mirrors. Its texts are the source's own:
-    /// show them through [`printable`](super::printable).
+    /// Sends a read-only request about the source's own mirrors. The list is empty if the source does not support mirrors.
+    /// The texts in the statuses are not trusted: show them through [`printable`](super::printable).
     pub async fn mirrors(&self, request: &MirrorRequest) -> Result<Vec<MirrorStatus>> {
         match self.command(MIRROR_TAG, request, "the request for its mirrors").await? {
             Some(json) => statuses_of(self.shared.any_broker.server(), &json),
@@ -20,7 +20,8 @@ impl Source {
         }
     }
 
-    /// The JSON with which the source answers one of Lockgate's commands; `None` if it does not know it.
+    /// Sends one of Lockgate's commands in a tagged field of DescribeCluster, and returns the JSON of the answer.
+    /// Returns `None` if the source does not know the command. `what` names the command in errors.
     pub(super) async fn command(&self, tag: i32, command: &impl Serialize, what: &str) -> Result<Option<Bytes>> {
         let field = serde_json::json!(command).to_string();
         let request = DescribeClusterRequest::default().with_unknown_tagged_field(tag, field.into());

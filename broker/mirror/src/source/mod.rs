@@ -54,6 +54,7 @@ pub struct Source {
 
 struct SourceShared {
     dialer: Arc<Dialer>,
+    /// The connection for requests that every broker can answer, such as Metadata.
     any_broker: SourceConnection,
     /// The shared connection to each broker, by its `host:port`.
     brokers: Mutex<HashMap<String, Arc<SourceConnection>>>,
@@ -82,7 +83,7 @@ impl Source {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// What is doubtful about the settings.
+    /// Warnings about unsafe settings, such as a password that is sent without TLS.
     pub fn warnings(&self) -> Vec<String> {
         self.shared.dialer.settings.warnings()
     }

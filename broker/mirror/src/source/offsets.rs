@@ -41,7 +41,7 @@ pub struct EpochQuery {
     pub leader_epoch: i32,
 }
 
-/// What each leader is asked, and what has been answered.
+/// The questions for each leader, and the answers so far. A question asks for one offset of one partition.
 struct LeaderQuestions<'a, T> {
     api: Api,
     /// The open questions, by the `host:port` of their leader and by topic.
@@ -67,9 +67,9 @@ impl<'a, T: Clone> LeaderQuestions<'a, T> {
         let mut this = Self { api, questions: BTreeMap::new(), answers: HashMap::new(), count: partitions.len() };
         for (place, (topic, partition)) in partitions.into_iter().enumerate() {
             let Some(server) = metadata.leader(topic, partition) else {
-                let error = metadata.topics.get(topic).and_then(|topic| topic.error);
+                let topic_error = metadata.topics.get(topic).and_then(|topic| topic.error);
+                let error = topic_error.unwrap_or(ResponseError::LeaderNotAvailable);
                 let what = printable(&format!("Metadata for {topic}-{partition}"));
-                let error = error.unwrap_or(ResponseError::LeaderNotAvailable);
                 this.answers.insert(place, Err(SourceError::Refused { what, error }));
                 continue;
             };
@@ -87,8 +87,14 @@ impl<'a, T: Clone> LeaderQuestions<'a, T> {
     fn answer(&mut self, server: &str, topic: &str, partition: i32, code: i16, value: Result<T>) {
         let question = self.questions.get(server).and_then(|topics| topics.get(topic)?.get(&partition));
         let Some(question) = question else { return };
-        let answer = SourceError::check_code(code, || format!("{} for {topic}-{partition}", self.api.name)).and(value);
-        self.answers.extend(question.places.iter().map(|place| (*place, answer.clone())));
+
+        let answer = match SourceError::check_code(code, || format!("{} for {topic}-{partition}", self.api.name)) {
+            Ok(()) => value,
+            Err(error) => Err(error),
+        };
+        for place in &question.places {
+            self.answers.insert(*place, answer.clone());
+        }
     }
 
     /// Ends a server's response. The questions that it has left open fail, because the response is malformed.
@@ -152,13 +158,7 @@ impl Source {
             };
             for topic in &response.topics {
                 for partition in &topic.partitions {
-                    let value = if partition.offset >= 0 {
-                        Ok(Some(partition.offset))
-                    } else if matches!(query, OffsetQuery::Timestamp(_)) {
-                        Ok(None)
-                    } else {
-                        Err(SourceError::malformed(server, "ListOffsets has a negative offset"))
-                    };
+                    let value = listed_offset(server, query, partition.offset);
                     leaders.answer(server, &topic.name, partition.partition_index, partition.error_code, value);
                 }
             }
@@ -208,5 +208,16 @@ impl Source {
         })
         .await;
         leaders.into_answers()
+    }
+}
+
+/// Interprets an offset of a ListOffsets response. A negative one means "no such record", which is valid only for a timestamp.
+fn listed_offset(server: &str, query: OffsetQuery, offset: i64) -> Result<Option<i64>> {
+    if offset >= 0 {
+        Ok(Some(offset))
+    } else if matches!(query, OffsetQuery::Timestamp(_)) {
+        Ok(None)
+    } else {
+        Err(SourceError::malformed(server, "ListOffsets has a negative offset"))
     }
 }

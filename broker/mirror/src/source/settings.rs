@@ -59,8 +59,7 @@ fn require(is_valid: bool, message: impl AsRef<str>) -> Result<()> {
 impl SourceSettings {
     pub(super) fn new(source: &MirrorSource, secrets: &MirrorSecrets, credentials: &NamedCredentials) -> Result<Self> {
         let Some(name) = &source.credential else {
-            let named_credential = None;
-            let settings = ResolvedSettings::new(source.clone(), secrets.clone(), named_credential)?;
+            let settings = ResolvedSettings::new(source.clone(), secrets.clone(), None)?;
             return Ok(Self { named: None, current: Mutex::new(settings) });
         };
 
@@ -104,7 +103,7 @@ impl SourceSettings {
         }
     }
 
-    /// The connector for a new connection. The files of a named credential may have been replaced since the last one.
+    /// The connector for a new connection. Reads the files of a named credential again, and rebuilds the connector if they have changed.
     pub(super) async fn connector(&self) -> Result<Arc<Connector>> {
         if let Some(named_credential) = &self.named {
             let NamedCredential { name, credential } = named_credential.clone();
@@ -256,7 +255,7 @@ fn check_servers(servers: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Certificates are part of a mirror's status, so they must not bring a key along.
+/// Checks a PEM text of certificates. It must not contain a private key, because a mirror's status shows the text.
 fn check_certificates(what: &str, text: Option<&str>) -> Result<()> {
     let Some(text) = text else { return Ok(()) };
     require(text.len() <= SOURCE_PEM_BYTES, format!("The {what} is longer than {SOURCE_PEM_BYTES} bytes."))?;
@@ -282,13 +281,14 @@ fn tls_credentials(tls: &MirrorTls, key: Option<&Secret>) -> Result<TlsCredentia
     Ok(credentials)
 }
 
+/// Checks the SASL settings, and returns the login with a password or with an OAuth client secret.
 fn login(sasl: &MirrorSasl, password: Option<&Secret>) -> Result<Login> {
     let password = password.filter(|password| !password.expose().is_empty());
     let password = password.ok_or_else(|| invalid("SASL needs a password; with OAUTHBEARER, the client secret."))?;
     require(!sasl.username.is_empty(), "SASL needs a user name; with OAUTHBEARER, the client id.")?;
-    // PLAIN separates its fields with this character.
-    let has_zero = sasl.username.contains('\0') || password.expose().contains('\0');
-    require(!has_zero, "The user name and the password must not contain a NUL character.")?;
+    // PLAIN separates its fields with NUL characters.
+    let has_nul = sasl.username.contains('\0') || password.expose().contains('\0');
+    require(!has_nul, "The user name and the password must not contain a NUL character.")?;
 
     let texts =
         sasl.extensions.iter().flat_map(|(name, value)| [name, value]).chain(&sasl.token_endpoint).chain(&sasl.scope);

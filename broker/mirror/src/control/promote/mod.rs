@@ -1,4 +1,4 @@
-//! Promotion: makes topics writable when they have all that their source has, and the source has stopped changing.
+//! Promotion: makes topics writable when they have all records of their source, and the source has stopped changing.
 //!
 //! The steps are:
 //!
@@ -9,8 +9,8 @@
 //!
 //! All topics of a promotion take these steps together, because a transaction can span them.
 //!
-//! A mirror may have a *stop*, a point in time up to which it copies. A partition that has reached it is complete, whatever the
-//! source does afterwards.
+//! A mirror may have a *stop*, a point in time up to which it copies. A partition that has reached it is complete, even if the
+//! source grows afterwards.
 //!
 //! A step that cannot finish yet returns [`Waiting`] as its error. The mirror's status shows the reason, and the step is tried again.
 
@@ -27,24 +27,31 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::problems::{self, Inspection};
 use super::transitions::{
     self, PROMOTION_SEALED, active_topics, end_promotion, is_unchanged, partitions, topic_record,
 };
-use super::{Control, limits, local_ends, peers, problems, store};
+use super::{Control, EndKind, limits, local_ends, peers, store};
 use crate::fetch::PartitionProgress;
-use crate::follow::{AccessFollower, Follower, copy_offsets, remove_stale_offsets, source_name};
+use crate::follow::{AccessFollower, Follower, Mode, RoundKind, copy_offsets, remove_stale_offsets, source_name};
 use crate::source::{OffsetQuery, Source, SourceMetadata, code_name};
 
-/// What a promotion waits for.
+/// The reasons for which a promotion waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Waiting {
-    /// What single topics wait for, by topic id.
+    /// The reasons of single topics, by topic id.
     pub(super) topics: BTreeMap<Uuid, String>,
-    /// What the topics without a reason of their own wait for.
+    /// The reason that is shown for all other topics.
     pub(super) others: Option<String>,
 }
 
 impl Waiting {
+    /// Has the step tried again soon, and shows no reason in the status.
+    fn without_reason() -> Self {
+        Self::default()
+    }
+
+    /// Makes all topics wait for the same reason.
     fn on(reason: impl Display) -> Self {
         Self { topics: BTreeMap::new(), others: Some(reason.to_string()) }
     }
@@ -59,7 +66,7 @@ impl Waiting {
 type Ends = HashMap<PartitionId, i64>;
 type Progress = HashMap<PartitionId, PartitionProgress>;
 
-/// A partition at the source.
+/// The end offsets of a partition at the source. They differ while a transaction is open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SourceEnd {
     pub(super) last_stable: i64,
@@ -78,7 +85,7 @@ struct StillEnds {
     since: Instant,
 }
 
-/// What one attempt to advance a promotion works with.
+/// The context of one attempt to advance a promotion.
 struct Step<'a> {
     control: &'a Control,
     mirror: &'a Mirror,
@@ -86,7 +93,7 @@ struct Step<'a> {
 }
 
 impl Promotion {
-    /// Advances the promotion as far as it can. Returns `Ok` if no promotion is left, or else what it waits for.
+    /// Advances the promotion as far as it can. Returns `Ok` if no promotion is left, or else the reasons to wait.
     pub(super) async fn step(
         &mut self,
         control: &Control,
@@ -98,33 +105,41 @@ impl Promotion {
         // An attempt that returns early leaves `None` behind, so the ends then have to stand still for the whole time again.
         let previous_ends = self.still.take();
 
-        let needs_sealing = step.topics_in(&PROMOTION_SEALED).is_empty();
-        if needs_sealing {
-            let topics = step.topics_in(&TopicMirrorState::Promoting);
-            if topics.is_empty() && mirror.state != MirrorState::Promoting {
-                return step.promote_at_stop().await;
-            }
-
-            step.check_other_topics(&step.image())?;
-            let progress = step.progress().await;
-            let ends = step.equal_ends(&topics, &progress).await?;
-
-            let since = match previous_ends {
-                Some(previous) if previous.ends == ends => previous.since,
-                _ => Instant::now(),
-            };
-            if since.elapsed() < limits::STILL_TIME && !have_reached_stop(&topics, &progress) {
-                self.still = Some(StillEnds { ends, since });
-                return Err(Waiting::on("waits to see that the source's topics do not grow"));
-            }
-            step.seal(&topics, follower).await?;
+        let has_sealed_topics = !step.topics_in(&PROMOTION_SEALED).is_empty();
+        if has_sealed_topics {
+            return step.finish().await;
         }
+
+        let topics = step.topics_in(&TopicMirrorState::Promoting);
+        if topics.is_empty() && mirror.state != MirrorState::Promoting {
+            return step.promote_at_stop().await;
+        }
+
+        step.check_other_topics(&step.image())?;
+        let progress = step.progress().await;
+        let ends = step.equal_ends(&topics, &progress).await?;
+
+        let since = match previous_ends {
+            Some(previous) if previous.ends == ends => previous.since,
+            _ => Instant::now(),
+        };
+        if since.elapsed() < limits::STILL_TIME && !have_reached_stop(&topics, &progress) {
+            self.still = Some(StillEnds { ends, since });
+            return Err(Waiting::on("waits to see that the source's topics do not grow"));
+        }
+
+        step.seal(&topics, follower).await?;
         step.finish().await
     }
 }
 
+/// Whether all partitions of these topics have reached the mirror's stop.
 fn have_reached_stop(topics: &[Arc<Topic>], progress: &Progress) -> bool {
-    topics.iter().flat_map(|topic| partitions(topic)).all(|id| progress.get(&id).is_some_and(|it| it.reached_stop))
+    topics.iter().flat_map(|topic| partitions(topic)).all(|id| has_partition_reached_stop(id, progress))
+}
+
+fn has_partition_reached_stop(id: PartitionId, progress: &Progress) -> bool {
+    progress.get(&id).is_some_and(|partition| partition.reached_stop)
 }
 
 impl Step<'_> {
@@ -143,7 +158,7 @@ impl Step<'_> {
         partitions.map(|it| (PartitionId { topic: it.topic, index: it.partition }, it)).collect()
     }
 
-    /// A mirror that stops at a time promotes itself when it has copied everything before that.
+    /// Starts a forced promotion if the mirror has a stop, and all its topics have reached it.
     async fn promote_at_stop(&self) -> Result<(), Waiting> {
         let Some(stop_at_ms) = self.mirror.stop_at_ms() else { return Ok(()) };
         let services = &self.control.services;
@@ -155,7 +170,7 @@ impl Step<'_> {
         if !have_reached_stop(&topics, &self.progress().await) {
             // Once the stop has passed, waiting makes the caller try again soon, instead of in its next round.
             let is_stop_in_past = stop_at_ms <= services.clock.now_ms();
-            return if is_stop_in_past { Err(Waiting::default()) } else { Ok(()) };
+            return if is_stop_in_past { Err(Waiting::without_reason()) } else { Ok(()) };
         }
 
         store(services, |image| match image.mirror_by_id(self.mirror.id) {
@@ -184,7 +199,7 @@ impl Step<'_> {
         })
     }
 
-    /// Returns the ends of the partitions if each has all that its source has, and otherwise what they wait for.
+    /// Returns the ends of the partitions if each has all records of its source, and otherwise the reasons to wait.
     async fn equal_ends(&self, topics: &[Arc<Topic>], progress: &Progress) -> Result<Ends, Waiting> {
         let at_source = self.source_ends(topics, progress).await?;
 
@@ -219,7 +234,7 @@ impl Step<'_> {
         let mut ids = Vec::new();
         let mut source_partitions = Vec::new();
         for (topic, name) in topics.iter().zip(&names) {
-            for id in partitions(topic).filter(|id| !progress.get(id).is_some_and(|it| it.reached_stop)) {
+            for id in partitions(topic).filter(|id| !has_partition_reached_stop(*id, progress)) {
                 ids.push(id);
                 source_partitions.push((name.clone(), id.index));
             }
@@ -239,7 +254,7 @@ impl Step<'_> {
                 (Err(error), _) | (_, Err(error)) => {
                     reasons.insert(id.topic, format!("partition {}: {error}", id.index));
                 }
-                _ => {
+                (Ok(None), Ok(_)) | (Ok(_), Ok(None)) => {
                     reasons.insert(id.topic, format!("partition {}: the source names no end", id.index));
                 }
             }
@@ -252,17 +267,12 @@ impl Step<'_> {
     /// Waits instead if that has added topics or partitions, which have not been compared yet.
     async fn seal(&self, topics: &[Arc<Topic>], follower: &mut Follower) -> Result<(), Waiting> {
         let services = &self.control.services;
-        let thorough = true;
-        follower.follow_topics(services, self.mirror, self.source, thorough).await.map_err(Waiting::on)?;
+        follower.follow_topics(services, self.mirror, self.source, RoundKind::Thorough).await.map_err(Waiting::on)?;
 
         let offsets = copy_offsets(services, self.mirror, self.source, None).await.map_err(Waiting::on)?;
         remove_stale_offsets(services, self.mirror, self.source, &offsets.seen).await.map_err(Waiting::on)?;
 
-        let applies_changes = true;
-        AccessFollower::default()
-            .follow(services, self.mirror, self.source, applies_changes)
-            .await
-            .map_err(Waiting::on)?;
+        AccessFollower::default().follow(services, self.mirror, self.source, Mode::Apply).await.map_err(Waiting::on)?;
 
         let is_stored = store(services, |image| self.seal_records(image, topics)).await.map_err(Waiting::on)?;
         if !is_stored {
@@ -289,9 +299,7 @@ impl Step<'_> {
 
         // A mirror without topics has nothing to seal, so its promotion ends at once.
         if current_topics.is_empty() {
-            // The time is stored only with topics.
-            let unused_time_ms = 0;
-            return end_promotion(image, self.mirror, &[], &Ends::new(), unused_time_ms).unwrap_or_default();
+            return transitions::end_promotion_without_topics(image, self.mirror);
         }
         current_topics.iter().map(|topic| topic_record(topic, PROMOTION_SEALED)).collect()
     }
@@ -304,13 +312,7 @@ impl Step<'_> {
             return Ok(());
         }
 
-        let only_sealed = true;
-        let ends = local_ends(&services.cluster, &topics, only_sealed).await;
-        let reasons = topics.iter().filter_map(|topic| {
-            let id = partitions(topic).find(|id| !ends.contains_key(id))?;
-            Some((topic.id, format!("partition {}: waits for its leader to store its end", id.index)))
-        });
-        Waiting::on_topics(reasons.collect())?;
+        let ends = self.sealed_ends(&topics).await?;
 
         let progress = self.progress().await;
         let ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
@@ -338,6 +340,20 @@ impl Step<'_> {
         Err(waiting)
     }
 
+    /// Returns the final ends of sealed topics, or waits if a leader has not reported one.
+    async fn sealed_ends(&self, topics: &[Arc<Topic>]) -> Result<Ends, Waiting> {
+        let ends = local_ends(&self.control.services.cluster, topics, EndKind::Sealed).await;
+
+        let mut reasons = BTreeMap::new();
+        for topic in topics {
+            if let Some(id) = partitions(topic).find(|id| !ends.contains_key(id)) {
+                reasons.insert(topic.id, format!("partition {}: waits for its leader to store its end", id.index));
+            }
+        }
+        Waiting::on_topics(reasons)?;
+        Ok(ends)
+    }
+
     /// Makes the sealed topics writable. A problem cancels the promotion instead, unless it is forced.
     async fn end_or_cancel(
         &self,
@@ -349,41 +365,54 @@ impl Step<'_> {
         let services = &self.control.services;
         let is_whole_mirror = self.mirror.state == MirrorState::Promoting;
         let only_topics = if is_whole_mirror { None } else { Some(ids) };
-        let (findings, problems) =
-            problems::of_promotion(services, self.mirror, self.source, only_topics, group_findings)
-                .await
-                .map_err(Waiting::on)?;
+        let inspection = problems::of_promotion(services, self.mirror, self.source, only_topics, group_findings)
+            .await
+            .map_err(Waiting::on)?;
 
         let now_ms = services.clock.now_ms();
-        let catalog_change = store(services, |image| {
-            let Some(current) = image.mirror_by_id(self.mirror.id).filter(|it| it.is_running()) else {
-                return Vec::new();
-            };
+        let is_stored = store(services, |image| self.end_or_cancel_records(image, topics, ends, &inspection, now_ms))
+            .await
+            .map_err(Waiting::on)?;
+        if is_stored { Ok(()) } else { Err(Waiting::without_reason()) }
+    }
 
-            let is_cancelled = !problems.is_empty() && !current.is_forced;
-            let mut mirror = Mirror::clone(current);
-            if is_whole_mirror || is_cancelled {
-                mirror.findings = findings.clone();
+    /// The records for [`Self::end_or_cancel`]. There are none if the mirror is no longer running, or if a topic that should become
+    /// writable has changed since it was read.
+    fn end_or_cancel_records(
+        &self,
+        image: &CatalogImage,
+        topics: &[Arc<Topic>],
+        ends: &Ends,
+        inspection: &Inspection,
+        now_ms: i64,
+    ) -> Vec<CatalogRecord> {
+        let Some(stored_mirror) = image.mirror_by_id(self.mirror.id).filter(|mirror| mirror.is_running()) else {
+            return Vec::new();
+        };
+
+        let is_whole_mirror = self.mirror.state == MirrorState::Promoting;
+        let is_cancelled = !inspection.problems.is_empty() && !stored_mirror.is_forced;
+        let mut new_mirror = Mirror::clone(stored_mirror);
+        if is_whole_mirror || is_cancelled {
+            new_mirror.findings = inspection.findings.clone();
+        }
+
+        // The further records have to build on the new findings, so these are applied to a copy of the image.
+        let mut new_image = image.clone();
+        new_image.apply(&new_mirror.clone().into_record());
+
+        let mut records = if is_cancelled {
+            new_mirror.cancel_records(&new_image, MirrorState::Mirroring)
+        } else {
+            match end_promotion(&new_image, &new_mirror, topics, ends, now_ms) {
+                Some(records) => records,
+                None => return Vec::new(),
             }
-
-            // The further records have to build on the new findings, so these are applied to a copy of the image.
-            let mut image = image.clone();
-            image.apply(&mirror.clone().into_record());
-
-            let records = if is_cancelled {
-                Some(mirror.cancel_records(&image, MirrorState::Mirroring))
-            } else {
-                end_promotion(&image, &mirror, topics, ends, now_ms)
-            };
-            let Some(mut records) = records else { return Vec::new() };
-            if mirror != **current {
-                records.insert(0, mirror.into_record());
-            }
-            records
-        });
-
-        let is_stored = catalog_change.await.map_err(Waiting::on)?;
-        if is_stored { Ok(()) } else { Err(Waiting::default()) }
+        };
+        if new_mirror != **stored_mirror {
+            records.insert(0, new_mirror.into_record());
+        }
+        records
     }
 
     /// Lets the sealed topics take the source's records again.
@@ -427,10 +456,13 @@ pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<Strin
     (count < topic.partitions as usize).then(|| format!("the source's topic has {count} partitions"))
 }
 
-/// Why a partition cannot be promoted yet, or `None` if it can. `at_source` is `None` if it has reached the mirror's stop.
+/// Why a partition cannot be promoted yet, or `None` if it can.
 pub(super) fn incomplete(progress: Option<&PartitionProgress>, at_source: Option<&SourceEnd>) -> Option<String> {
     let Some(progress) = progress else { return Some("waits for a leader".to_owned()) };
-    let &SourceEnd { last_stable, high_watermark } = at_source?;
+    let Some(&SourceEnd { last_stable, high_watermark }) = at_source else {
+        // The source was not asked, because the partition has reached the mirror's stop. So the partition is complete.
+        return None;
+    };
 
     if last_stable < high_watermark {
         Some(format!("waits for the source's open transaction at offset {last_stable}"))

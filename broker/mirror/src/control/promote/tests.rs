@@ -45,7 +45,10 @@ impl Fixture {
         let spec = MirrorSpec { source: mock.settings(), topics: vec!["t".to_owned()], stop_at_ms, ..<_>::default() };
         let mirror = Mirror { name: "m".to_owned(), spec, source_cluster_id: CLUSTER_ID.to_owned(), ..<_>::default() };
         store(&services, |_| vec![CatalogRecord::Format7, mirror.clone().into_record()]).await.expect("a mirror");
-        Follower::default().follow_topics(&services, &mirror, &mock.source(), false).await.expect("a topic");
+        Follower::default()
+            .follow_topics(&services, &mirror, &mock.source(), RoundKind::Periodic)
+            .await
+            .expect("a topic");
 
         let fetchers = Fetchers::new(services.clone());
         let fetching = AbortOnDropHandle::new(tokio::spawn(fetchers.clone().run(<_>::default())));

@@ -1,9 +1,15 @@
-//! The fetcher's periodic check. It finds what fetch responses do not show: partitions that this broker no longer mirrors, local
-//! logs that have lost records, log start offsets that have to follow the source's, and source logs that end in offsets without records.
+//! The fetcher's periodic check. It finds changes that fetch responses do not show:
+//!
+//! - partitions that are *released*, which means that this broker is no longer to fetch them,
+//! - local logs that have lost records,
+//! - idle partitions that have reached the mirror's *stop*, the point in time up to which it copies,
+//! - log start offsets that have to follow the source's,
+//! - source logs that end in offsets without records.
 //!
 //! A partition is *stalled* if its position has not moved since the last check, although the source has more offsets. A *probe* is
 //! an extra fetch of that partition alone, which finds out whether those offsets have no records and can be skipped.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
@@ -39,8 +45,8 @@ struct StalledPartition {
 
 impl Fetcher {
     pub(super) async fn check(&mut self) {
-        // `fail` drops a partition that this broker no longer mirrors (a released one), and has any other one fetched again.
-        for cursor in self.finished.extract_if(.., |cursor| cursor.replica.is_released() || has_lost_records(cursor)) {
+        // `fail` drops a released partition, and has any other one fetched again.
+        for cursor in self.finished.extract_if(.., |cursor| is_obsolete(cursor)) {
             self.mirror.fail(cursor.replica, &LogError::NotLeader.into());
         }
 
@@ -48,7 +54,7 @@ impl Fetcher {
         let mut keys_at_stop = Vec::new();
         let mut stalled_partitions = Vec::new();
         for (key, cursor) in &mut self.cursors {
-            if cursor.replica.is_released() || has_lost_records(cursor) {
+            if is_obsolete(cursor) {
                 failed_keys.push(key.clone());
                 continue;
             }
@@ -182,22 +188,12 @@ impl Fetcher {
     /// bucket. So the response has to come sooner than that, and the source's time index has to agree.
     async fn empty_until(&self, key: &FetchKey) -> Option<Offset> {
         let cursor = self.cursors.get(key)?;
-        if !self.mirror.usage.budget.delay(Instant::now()).is_zero() {
+        let is_budget_used_up = !self.mirror.usage.budget.delay(Instant::now()).is_zero();
+        if is_budget_used_up {
             return None;
         }
 
-        let (request, by_topic_id) = self.session.single_request(key);
-        let started = Instant::now();
-        let response = self.connection.fetch(&request, by_topic_id).await.ok()?;
-        let has_waited = started.elapsed() >= STORED_RECORDS_WAIT || response.throttle_time_ms != 0;
-        let record_bytes = self.charge(&response);
-        let is_empty = record_bytes == 0 && response.error_code == 0 && !has_waited;
-
-        let data = response.responses.first()?.partitions.first()?;
-        let bounds = SourceBounds::of(data);
-        if !is_empty || data.error_code != 0 || bounds.log_start > cursor.position {
-            return None;
-        }
+        let offsets = self.fetch_empty_offsets(key, cursor).await?;
 
         // Ask the time index for the first record that is later than all local ones.
         let newest_record = cursor.log.offset_of_max_timestamp().await.ok()?;
@@ -209,9 +205,28 @@ impl Fetcher {
             self.source.list_offsets(&metadata, &[partition], OffsetQuery::Timestamp(next_timestamp)).await;
         let next_record_offset = answers.pop()?.ok()?;
 
-        let offsets = cursor.position..bounds.last_stable;
         let has_record = next_record_offset.is_some_and(|offset| offsets.contains(&offset));
         if offsets.is_empty() || has_record { None } else { Some(offsets.end) }
+    }
+
+    /// Fetches one partition alone. If the source answers promptly, without records and without an error, returns the offsets from
+    /// the cursor's position to the source's last stable offset. Otherwise returns `None`.
+    async fn fetch_empty_offsets(&self, key: &FetchKey, cursor: &Cursor) -> Option<Range<Offset>> {
+        let (request, by_topic_id) = self.session.single_request(key);
+        let started = Instant::now();
+        let response = self.connection.fetch(&request, by_topic_id).await.ok()?;
+        let has_waited = started.elapsed() >= STORED_RECORDS_WAIT || response.throttle_time_ms != 0;
+        let record_bytes = self.charge(&response);
+        if record_bytes > 0 || response.error_code != 0 || has_waited {
+            return None;
+        }
+
+        let data = response.responses.first()?.partitions.first()?;
+        let bounds = SourceBounds::of(data);
+        if data.error_code != 0 || bounds.log_start > cursor.position {
+            return None;
+        }
+        Some(cursor.position..bounds.last_stable)
     }
 }
 
@@ -223,6 +238,11 @@ fn update_stalled_checks(cursor: &mut Cursor) {
         && cursor.markers.awaited.is_none();
     cursor.checked_position = cursor.position;
     cursor.stalled_checks = if is_stalled { cursor.stalled_checks + 1 } else { 0 };
+}
+
+/// Whether the cursor must not be used any more.
+fn is_obsolete(cursor: &Cursor) -> bool {
+    cursor.replica.is_released() || has_lost_records(cursor)
 }
 
 /// Whether the partition was closed, or reopened without the records that were not durable.

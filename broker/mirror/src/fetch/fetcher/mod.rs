@@ -54,6 +54,7 @@ pub(super) struct Fetcher {
     /// When the source broker last answered a fetch.
     contact: Contact,
     /// When the last fetch was sent that was answered in full, and not withheld by throttling (ms since 1970).
+    /// It is `i64::MIN` before the first such fetch, and so earlier than any time at which the mirror could stop.
     requested_ms: i64,
     /// A permit for each byte that may be appended before earlier ones are durable.
     undurable: Arc<Semaphore>,
@@ -70,6 +71,19 @@ struct Copied {
     has_advanced: bool,
     /// Whether any partition is still below the source's last stable offset.
     has_backlog: bool,
+}
+
+impl Copied {
+    /// The least time from the fetch that brought this response to the next fetch.
+    fn fetch_interval(&self) -> Duration {
+        if !self.has_advanced {
+            EMPTY_FETCH_INTERVAL
+        } else if self.has_backlog {
+            Duration::ZERO
+        } else {
+            LINGER
+        }
+    }
 }
 
 impl Fetcher {
@@ -141,7 +155,8 @@ impl Fetcher {
         }
         let key = cursor.replica.key.clone();
         if self.cursors.get(&key).is_some_and(|old_cursor| !old_cursor.replica.is_released()) {
-            return self.mirror.fail(cursor.replica, &Failure::Duplicate);
+            self.mirror.fail(cursor.replica, &Failure::Duplicate);
+            return;
         }
 
         // A released cursor of the same partition may still be here.
@@ -165,16 +180,19 @@ impl Fetcher {
 
     /// Fetches once, and returns the earliest time of the next fetch.
     async fn fetch(&mut self) -> Instant {
-        self.try_fetch().await.unwrap_or_else(|error| {
-            // Even a lost fetch session fails all partitions. The source may have restarted with other
-            // records, and failing makes each partition compare its log with the source again.
-            let failure = Failure::Source(error);
-            let keys = self.cursors.keys().cloned().collect::<Vec<_>>();
-            for key in &keys {
-                self.fail(key, &failure);
+        match self.try_fetch().await {
+            Ok(next_fetch_at) => next_fetch_at,
+            Err(error) => {
+                // Even a lost fetch session fails all partitions. The source may have restarted with other
+                // records, and failing makes each partition compare its log with the source again.
+                let failure = Failure::Source(error);
+                let keys = self.cursors.keys().cloned().collect::<Vec<_>>();
+                for key in &keys {
+                    self.fail(key, &failure);
+                }
+                Instant::now()
             }
-            Instant::now()
-        })
+        }
     }
 
     async fn try_fetch(&mut self) -> Result<Instant, SourceError> {
@@ -191,6 +209,7 @@ impl Fetcher {
         if let Some(error) = ResponseError::try_from_code(response.error_code) {
             return Err(SourceError::Refused { what: format!("Fetch from {}", self.connection.server()), error });
         }
+
         let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64).min(MIRROR_SOURCE_THROTTLE);
         // A source that throttles withholds its response (KIP-219).
         let is_withheld = !throttle.is_zero() && record_bytes == 0;
@@ -207,14 +226,9 @@ impl Fetcher {
             self.requested_ms = requested_ms;
         }
 
-        let interval = if !outcome.has_advanced {
-            EMPTY_FETCH_INTERVAL
-        } else if outcome.has_backlog {
-            Duration::ZERO
-        } else {
-            LINGER
-        };
-        Ok((sent_at + interval).max(received_at + throttle))
+        let interval_ends_at = sent_at + outcome.fetch_interval();
+        let throttle_ends_at = received_at + throttle;
+        Ok(interval_ends_at.max(throttle_ends_at))
     }
 
     /// Charges the size of a response's records to the mirror's bandwidth budget, and returns that size.
@@ -260,8 +274,10 @@ impl Fetcher {
 
         let previous_offset = cursor.fetch_offset();
         if let Err(failure) = cursor.copy(&self.mirror, data, &mut outcome.appended).await {
-            return self.fail(key, &failure);
+            self.fail(key, &failure);
+            return;
         }
+
         cursor.stop_if_complete(&self.mirror, requested_ms);
         outcome.has_advanced |= cursor.fetch_offset() != previous_offset;
         outcome.has_backlog |= cursor.position < cursor.source.last_stable;
@@ -286,7 +302,8 @@ impl Fetcher {
         status.verified = is_verified;
         status.stop_offset = cursor.stop_offset;
 
-        // Verification alone does not clear the error: it succeeds on each retry, even if the next batch always fails.
+        // A successful comparison with the source (`is_verified`) alone does not clear the error: the comparison succeeds on each
+        // retry, even if the next batch always fails.
         let has_advanced = cursor.position > cursor.first_end;
         let has_caught_up = cursor.position >= cursor.source.last_stable;
         if is_verified && (has_advanced || has_caught_up) {
@@ -296,9 +313,11 @@ impl Fetcher {
         }
         drop(status);
 
-        if cursor.stop_offset.is_some() {
-            let finished_cursor = self.remove(key);
-            self.finished.extend(finished_cursor);
+        if cursor.stop_offset.is_none() {
+            return;
+        }
+        if let Some(finished_cursor) = self.remove(key) {
+            self.finished.push(finished_cursor);
         }
     }
 

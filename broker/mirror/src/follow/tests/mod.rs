@@ -19,8 +19,8 @@ use lockgate_services::topics::{NewTopic, create_topics};
 use lockgate_services::{Services, testing};
 use uuid::Uuid;
 
-use super::Follower;
 use super::topics::TopicsRound;
+use super::{Follower, RoundKind};
 use crate::source::mock::{CLUSTER_ID, MockSource};
 use crate::source::{Source, SourceConfig};
 
@@ -67,7 +67,10 @@ impl Fixture {
     /// Stores the test's changes of the mirror, and runs a round.
     async fn round(&mut self) -> TopicsRound {
         self.store(self.mirror.clone().into_record()).await;
-        self.follower.follow_topics(&self.services, &self.mirror, &self.source, false).await.expect("a round")
+        self.follower
+            .follow_topics(&self.services, &self.mirror, &self.source, RoundKind::Periodic)
+            .await
+            .expect("a round")
     }
 
     fn create_at_source(&self, name: &str, partitions: i32) -> Uuid {

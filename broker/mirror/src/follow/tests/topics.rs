@@ -7,7 +7,7 @@ use lockgate_common::extensions::MirrorState;
 
 use super::Fixture;
 use crate::follow::limits::MAX_TOPICS;
-use crate::follow::{inspect_topics, plan};
+use crate::follow::{RoundKind, inspect_topics, plan};
 use crate::source::mock::Reply;
 
 fn refuse_configs(fixture: &Fixture, error: ResponseError) {
@@ -50,7 +50,11 @@ async fn new_topics_partitions_and_configs_are_followed() {
     assert_eq!((&*grown.configs["max.message.bytes"], &*grown.configs["retention.ms"]), ("5000", "7"));
 
     let version = fixture.services.cluster.catalog.image().version;
-    fixture.follower.follow_topics(&fixture.services, &fixture.mirror, &fixture.source, true).await.expect("a round");
+    fixture
+        .follower
+        .follow_topics(&fixture.services, &fixture.mirror, &fixture.source, RoundKind::Thorough)
+        .await
+        .expect("a round");
     assert_eq!(fixture.services.cluster.catalog.image().version, version, "an idle round writes nothing");
 }
 
@@ -122,7 +126,8 @@ async fn topic_is_not_created_with_a_guessed_cleanup_policy() {
     fixture.mirror.spec.topic_configs.insert("cleanup.policy".to_owned(), "compact".to_owned());
     refuse_configs(&fixture, ResponseError::RequestTimedOut);
     assert_eq!(fixture.round().await.skipped.len(), 1);
-    let last = fixture.follower.follow_topics(&fixture.services, &fixture.mirror, &fixture.source, true).await;
+    let last =
+        fixture.follower.follow_topics(&fixture.services, &fixture.mirror, &fixture.source, RoundKind::Thorough).await;
     assert!(last.expect_err("a promotion waits").to_string().contains("'t' is not mirrored yet"));
 
     refuse_configs(&fixture, ResponseError::TopicAuthorizationFailed);

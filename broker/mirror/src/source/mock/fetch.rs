@@ -114,19 +114,13 @@ impl MockState {
     /// Continues or starts a session, and applies the request's changes. Returns the session's id and a copy of the session.
     /// A fetch without a session gets a temporary one, with the id [`NO_SESSION`].
     fn open_session(&mut self, fetch: &FetchRequest, version: i16) -> Result<(i32, MockSession), ResponseError> {
-        let mut id = fetch.session_id;
-        let mut session = MockSession::default();
-        if fetch.session_epoch > INITIAL_EPOCH {
-            session = self.sessions.get(&id).cloned().ok_or(ResponseError::FetchSessionIdNotFound)?;
-            if session.next_epoch != fetch.session_epoch {
-                return Err(ResponseError::InvalidFetchSessionEpoch);
-            }
+        let continues_session = fetch.session_epoch > INITIAL_EPOCH;
+        let (id, mut session) = if continues_session {
+            (fetch.session_id, self.existing_session(fetch)?)
         } else {
-            self.sessions.remove(&id);
-            self.last_session_id += 1;
-            let wants_session = fetch.session_epoch == INITIAL_EPOCH && version >= FIRST_VERSION_WITH_SESSIONS;
-            id = if wants_session { self.last_session_id } else { NO_SESSION };
-        }
+            self.sessions.remove(&fetch.session_id);
+            (self.assign_session_id(fetch, version), MockSession::default())
+        };
         session.next_epoch += 1;
 
         for topic in &fetch.topics {
@@ -149,6 +143,23 @@ impl MockState {
         Ok((id, session))
     }
 
+    /// A copy of the session that the fetch continues. Fails if the session's id or epoch is wrong.
+    fn existing_session(&self, fetch: &FetchRequest) -> Result<MockSession, ResponseError> {
+        let session = self.sessions.get(&fetch.session_id).ok_or(ResponseError::FetchSessionIdNotFound)?;
+        if session.next_epoch != fetch.session_epoch {
+            return Err(ResponseError::InvalidFetchSessionEpoch);
+        }
+        Ok(session.clone())
+    }
+
+    /// Returns a new session id, or [`NO_SESSION`] if the fetch asks for no session.
+    fn assign_session_id(&mut self, fetch: &FetchRequest, version: i16) -> i32 {
+        self.last_session_id += 1;
+        let wants_session = fetch.session_epoch == INITIAL_EPOCH && version >= FIRST_VERSION_WITH_SESSIONS;
+        if wants_session { self.last_session_id } else { NO_SESSION }
+    }
+
+    /// Reads each partition of the session, in the session's order.
     fn read_all(&self, broker: i32, fetch: &FetchRequest, session: &MockSession) -> Vec<PartitionData> {
         let only_committed = fetch.isolation_level == READ_COMMITTED;
         let mut results = Vec::new();

@@ -84,11 +84,11 @@ impl BatchHeader {
         const LAST_OFFSET_DELTA: usize = 23;
         const MAX_TIMESTAMP: usize = 35;
 
-        let long = |at: usize| i64::from_be_bytes(batch[at..at + 8].try_into().expect("a header"));
-        let int = |at: usize| i32::from_be_bytes(batch[at..at + 4].try_into().expect("a header"));
-        let base_offset = long(BASE_OFFSET);
-        let end_offset = base_offset + i64::from(int(LAST_OFFSET_DELTA)) + 1;
-        Self { base_offset, end_offset, leader_epoch: int(LEADER_EPOCH), max_timestamp: long(MAX_TIMESTAMP) }
+        let i64_at = |at: usize| i64::from_be_bytes(batch[at..at + 8].try_into().expect("a header"));
+        let i32_at = |at: usize| i32::from_be_bytes(batch[at..at + 4].try_into().expect("a header"));
+        let base_offset = i64_at(BASE_OFFSET);
+        let end_offset = base_offset + i64::from(i32_at(LAST_OFFSET_DELTA)) + 1;
+        Self { base_offset, end_offset, leader_epoch: i32_at(LEADER_EPOCH), max_timestamp: i64_at(MAX_TIMESTAMP) }
     }
 }
 
@@ -182,9 +182,11 @@ impl MockSource {
     pub fn create_topic(&self, name: &str, partitions: i32) -> Uuid {
         let id = Uuid::new_v4();
         self.change(|state| {
-            let partition =
-                |index| MockPartition { leader: index % state.ports.len() as i32, ..MockPartition::default() };
-            let topic = MockTopic { id, partitions: (0..partitions).map(partition).collect(), ..MockTopic::default() };
+            let broker_count = state.ports.len() as i32;
+            let mut topic = MockTopic { id, ..MockTopic::default() };
+            for index in 0..partitions {
+                topic.partitions.push(MockPartition { leader: index % broker_count, ..MockPartition::default() });
+            }
             state.topics.insert(name.to_owned(), topic);
         });
         id
@@ -197,23 +199,26 @@ impl MockSource {
             (partition.high_watermark, partition.leader_epoch)
         });
 
-        let record = |(value, index): (&&str, i32)| Record {
-            transactional: false,
-            control: false,
-            delete_horizon: false,
-            partition_leader_epoch: epoch,
-            producer_id: -1,
-            producer_epoch: -1,
-            timestamp_type: TimestampType::Creation,
-            offset: base_offset + i64::from(index),
-            // The encoder keeps records in one batch while their sequence numbers advance with their offsets.
-            sequence: index - 1,
-            timestamp,
-            key: Some(Bytes::copy_from_slice(value.as_bytes())),
-            value: Some(Bytes::copy_from_slice(value.as_bytes())),
-            headers: Default::default(),
-        };
-        let records: Vec<_> = values.iter().zip(0..).map(record).collect();
+        let mut records = Vec::new();
+        for (index, value) in (0_i32..).zip(values) {
+            records.push(Record {
+                transactional: false,
+                control: false,
+                delete_horizon: false,
+                partition_leader_epoch: epoch,
+                producer_id: -1,
+                producer_epoch: -1,
+                timestamp_type: TimestampType::Creation,
+                offset: base_offset + i64::from(index),
+                // The encoder keeps records in one batch while their sequence numbers advance with their offsets.
+                // The first one is -1, which stands for a batch without sequence numbers.
+                sequence: index - 1,
+                timestamp,
+                key: Some(Bytes::copy_from_slice(value.as_bytes())),
+                value: Some(Bytes::copy_from_slice(value.as_bytes())),
+                headers: Default::default(),
+            });
+        }
 
         let mut batch = BytesMut::new();
         let options = RecordEncodeOptions { version: 2, compression: Compression::None };

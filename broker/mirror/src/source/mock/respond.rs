@@ -52,19 +52,8 @@ impl MockState {
             ApiKey::DescribeShareGroupOffsets => {
                 Reply::response(version, &DescribeShareGroupOffsetsResponse::default())
             }
-            ApiKey::FindCoordinator => {
-                let response = FindCoordinatorResponse::default().with_node_id(self.coordinator.into());
-                let port = self.ports[self.coordinator as usize];
-                Reply::response(version, &response.with_host(HOST.into()).with_port(port.into()))
-            }
-            ApiKey::DescribeCluster => {
-                let mut response = DescribeClusterResponse::default();
-                if let Some(mirrors) = &self.mirrors {
-                    let json = serde_json::json!(mirrors).to_string();
-                    response.unknown_tagged_fields.insert(LOCKGATE_TAG, json.into());
-                }
-                Reply::response(version, &response)
-            }
+            ApiKey::FindCoordinator => Reply::response(version, &self.find_coordinator()),
+            ApiKey::DescribeCluster => Reply::response(version, &self.describe_cluster()),
             _ => Reply::Close,
         }
     }
@@ -91,13 +80,31 @@ impl MockState {
         }
     }
 
+    fn find_coordinator(&self) -> FindCoordinatorResponse {
+        let response = FindCoordinatorResponse::default().with_node_id(self.coordinator.into());
+        let port = self.ports[self.coordinator as usize];
+        response.with_host(HOST.into()).with_port(port.into())
+    }
+
+    /// Answers with the source's own mirrors, if it is a Lockgate cluster.
+    fn describe_cluster(&self) -> DescribeClusterResponse {
+        let mut response = DescribeClusterResponse::default();
+        if let Some(mirrors) = &self.mirrors {
+            let json = serde_json::json!(mirrors).to_string();
+            response.unknown_tagged_fields.insert(LOCKGATE_TAG, json.into());
+        }
+        response
+    }
+
     fn api_versions(&self) -> ApiVersionsResponse {
-        let range = |key: ApiKey| {
+        let mut response = ApiVersionsResponse::default();
+        for key in ApiKey::iter() {
             let range = key.valid_versions();
             let max = self.max_versions.get(&key).copied().unwrap_or(range.max);
-            ApiVersion::default().with_api_key(key as i16).with_min_version(range.min).with_max_version(max)
-        };
-        ApiVersionsResponse::default().with_api_keys(ApiKey::iter().map(range).collect())
+            let api = ApiVersion::default().with_api_key(key as i16).with_min_version(range.min).with_max_version(max);
+            response.api_keys.push(api);
+        }
+        response
     }
 
     fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
@@ -112,9 +119,9 @@ impl MockState {
             None => self.topics.keys().cloned().collect(),
         };
         for name in names {
-            let described = MetadataResponseTopic::default().with_name(Some(topic_name(&name)));
+            let answer = MetadataResponseTopic::default().with_name(Some(topic_name(&name)));
             let Some(topic) = self.topics.get(&name) else {
-                response.topics.push(described.with_error_code(UNKNOWN_TOPIC.code()));
+                response.topics.push(answer.with_error_code(UNKNOWN_TOPIC.code()));
                 continue;
             };
 
@@ -124,20 +131,20 @@ impl MockState {
                     .with_leader_id(partition.leader.into())
                     .with_leader_epoch(partition.leader_epoch)
             });
-            let described = described.with_topic_id(topic.id).with_is_internal(topic.is_internal);
-            response.topics.push(described.with_partitions(partitions.collect()));
+            let answer = answer.with_topic_id(topic.id).with_is_internal(topic.is_internal);
+            response.topics.push(answer.with_partitions(partitions.collect()));
         }
         response
     }
 
     fn list_offsets(&self, request: &MockRequest) -> ListOffsetsResponse {
-        let asked: ListOffsetsRequest = request.decode();
+        let body: ListOffsetsRequest = request.decode();
         let mut response = ListOffsetsResponse::default();
-        for topic in asked.topics {
+        for topic in body.topics {
             let partitions = topic
                 .partitions
                 .iter()
-                .map(|question| self.list_offset(request, asked.isolation_level, &topic.name, question));
+                .map(|question| self.list_offset(request, body.isolation_level, &topic.name, question));
             let answer = ListOffsetsTopicResponse::default().with_partitions(partitions.collect());
             response.topics.push(answer.with_name(topic.name));
         }
@@ -194,6 +201,7 @@ impl MockState {
     fn epoch_end(&self, broker: i32, topic: &str, question: &OffsetForLeaderPartition) -> EpochEndOffset {
         let answer = EpochEndOffset::default().with_partition(question.partition);
         let partition = match self.led(broker, topic, question.partition, question.current_leader_epoch) {
+            // An epoch that has not begun yet gets an answer without an epoch and an offset.
             Ok(partition) if question.leader_epoch > partition.leader_epoch => return answer,
             Ok(partition) => partition,
             Err(error) => return answer.with_error_code(error.code()),
