@@ -71,7 +71,7 @@ enum AttemptError {
     Permanent(ConnectError),
 }
 
-/// The path of a connector or plugin.
+/// The URL path of a connector or plugin. `route` is its first segment, such as `connectors`.
 pub fn path(route: &str, name: &str) -> String {
     format!("/{route}/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
 }
@@ -98,8 +98,8 @@ impl ConnectClient {
         Ok(Self { urls, login: settings.login, tls, ssh })
     }
 
-    /// The body of the response, or `None` for the status 404. Retries until `retry_timeout` while no worker answers
-    /// or the workers rebalance.
+    /// Sends a request, and returns the body of the response, or `None` if Connect answers 404. Tries the workers in turn
+    /// until `retry_timeout` has passed, as long as they do not answer or are rebalancing.
     pub async fn call(
         &self,
         method: &str,
@@ -119,8 +119,9 @@ impl ConnectClient {
                 Err(AttemptError::Transient(error)) => error,
             };
 
-            // Each worker is tried once before the first pause, whatever the deadline.
-            if attempts >= self.urls.len() {
+            // The deadline and the pauses apply only after each worker has been tried once.
+            let has_tried_all_workers = attempts >= self.urls.len();
+            if has_tried_all_workers {
                 if Instant::now() >= deadline {
                     return Err(error);
                 }
@@ -147,7 +148,8 @@ impl ConnectClient {
         let what = format!("sending {method} {path} to {url}");
         match status {
             200..=299 => Ok(Some(response)),
-            // Only Connect itself repeats the status in the body. Another 404 comes from a worker that is still starting.
+            // Connect's own 404 has an `error_code` in the body. A 404 without it comes from the web server of a worker that
+            // is still starting, and is treated as transient below.
             404 if response["error_code"] == 404 => Ok(None),
             401 | 403 => {
                 let reason = "the login was refused; check connect.username and connect.password".to_owned();
@@ -199,7 +201,8 @@ fn is_transient(status: u16, message: &str) -> bool {
     match status {
         409 => !message.contains("already exists"),
         500 => ["timed out", "forward REST request", "rebalance"].iter().any(|words| message.contains(words)),
-        _ => matches!(status, 404 | 502..=504),
+        404 | 502..=504 => true,
+        _ => false,
     }
 }
 
@@ -217,7 +220,8 @@ fn parse_url(text: &str, allow_plain_http: bool) -> Result<Url> {
     let is_loopback = match url.host() {
         Some(Host::Ipv4(address)) => address.is_loopback(),
         Some(Host::Ipv6(address)) => address.is_loopback(),
-        host => host == Some(Host::Domain("localhost")),
+        Some(Host::Domain(name)) => name == "localhost",
+        None => false,
     };
     if url.scheme() == "http" && !is_loopback && !allow_plain_http {
         return Err(Error::Settings(format!(

@@ -58,24 +58,28 @@ struct Password {
     password: Secret,
 }
 
-/// The certificate authorities that clients have to trust, as PEM. Needs the right to `public/` alone.
+/// The certificate authorities that clients have to trust, as PEM. Needs read access only to `public/`.
 pub async fn authorities(url: &ClusterUrl) -> Result<String> {
-    read(&url.open_as_client(CA).await?, CA, "cluster CA", PUBLIC_ROLE).await
+    let bucket = url.open_as_client(CA).await?;
+    read(&bucket, CA, "cluster CA", PUBLIC_ROLE).await
 }
 
-/// The addresses at which clients reach the cluster. Needs the right to `public/` alone.
+/// The addresses at which clients reach the cluster. Needs read access only to `public/`.
 pub async fn bootstrap_servers(url: &ClusterUrl) -> Result<Vec<String>> {
-    Ok(read_description(&url.open_as_client(CLUSTER).await?).await?.bootstrap_servers)
+    let bucket = url.open_as_client(CLUSTER).await?;
+    Ok(read_description(&bucket).await?.bootstrap_servers)
 }
 
-/// The cluster's id. Needs the right to `public/` alone.
+/// The cluster's id. Needs read access only to `public/`.
 pub async fn cluster_id(url: &ClusterUrl) -> Result<String> {
-    Ok(read_description(&url.open_as_client(CLUSTER).await?).await?.cluster_id)
+    let bucket = url.open_as_client(CLUSTER).await?;
+    Ok(read_description(&bucket).await?.cluster_id)
 }
 
 /// The SSH host key of the cluster's own jump host, if there is one and it can be read.
 pub(crate) async fn jump_host_key(url: &ClusterUrl) -> Option<String> {
-    url.open_as_client(JUMP_HOST_KEY).await.ok()?.text(JUMP_HOST_KEY).await.ok()
+    let bucket = url.open_as_client(JUMP_HOST_KEY).await.ok()?;
+    bucket.text(JUMP_HOST_KEY).await.ok()
 }
 
 /// The token that brokers demand before they show their metrics to other machines.
@@ -85,7 +89,7 @@ pub async fn metrics_token(url: &ClusterUrl) -> Result<Secret> {
     Ok(token.into())
 }
 
-/// Reads what a client of the cluster needs, all at once.
+/// Reads the cluster's description, its CA and the user's credentials concurrently.
 pub(crate) async fn discover(url: &ClusterUrl, user: AdminUser) -> Result<ClusterFiles> {
     let bucket = url.open_as_client(user.file()).await?;
     let (cluster, ca_pem, admin_json) = tokio::join!(
@@ -121,7 +125,7 @@ async fn read_description(bucket: &Bucket) -> Result<ClusterFile> {
     let text = read(bucket, CLUSTER, "cluster description", PUBLIC_ROLE).await?;
     let cluster: ClusterFile = parse(&text, bucket, CLUSTER, "cluster description")?;
     if cluster.bootstrap_servers.is_empty() {
-        // A first start writes the description before it knows its listeners.
+        // At its first start, a broker writes the description before it knows its listeners.
         return Err(Error::Missing { what: "bootstrap address", place: bucket.object_url(CLUSTER), hint: NOT_STARTED });
     }
     Ok(cluster)

@@ -1,5 +1,5 @@
-//! Everything that can go wrong between a user's settings and a broker's answer. Each text says what was tried, where it
-//! stopped and what to do; the command line and the provider print it as it is. No text carries a secret.
+//! The client's errors. Each message names the operation, the cause and, if possible, a remedy. The command line and the
+//! Terraform provider print the messages unchanged, so none may contain a secret.
 
 use std::io;
 use std::path::Path;
@@ -20,20 +20,22 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub(crate) const NAMESPACE_LIMIT: &str =
     "a namespace may be at its limit of groups or transactional ids, see lockgate namespace usage";
 
-/// Why a SASL handshake fails on a listener with the protocol SSL or PLAINTEXT. Ansible's module for users looks for the code.
+/// Why a SASL handshake fails on a listener with the protocol SSL or PLAINTEXT. Ansible's module for users searches the
+/// message for `ILLEGAL_SASL_STATE`.
 pub(crate) const LISTENER_WITHOUT_SASL: &str = "this listener has no SASL (ILLEGAL_SASL_STATE)";
 
-/// What stopped a call.
+/// Why a call has failed. In all variants, `what` names the object or the operation, and `place` is a path or URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The settings contradict each other or lack something.
+    /// The settings are contradictory or incomplete.
     #[error("{0}")]
     Settings(String),
     #[error("The cluster URL {:?} cannot be used: {}.", .0.url, .0.reason)]
     ClusterUrl(#[from] UrlError),
-    /// A file, or an object under the cluster URL; `place` is its path or URL.
+    /// A file, or an object under the cluster URL, does not exist.
     #[error("There is no {what} at {place}: {hint}.")]
     Missing { what: &'static str, place: String, hint: &'static str },
+    /// Access to a file or an object is denied. `who` advises the user on who may read it.
     #[error("The {what} at {place} may not be read ({reason}): {who}.")]
     Denied { what: &'static str, place: String, reason: String, who: &'static str },
     #[error("The {what} at {place} cannot be used: {reason}.")]
@@ -67,7 +69,7 @@ pub enum Error {
     Connection { what: String, server: String, reason: String },
     #[error("{server} does not support the request {what} in any version that this client supports.")]
     Unsupported { what: String, server: String },
-    /// The broker answered something that makes no sense.
+    /// The broker's response is malformed.
     #[error("The response of {server} to {what} is malformed: {reason}.")]
     Answer { what: String, server: String, reason: String },
     /// Producing or consuming cannot go on.
@@ -129,7 +131,7 @@ impl Error {
         )
     }
 
-    /// Waiting may help: the cluster is starting, moving, or out of reach for now.
+    /// Whether a later retry may succeed, as when the cluster is starting, failing over, or temporarily unreachable.
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Missing { .. }
@@ -159,8 +161,7 @@ impl std::fmt::Display for BrokerError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let name = code_name(self.code);
         match (&self.message, advice(self.code)) {
-            // The owner of a namespace gets no advice about ACLs: it has more likely mistyped its prefix.
-            (Some(message), Some(advice)) if !message.contains("your namespaces") => {
+            (Some(message), Some(advice)) if !is_for_namespace_owner(message) => {
                 write!(f, "{name}: {}. {advice}", message.trim_end_matches('.'))
             }
             (Some(message), _) => write!(f, "{name}: {}.", message.trim_end_matches('.')),
@@ -172,12 +173,19 @@ impl std::fmt::Display for BrokerError {
     }
 }
 
+/// Whether the broker's message addresses the owner of a namespace. Advice about ACLs would mislead an owner, who has more
+/// likely mistyped the namespace's prefix.
+fn is_for_namespace_owner(message: &str) -> bool {
+    message.contains("your namespaces")
+}
+
 /// Converts the error code in a response. 0, which means success, becomes `Unknown(0)`.
 pub(crate) fn error_code(code: i16) -> ErrorCode {
     ErrorCode::try_from_code(code).unwrap_or(ErrorCode::Unknown(code))
 }
 
-/// Whether a retry may help. This includes errors that Kafka's clients handle by themselves, and so do not count as retriable.
+/// Whether a retry may help. Besides the codes that Kafka marks as retriable, this includes codes that Kafka's clients
+/// recover from by themselves.
 fn is_retriable(code: ErrorCode) -> bool {
     use ErrorCode::*;
     code.is_retriable()
@@ -195,7 +203,7 @@ pub(crate) fn check_code(code: i16, message: Option<StrBytes>) -> Result<()> {
     Err(Error::Broker(BrokerError { code: error_code(code), message }))
 }
 
-/// What to do about a code, where the code alone leaves people guessing.
+/// Advice for the error codes whose names do not tell the user what to do.
 fn advice(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::TopicAuthorizationFailed
@@ -221,7 +229,8 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-/// The details that an error of a connection or of krafka lacks for a useful message.
+/// The details that turn a low-level error into a useful message. The error comes from a connection, or from krafka, the
+/// library for producers and consumers.
 pub(crate) struct ErrorContext<'a> {
     pub(crate) server: &'a str,
     /// What was being done, such as the name of a request.
@@ -315,7 +324,8 @@ fn unreachable_advice(tried: &[(String, String)]) -> String {
     format!("Check the addresses, that the broker runs, and the firewall.{}", closing_advice(tried))
 }
 
-/// A hint for closed connections. A broker without a controller closes them before TLS, so it cannot give its reason.
+/// A hint if a server has closed the connection, and otherwise an empty text. A broker without a controller closes
+/// connections before the TLS handshake, so it cannot send the reason itself.
 fn closing_advice(tried: &[(String, String)]) -> &'static str {
     let was_closed = tried
         .iter()
@@ -327,10 +337,12 @@ fn closing_advice(tried: &[(String, String)]) -> &'static str {
      has the reason."
 }
 
+/// Lists the servers that were tried, each with the cause of its failure.
 fn join(tried: &[(String, String)]) -> String {
     tried.iter().map(|(server, cause)| format!("{server} ({cause})")).collect::<Vec<_>>().join(", ")
 }
 
+/// Formats a duration in seconds if they are whole, and otherwise in milliseconds.
 fn human(duration: Duration) -> String {
     if duration.subsec_millis() == 0 {
         format!("{} s", duration.as_secs())

@@ -1,4 +1,4 @@
-//! How producers choose the partition of a key. Kafka's clients disagree by default.
+//! How producers choose the partition of a key. Kafka's clients use different hash functions by default.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Partitioner {
@@ -20,8 +20,8 @@ impl Partitioner {
         }
     }
 
-    /// The partition of a key, or a random one for a record without a key. Unlike in librdkafka, an empty key keeps to one
-    /// partition.
+    /// The partition of a key, or a random one for a record without a key. Unlike in librdkafka, an empty key always goes to
+    /// the same partition.
     pub fn partition(self, key: Option<&[u8]>, partitions: i32) -> i32 {
         let hash = match key {
             Some(key) => self.hash(key),

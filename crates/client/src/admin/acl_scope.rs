@@ -1,4 +1,4 @@
-//! All parts of an ACL but the operation. The ACLs of one scope are one Terraform resource.
+//! The *scope* of an ACL: all of its parts except the operation. The ACLs of one scope are one Terraform resource.
 
 use std::collections::BTreeSet;
 

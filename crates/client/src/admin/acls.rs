@@ -136,7 +136,7 @@ impl fmt::Display for UnknownAcl {
     }
 }
 
-/// Which ACLs to list or delete; what is not set matches everything.
+/// Selects the ACLs to list or delete. A field that is `None` matches any value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclFilter {
     pub resource_type: Option<AclResourceType>,
@@ -163,19 +163,20 @@ impl AclFilter {
     }
 
     fn to_request(&self) -> DescribeAclsRequest {
-        let text = |text: &Option<String>| text.as_deref().map(str_bytes);
+        // The tagged field asks a Lockgate broker to include the ACLs of the resource type `Subject`, which Kafka lacks.
         DescribeAclsRequest::default()
             .with_unknown_tagged_field(SUBJECT_ACLS_TAG, bytes::Bytes::new())
             .with_resource_type_filter(self.resource_type.map_or(ANY, AclResourceType::code))
-            .with_resource_name_filter(text(&self.resource_name))
+            .with_resource_name_filter(self.resource_name.as_deref().map(str_bytes))
             .with_pattern_type_filter(self.pattern_type.map_or(ANY, AclPatternType::code))
-            .with_principal_filter(text(&self.principal))
-            .with_host_filter(text(&self.host))
+            .with_principal_filter(self.principal.as_deref().map(str_bytes))
+            .with_host_filter(self.host.as_deref().map(str_bytes))
             .with_operation(self.operation.map_or(ANY, AclOperation::code))
             .with_permission_type(self.permission.map_or(ANY, AclPermission::code))
     }
 
     fn to_deletion(&self) -> DeleteAclsFilter {
+        // A deletion has the same filter fields as a DescribeAcls request.
         let filter = self.to_request();
         DeleteAclsFilter::default()
             .with_unknown_tagged_fields(filter.unknown_tagged_fields)
@@ -207,7 +208,7 @@ const CREATE: Api = Api::write("CreateAcls", 1, 3);
 const DELETE: Api = Api::write("DeleteAcls", 1, 3);
 
 impl Admin {
-    /// The ACLs that match, in order. ACLs of kinds that this client does not know are left out, with a warning in the log.
+    /// Lists the ACLs that match, sorted. ACLs of kinds that this client does not know are left out, with a warning in the log.
     pub async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>> {
         let (acls, unknown) = self.list_acls_of_all_kinds(filter).await?;
         for acl in &unknown {
@@ -233,7 +234,7 @@ impl Admin {
                 };
                 match decode_acl(codes, &resource.resource_name, &acl.principal, &acl.host) {
                     Ok(acl) => acls.push(acl),
-                    Err(acl) => unknown.push(acl),
+                    Err(unknown_acl) => unknown.push(unknown_acl),
                 }
             }
         }
@@ -250,7 +251,7 @@ impl Admin {
         Ok(response.results.into_iter().map(|result| check_code(result.error_code, result.error_message)).collect())
     }
 
-    /// Deletes what each filter matches. Returns the deleted ACLs for each filter, in the filters' order.
+    /// Deletes the ACLs that the filters match. Returns the deleted ACLs for each filter, in the filters' order.
     pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Result<Vec<Acl>>>> {
         let filters = filters.iter().map(AclFilter::to_deletion).collect();
         let response = self.call(DELETE, &DeleteAclsRequest::default().with_filters(filters)).await?;

@@ -16,7 +16,7 @@ use crate::error::{BrokerError, Error, Result, check_code};
 const INIT_PRODUCER_ID: Api = Api::read("InitProducerId", 0, 4);
 /// The connection reads the throttle time from the end of a Produce response. After version 8, other fields follow it.
 const PRODUCE: Api = Api::write("Produce", 3, 8);
-/// Version 12 is the last that names topics and not their ids.
+/// After version 12, a Fetch request identifies topics by id instead of by name.
 const FETCH: Api = Api::read("Fetch", 4, 12);
 const ACKS_ALL: i16 = -1;
 

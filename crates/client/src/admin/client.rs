@@ -27,7 +27,7 @@ use crate::profile::Profile;
 use crate::records::SocksServer;
 use crate::settings::Settings;
 
-/// A request of the protocol as this client sends it.
+/// Describes how this client uses one API of the Kafka protocol.
 #[derive(Clone, Copy)]
 pub(super) struct Api {
     /// The name of the request in error messages.
@@ -39,19 +39,19 @@ pub(super) struct Api {
 }
 
 impl Api {
-    /// A request that may be sent twice.
-    pub(super) const fn read(name: &'static str, min: i16, max: i16) -> Self {
-        Self { name, versions: VersionRange { min, max }, is_repeatable: true }
+    /// An API whose requests may be sent twice.
+    pub(super) const fn read(name: &'static str, min_version: i16, max_version: i16) -> Self {
+        Self { name, versions: VersionRange { min: min_version, max: max_version }, is_repeatable: true }
     }
 
-    /// A request that is never sent twice: after a broken connection it is not known whether the change was made.
-    pub(super) const fn write(name: &'static str, min: i16, max: i16) -> Self {
-        Self { is_repeatable: false, ..Self::read(name, min, max) }
+    /// An API whose requests are never sent twice: after a broken connection it is not known whether the change was made.
+    pub(super) const fn write(name: &'static str, min_version: i16, max_version: i16) -> Self {
+        Self { is_repeatable: false, ..Self::read(name, min_version, max_version) }
     }
 
     /// The newest version that both sides speak.
-    pub(super) fn version_for(self, key: i16, connection: &BrokerConnection) -> Result<i16> {
-        connection.negotiate_version(key, self.versions).ok_or_else(|| {
+    pub(super) fn version_for(self, api_key: i16, connection: &BrokerConnection) -> Result<i16> {
+        connection.negotiate_version(api_key, self.versions).ok_or_else(|| {
             let server = connection.server().to_owned();
             Error::Unsupported { what: self.name.to_owned(), server }
         })
@@ -73,7 +73,7 @@ impl BrokerAddress {
 
 /// A response that is not decoded yet.
 pub(super) struct RawResponse {
-    /// The connection that it arrived on, for errors.
+    /// The connection that the response arrived on. A decoding error names its server.
     pub(super) connection: Arc<BrokerConnection>,
     pub(super) version: i16,
     pub(super) body: Bytes,
@@ -108,7 +108,7 @@ impl fmt::Debug for Admin {
 }
 
 impl Admin {
-    /// Makes no connection yet.
+    /// Creates a handle without connecting. The first request opens the connection.
     pub fn new(profile: Profile) -> Self {
         Self { shared: Arc::new(AdminShared { profile, connections: Mutex::default(), socks: OnceCell::new() }) }
     }
@@ -133,7 +133,7 @@ impl Admin {
         }
     }
 
-    /// Opens the connection, so that a wrong address or password shows now.
+    /// Creates a handle and connects at once, so that a wrong address or password fails here and not in the first request.
     pub async fn connect(profile: Profile) -> Result<Self> {
         let admin = Self::new(profile);
         admin.ensure_connected().await?;
@@ -170,7 +170,7 @@ impl Admin {
     /// all APIs and callers.
     fn call_raw<'a>(&'a self, api: Api, request: &'a dyn AnyRequest) -> BoxFuture<'a, Result<RawResponse>> {
         Box::pin(async move {
-            let mut is_repeated = false;
+            let mut has_retried = false;
             loop {
                 let connection = self.connection().await?;
                 let version = api.version_for(request.api_key(), &connection)?;
@@ -185,8 +185,8 @@ impl Admin {
                     ConnectionError::Io(_) | ConnectionError::Tls(_) => api.is_repeatable,
                     _ => false,
                 };
-                if may_repeat && !is_repeated {
-                    is_repeated = true;
+                if may_repeat && !has_retried {
+                    has_retried = true;
                     self.forget(&connection).await;
                     continue;
                 }
@@ -200,8 +200,8 @@ impl Admin {
     /// Adds a hint to the error of a broken connection if the profile has no login: a port with SASL closes the
     /// connection of a client that sends a request without logging in.
     fn with_sasl_hint(&self, error: Error) -> Error {
-        let first_credential = 0;
-        let has_login = self.profile().login(first_credential).is_some();
+        // If a profile has any login, it has one for its first credential.
+        let has_login = self.profile().login(0).is_some();
         match error {
             Error::Connection { what, server, reason } if !has_login => {
                 let reason = format!("{reason}; the port may expect SASL, and no user is set");
@@ -211,7 +211,7 @@ impl Admin {
         }
     }
 
-    /// Sends a request to one broker. Lockgate's brokers relay it, because only the bootstrap servers may be in reach.
+    /// Sends a request to one broker. In a Lockgate cluster the bootstrap server relays it, as the broker may be unreachable.
     /// Brokers of other clusters are asked at their advertised addresses.
     pub(super) async fn call_broker<R: Request + Sync>(
         &self,
@@ -322,17 +322,23 @@ async fn connect_any_credential(profile: &Profile, preferred: usize) -> Result<(
         let credential = (preferred + step) % credential_count;
         match connect_any_server(profile, profile.servers(), credential).await {
             Ok(connection) => return Ok((connection, credential)),
-            Err(error @ Error::Authentication { .. }) => first_refusal = first_refusal.or(Some(error)),
+            Err(error @ Error::Authentication { .. }) => {
+                first_refusal.get_or_insert(error);
+            }
             Err(error) => return Err(error),
         }
     }
     Err(first_refusal.unwrap_or(Error::Unreachable { tried: Vec::new() }))
 }
 
-/// Tries each server with one credential. If all fail, it returns the first refusal, which tells the user most. Without a
-/// refusal, the error lists why each server was unreachable.
+/// Tries each server with one credential, and returns the first connection that succeeds.
+///
+/// A *refusal* is a failure with a more specific cause than an unreachable server, such as a wrong password. If all servers
+/// fail, the error is the first refusal. Without a refusal, the error lists why each server was unreachable.
 async fn connect_any_server(profile: &Profile, servers: &[String], credential: usize) -> Result<BrokerConnection> {
     let settings = profile.connection_settings(credential);
+    let uses_kerberos = matches!(settings.login, Some(Login::Kerberos(_)));
+
     let mut unreachable_servers = Vec::new();
     let mut first_refusal = None;
     for server in servers {
@@ -350,13 +356,14 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
         };
         match context.connection_error(error) {
             // The SSH host may allow connections to some of the other servers.
-            error @ Error::Ssh(SshError::ForwardingRefused(_)) => first_refusal = first_refusal.or(Some(error)),
+            error @ Error::Ssh(SshError::ForwardingRefused(_)) => {
+                first_refusal.get_or_insert(error);
+            }
             // Without the SSH host, no other server can be reached either.
             error @ Error::Ssh(_) => return Err(error),
-            // A credential that cannot be obtained is missing for every server. Only Kerberos has a ticket per server.
-            error @ Error::Credential { .. } if !matches!(settings.login, Some(Login::Kerberos(_))) => {
-                return Err(error);
-            }
+            // A credential that cannot be obtained is missing for the other servers too. Kerberos is the exception, because
+            // it obtains a separate ticket for each server.
+            error @ Error::Credential { .. } if !uses_kerberos => return Err(error),
             Error::Unreachable { tried } => unreachable_servers.extend(tried),
             Error::Connection { reason, .. } => unreachable_servers.push((server.clone(), short_reason(&reason))),
             Error::Timeout { .. } => {
@@ -364,7 +371,9 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
             }
             // If only one side uses TLS, the reply cannot be decoded.
             Error::Answer { .. } => unreachable_servers.push((server.clone(), OTHER_PROTOCOL.to_owned())),
-            other => first_refusal = first_refusal.or(Some(other)),
+            refusal => {
+                first_refusal.get_or_insert(refusal);
+            }
         }
     }
     Err(first_refusal.unwrap_or(Error::Unreachable { tried: unreachable_servers }))

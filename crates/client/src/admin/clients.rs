@@ -6,7 +6,8 @@ use super::client::{Admin, Api};
 use crate::error::Result;
 
 impl Admin {
-    /// All of these requests may be repeated: a client that is disconnected twice only connects once more.
+    /// Sends a request about the cluster's clients. Even a request to disconnect a client is safe to repeat: the client
+    /// just reconnects once more.
     pub async fn clients(&self, request: &ClientsRequest) -> Result<ClientsResponse> {
         self.command(Api::read("for clients", 0, 1), request).await
     }

@@ -1,4 +1,4 @@
-//! The cluster: its id, its brokers, its controller, and what it has switched on.
+//! The cluster's id, brokers, controller and enabled features, and requests that go to every broker.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -30,7 +30,7 @@ pub struct Broker {
     pub rack: Option<String>,
 }
 
-/// The feature that every Lockgate cluster has switched on, and no other.
+/// The feature that identifies Lockgate: every Lockgate cluster reports it, and no other cluster does.
 const LOCKGATE_FEATURE: &str = "lockgate.version";
 
 pub(super) const DESCRIBE: Api = Api::read("DescribeCluster", 0, 2);
@@ -113,7 +113,7 @@ impl Admin {
         Ok(self.connection().await?.features().clone())
     }
 
-    /// Whether this is a Lockgate cluster, which says so itself with a feature of its own.
+    /// Whether this is a Lockgate cluster, that is, whether it reports the feature `lockgate.version`.
     pub async fn is_lockgate(&self) -> Result<bool> {
         Ok(self.connection().await?.features().get(LOCKGATE_FEATURE).is_some_and(|level| *level >= 1))
     }

@@ -17,22 +17,22 @@ use crate::error::{Result, check_code};
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
-/// The protocol's codes of what happens to a key.
+/// The protocol's codes of the operations on a config.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// What configs belong to.
+/// A topic, broker or group that has configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfigResource {
     Topic(String),
-    /// One broker by id; all of them with no id.
+    /// The broker with this id or, for `None`, the defaults of all brokers.
     Broker(Option<i32>),
     /// A consumer group, which does not have to exist.
     Group(String),
 }
 
 impl ConfigResource {
-    /// The protocol's code of the type, and the name.
+    /// The type code and the name that identify this resource in the protocol. An empty broker name means all brokers.
     fn parts(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (TOPIC, name.clone()),
@@ -41,6 +41,7 @@ impl ConfigResource {
         }
     }
 
+    /// The inverse of [`Self::parts`]. `None` for an unknown type, or for a broker name that is not an id.
     fn from_parts(type_code: i8, name: &str) -> Option<Self> {
         match type_code {
             TOPIC => Some(Self::Topic(name.to_owned())),
@@ -63,7 +64,7 @@ impl fmt::Display for ConfigResource {
     }
 }
 
-// Kafka's codes of the types of configs, as `DescribeConfigs` tells them.
+// Kafka's codes of the value types, as DescribeConfigs reports them.
 const UNKNOWN: i8 = 0;
 const BOOLEAN: i8 = 1;
 const INT: i8 = 3;
@@ -107,15 +108,15 @@ impl ConfigEntry {
         }
     }
 
-    /// The value that was set, where Lockgate describes another one. It describes `min.insync.replicas` as 1, and
-    /// reports the value that was set as the synonym `configured.min.insync.replicas`.
+    /// The value that the user has set, for a config whose value in effect differs from it in Lockgate. For example,
+    /// Lockgate reports `min.insync.replicas` as 1, and the user's value as the synonym `configured.min.insync.replicas`.
     pub fn configured_value(&self) -> Option<String> {
         let synonym =
             self.synonyms.iter().find(|synonym| synonym.name.strip_prefix("configured.") == Some(&self.name))?;
         synonym.value.clone()
     }
 
-    /// Replaces the described value by the one that was set, if Lockgate reports both.
+    /// Replaces the value in effect by [`Self::configured_value`], if the config has one.
     fn unmask(&mut self) {
         if let Some(configured) = self.configured_value() {
             self.value = Some(configured);
@@ -209,6 +210,13 @@ pub enum ConfigChange {
     Delete,
 }
 
+/// Whether a DescribeConfigs request asks for the synonyms of each config.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Synonyms {
+    Include,
+    Omit,
+}
+
 /// Version 0 does not tell where a value comes from.
 const DESCRIBE: Api = Api::read("DescribeConfigs", 1, 4);
 const ALTER: Api = Api::write("IncrementalAlterConfigs", 0, 1);
@@ -217,7 +225,7 @@ const LIST_RESOURCES: Api = Api::read("ListConfigResources", 1, 1);
 pub(crate) const DESCRIBE_BATCH_SIZE: usize = 200;
 
 impl Admin {
-    /// The groups that may have configs of their own, in order.
+    /// The sorted names of the groups that may have configs of their own.
     pub(crate) async fn list_configured_groups(&self) -> Result<Vec<String>> {
         let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);
         let response = self.call(LIST_RESOURCES, &request).await?;
@@ -228,13 +236,12 @@ impl Admin {
         Ok(names.into_iter().collect())
     }
 
-    /// All configs of each resource, by key.
+    /// Describes all configs of each resource with their synonyms, sorted by name.
     pub async fn describe_configs(
         &self,
         resources: &[ConfigResource],
     ) -> Result<Vec<(ConfigResource, Result<Vec<ConfigEntry>>)>> {
-        let include_synonyms = true;
-        self.describe(resources, include_synonyms).await
+        self.describe(resources, Synonyms::Include).await
     }
 
     /// Describes configs without their synonyms, which halves the response. Where a config has a
@@ -243,24 +250,24 @@ impl Admin {
         &self,
         resources: &[ConfigResource],
     ) -> Result<Vec<(ConfigResource, Result<Vec<ConfigEntry>>)>> {
-        let include_synonyms = false;
-        let mut described = self.describe(resources, include_synonyms).await?;
-        for (_, result) in &mut described {
+        let mut descriptions = self.describe(resources, Synonyms::Omit).await?;
+        for (_resource, result) in &mut descriptions {
             let Ok(entries) = result else { continue };
             for entry in entries {
                 entry.unmask();
             }
         }
-        Ok(described)
+        Ok(descriptions)
     }
 
     async fn describe(
         &self,
         resources: &[ConfigResource],
-        include_synonyms: bool,
+        synonyms: Synonyms,
     ) -> Result<Vec<(ConfigResource, Result<Vec<ConfigEntry>>)>> {
         let resources = resources.iter().map(|resource| {
             let (resource_type, name) = resource.parts();
+            // A request without a list of keys asks for all configs.
             DescribeConfigsResource::default()
                 .with_resource_type(resource_type)
                 .with_resource_name(name.into())
@@ -268,18 +275,19 @@ impl Admin {
         });
         let request = DescribeConfigsRequest::default()
             .with_resources(resources.collect())
-            .with_include_synonyms(include_synonyms);
+            .with_include_synonyms(synonyms == Synonyms::Include);
         let response = self.call(DESCRIBE, &request).await?;
 
-        let mut described = Vec::new();
+        let mut descriptions = Vec::new();
         for result in response.results {
             let Some(resource) = ConfigResource::from_parts(result.resource_type, &result.resource_name) else {
+                // This client cannot have asked about such a resource.
                 continue;
             };
             let entries = check_code(result.error_code, result.error_message).map(|()| decode_entries(&result.configs));
-            described.push((resource, entries));
+            descriptions.push((resource, entries));
         }
-        Ok(described)
+        Ok(descriptions)
     }
 
     /// Sets and deletes keys. With `validate_only`, the broker only checks the changes.
@@ -301,14 +309,15 @@ impl Admin {
             .with_validate_only(validate_only);
         let response = self.call(ALTER, &request).await?;
 
-        let mut altered = Vec::new();
+        let mut outcomes = Vec::new();
         for result in response.responses {
             let Some(resource) = ConfigResource::from_parts(result.resource_type, &result.resource_name) else {
+                // This client cannot have asked about such a resource.
                 continue;
             };
-            altered.push((resource, check_code(result.error_code, result.error_message)));
+            outcomes.push((resource, check_code(result.error_code, result.error_message)));
         }
-        Ok(altered)
+        Ok(outcomes)
     }
 }
 
@@ -321,8 +330,8 @@ fn encode_change(name: &str, change: &ConfigChange) -> AlterableConfig {
 }
 
 /// Converts the configs of a response, and sorts them by name.
-fn decode_entries(described: &[DescribeConfigsResourceResult]) -> Vec<ConfigEntry> {
-    let entries = described.iter().map(|entry| ConfigEntry {
+fn decode_entries(configs: &[DescribeConfigsResourceResult]) -> Vec<ConfigEntry> {
+    let entries = configs.iter().map(|entry| ConfigEntry {
         name: entry.name.to_string(),
         value: entry.value.as_deref().map(str::to_owned),
         source: ConfigSource::from_code(entry.config_source),

@@ -16,7 +16,7 @@ impl Admin {
         self.ask_if_supported(&WaitingLettersQuery { group: group.to_owned() }).await
     }
 
-    /// Warnings about dead letters that would wait after this alteration, which may be planned or made.
+    /// Warns if this alteration makes dead letters wait. It can be called before or after the alteration is applied.
     pub async fn alteration_warnings(&self, alteration: &Alteration) -> Vec<String> {
         let affects_dead_letters = alteration
             .changes

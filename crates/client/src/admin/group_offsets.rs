@@ -1,4 +1,4 @@
-//! Moves and deletes the offsets of a group of either kind: what a consumer group has committed, or where a share group starts.
+//! Moves and deletes a group's offsets: the committed offsets of a consumer group, or the start offsets of a share group.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ pub enum OffsetTarget {
     Earliest,
     Latest,
     Offset(i64),
-    /// The first record at or after this time (milliseconds since 1970), or the end.
+    /// The first record at or after this time (milliseconds since 1970), or the end of the log if there is no such record.
     Time(i64),
     /// Forward by this number, or back by a negative one.
     Shift(i64),
@@ -35,7 +35,7 @@ pub struct OffsetMove {
     /// `None` if the group has no offset in the partition.
     pub before: Option<i64>,
     pub after: i64,
-    /// Set if `after` is only the nearest offset that exists.
+    /// Set if the requested offset is outside the log. `after` is then the start or the end of the log.
     #[serde(skip)]
     pub out_of_range: Option<OutOfRange>,
 }
@@ -70,8 +70,8 @@ impl Admin {
         })
     }
 
-    /// Sets offsets of a group without members, and creates the group if there is none. A share group forgets what it has
-    /// delivered from these partitions.
+    /// Sets offsets of a group without members, and creates the group if it does not exist. A share group forgets which
+    /// records of these partitions it has delivered.
     pub async fn set_group_offsets(
         &self,
         group: &str,
@@ -84,7 +84,8 @@ impl Admin {
         }
     }
 
-    /// Deletes a group's offsets of one topic. A share group must have no members, a consumer group none that reads the topic.
+    /// Deletes a group's offsets of one topic. Fails if a share group has members, or if a member of a consumer group
+    /// reads the topic.
     pub async fn delete_group_offsets(&self, group: &str, kind: GroupKind, topic: &str) -> Result<()> {
         match kind {
             GroupKind::Consumer => self.delete_committed_offsets(group, topic).await,
@@ -94,8 +95,8 @@ impl Admin {
 
     async fn delete_committed_offsets(&self, group: &str, topic: &str) -> Result<()> {
         let mut partitions = Vec::new();
-        for described in self.describe_topics(&[topic]).await?.into_values() {
-            let indexes = described?.partitions.into_iter().map(|partition| partition.index);
+        for description in self.describe_topics(&[topic]).await?.into_values() {
+            let indexes = description?.partitions.into_iter().map(|partition| partition.index);
             partitions.extend(indexes.map(|index| OffsetDeleteRequestPartition::default().with_partition_index(index)));
         }
         let topic = OffsetDeleteRequestTopic::default().with_name(topic_name(topic)).with_partitions(partitions);
@@ -133,7 +134,11 @@ impl Admin {
 
         let mut moves = BTreeMap::new();
         for (partition, listed_offset) in self.list_offsets(partitions, spec).await? {
-            let log_start = log_starts.get(&partition).cloned().unwrap_or(Ok(0));
+            let log_start = match log_starts.get(&partition) {
+                Some(log_start) => log_start.clone(),
+                // The start was not looked up, so the only lower bound is that offsets are not negative.
+                None => Ok(0),
+            };
             let current_offset = current_offsets.get(&partition).copied();
             let offset_move = match (log_start, listed_offset) {
                 (Ok(log_start), Ok(listed_offset)) => {
@@ -147,8 +152,10 @@ impl Admin {
     }
 }
 
-/// Plans the move in one partition. `listed_offset` is what the broker has looked up for the target: the end of the log
-/// for `Offset` and `Shift`, and the new offset itself for the others. In both cases it is the highest possible result.
+/// Plans the move in one partition from the group's current offset, `before`.
+///
+/// `listed_offset` is the broker's answer to ListOffsets: the end of the log for `Offset` and `Shift`, and the new offset
+/// itself for the other targets. In both cases it is the highest possible result.
 fn plan_move(
     partition: &TopicPartition,
     before: Option<i64>,
@@ -159,7 +166,7 @@ fn plan_move(
     let wanted = match (target, before) {
         (OffsetTarget::Earliest | OffsetTarget::Latest | OffsetTarget::Time(_), _) => listed_offset,
         (OffsetTarget::Offset(offset), _) => offset,
-        (OffsetTarget::Shift(by), Some(before)) => before.saturating_add(by),
+        (OffsetTarget::Shift(distance), Some(before)) => before.saturating_add(distance),
         (OffsetTarget::Shift(_), None) => {
             let reason =
                 "The group has no offset to shift in this partition; choose other partitions, or set an offset.";

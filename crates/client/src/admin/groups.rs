@@ -84,7 +84,7 @@ const FIND_COORDINATOR: Api = Api::read("FindCoordinator", 1, 3);
 /// The pause between two requests to a coordinator that is not ready.
 pub(super) const COORDINATOR_PAUSE: Duration = Duration::from_millis(200);
 
-/// What a coordinator coordinates.
+/// The group or transactional id whose coordinator is looked up.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum CoordinatorKey<'a> {
     Group(&'a str),
@@ -105,7 +105,7 @@ impl CoordinatorKey<'_> {
 }
 
 impl Admin {
-    /// The groups that the user may describe, by name.
+    /// The groups that the user may describe, sorted by name.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>> {
         let responses =
             self.call_all_brokers(LIST, &ListGroupsRequest::default(), |response| response.error_code).await?;
@@ -118,24 +118,22 @@ impl Admin {
         let mut responses = Vec::new();
         let mut errors = Vec::new();
         for broker in self.all_brokers().await? {
-            let response = self.call_one_of_all(broker.as_ref(), LIST, &ListGroupsRequest::default()).await;
-            let result = match response {
+            let broker_id = broker.as_ref().map(|broker| broker.id);
+            match self.call_one_of_all(broker.as_ref(), LIST, &ListGroupsRequest::default()).await {
                 Ok(response) => {
-                    // A broker that is still loading some of its groups reports an error, but lists the others.
-                    let code = response.error_code;
+                    if let Err(error) = check_code(response.error_code, None) {
+                        errors.push((broker_id, error));
+                    }
+                    // Keep the response even after an error: a broker that is still loading some groups lists the others.
                     responses.push(response);
-                    check_code(code, None)
                 }
-                Err(error) => Err(error),
-            };
-            if let Err(error) = result {
-                errors.push((broker.map(|broker| broker.id), error));
+                Err(error) => errors.push((broker_id, error)),
             }
         }
         Ok((listings(responses), errors))
     }
 
-    /// The named groups; one that does not exist is an error of its own ([`crate::Error::is_not_found`]).
+    /// Describes the named groups. The result for a group that does not exist is an error: see [`crate::Error::is_not_found`].
     pub async fn describe_groups(&self, names: &[&str]) -> Result<BTreeMap<String, Result<Group>>> {
         let response = self.call(DESCRIBE, &describe_request(names)).await?;
 
@@ -150,45 +148,46 @@ impl Admin {
             groups.insert(name, description);
         }
 
-        // DescribeGroups finds only classic groups. Each other protocol has a request of its own.
-        for (name, described) in &mut groups {
-            if described.as_ref().is_err_and(Error::is_not_found)
-                && let Some(group) = self.describe_consumer_group(name).await
+        // DescribeGroups finds only classic groups. Try the requests of the other protocols until one finds the group.
+        for (name, description) in &mut groups {
+            if is_not_found(description)
+                && let Some(consumer_group) = self.describe_consumer_group(name).await
             {
-                *described = group;
+                *description = consumer_group;
             }
-            if described.as_ref().is_err_and(Error::is_not_found)
-                && let Some(group) = self.describe_share_group(name).await
+            if is_not_found(description)
+                && let Some(share_group) = self.describe_share_group(name).await
             {
-                *described = group;
+                *description = share_group;
             }
-            if described.as_ref().is_err_and(Error::is_not_found)
-                && let Some(group) = self.describe_streams_group(name).await
+            if is_not_found(description)
+                && let Some(streams_group) = self.describe_streams_group(name).await
             {
-                *described = group;
+                *description = streams_group;
             }
         }
         Ok(groups)
     }
 
-    /// Asks its coordinator to describe a classic group. `refusal` is the bootstrap server's answer, which stands if the
-    /// coordinator's response has no group.
+    /// Describes a classic group at its coordinator. `refusal` is the bootstrap server's `NotCoordinator` answer. It is the
+    /// fallback in case the coordinator's response contains no group.
     async fn describe_group_at_coordinator(
         &self,
         name: &str,
         refusal: describe_groups_response::DescribedGroup,
     ) -> Result<Group> {
         let request = describe_request(&[name]);
-        let code = |response: &DescribeGroupsResponse| response.groups.first().map(|group| group.error_code);
-        let response = self.call_coordinator(CoordinatorKey::Group(name), DESCRIBE, &request, code).await?;
+        let error_code_of = |response: &DescribeGroupsResponse| response.groups.first().map(|group| group.error_code);
+        let response = self.call_coordinator(CoordinatorKey::Group(name), DESCRIBE, &request, error_code_of).await?;
         decode_group(response.groups.into_iter().next().unwrap_or(refusal))
     }
 
     /// Describes a group with the consumer protocol. `None` if the request fails, as at a broker without that protocol.
     async fn describe_consumer_group(&self, name: &str) -> Option<Result<Group>> {
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
-        let code = |response: &ConsumerGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
-        let response = self.call_for_group(name, DESCRIBE_CONSUMER, &request, code).await.ok()?;
+        let error_code_of =
+            |response: &ConsumerGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
+        let response = self.call_for_group(name, DESCRIBE_CONSUMER, &request, error_code_of).await.ok()?;
         response.groups.into_iter().next().map(decode_consumer_group)
     }
 
@@ -219,41 +218,41 @@ impl Admin {
         Ok(groups)
     }
 
-    /// Asks its coordinator to delete a group. `refusal_code` is the bootstrap server's answer, which stands if the
-    /// coordinator's response has no result.
+    /// Deletes a group at its coordinator. `refusal_code` is the bootstrap server's `NotCoordinator` answer. It is the
+    /// fallback in case the coordinator's response contains no result.
     async fn delete_group_at_coordinator(&self, name: &str, refusal_code: i16) -> Result<()> {
         let request = delete_request(&[name]);
-        let code = |response: &DeleteGroupsResponse| response.results.first().map(|result| result.error_code);
-        let response = self.call_coordinator(CoordinatorKey::Group(name), DELETE, &request, code).await?;
-        check_code(code(&response).unwrap_or(refusal_code), None)
+        let error_code_of = |response: &DeleteGroupsResponse| response.results.first().map(|result| result.error_code);
+        let response = self.call_coordinator(CoordinatorKey::Group(name), DELETE, &request, error_code_of).await?;
+        check_code(error_code_of(&response).unwrap_or(refusal_code), None)
     }
 
     /// Sends a request about one group to a bootstrap server. If that is not the group's coordinator, the request goes to
-    /// the coordinator. `code` returns the error code in a response.
+    /// the coordinator. `error_code_of` returns the group's error code, or `None` if the response has no entry for the group.
     pub(super) async fn call_for_group<R: Request + Sync>(
         &self,
         group: &str,
         api: Api,
         request: &R,
-        code: impl Fn(&R::Response) -> Option<i16>,
+        error_code_of: impl Fn(&R::Response) -> Option<i16>,
     ) -> Result<R::Response> {
         let response = self.call(api, request).await?;
-        match code(&response).map(error_code) {
+        match error_code_of(&response).map(error_code) {
             Some(ErrorCode::NotCoordinator) => {
-                self.call_coordinator(CoordinatorKey::Group(group), api, request, code).await
+                self.call_coordinator(CoordinatorKey::Group(group), api, request, error_code_of).await
             }
             _ => Ok(response),
         }
     }
 
     /// Finds a coordinator and sends it a request. Retries until the request timeout while the coordinator is not ready, as
-    /// when the first lookup makes a cluster create its internal topic. `code` returns the error code in a response.
+    /// when the first lookup makes a cluster create its internal topic. `error_code_of` is as in [`Self::call_for_group`].
     pub(super) async fn call_coordinator<R: Request + Sync>(
         &self,
         key: CoordinatorKey<'_>,
         api: Api,
         request: &R,
-        code: impl Fn(&R::Response) -> Option<i16>,
+        error_code_of: impl Fn(&R::Response) -> Option<i16>,
     ) -> Result<R::Response> {
         let deadline = Instant::now() + self.profile().request_timeout;
         loop {
@@ -267,13 +266,17 @@ impl Admin {
 
             let coordinator = BrokerAddress::new(lookup.node_id.0, &lookup.host, lookup.port);
             let response = self.call_broker(&coordinator, api, request).await?;
-            if may_retry && code(&response).is_some_and(is_coordinator_pending) {
+            if may_retry && error_code_of(&response).is_some_and(is_coordinator_pending) {
                 tokio::time::sleep(COORDINATOR_PAUSE).await;
                 continue;
             }
             return Ok(response);
         }
     }
+}
+
+fn is_not_found(description: &Result<Group>) -> bool {
+    description.as_ref().is_err_and(Error::is_not_found)
 }
 
 fn describe_request(names: &[&str]) -> DescribeGroupsRequest {
@@ -304,7 +307,7 @@ fn listings(responses: Vec<ListGroupsResponse>) -> Vec<GroupListing> {
         .collect();
 
     groups.sort_by(|a, b| a.group.cmp(&b.group));
-    // Two brokers may list a group that moves meanwhile.
+    // A group is listed twice if its coordinator changed between the requests to two brokers.
     groups.dedup_by(|a, b| a.group == b.group);
     groups
 }
@@ -333,7 +336,7 @@ fn decode_group(group: describe_groups_response::DescribedGroup) -> Result<Group
     })
 }
 
-/// Decodes a consumer's assignment. Others, such as Connect's, have a form of their own and count as empty.
+/// Decodes a consumer's assignment. Returns no partitions for an assignment in another format, such as Kafka Connect's.
 fn decode_assignment(mut assignment: Bytes) -> Vec<TopicPartitions> {
     let Ok(version) = assignment.try_get_i16() else { return Vec::new() };
     if version < 0 {

@@ -12,7 +12,7 @@ const REPEATABLE: Api = Api::read("for mirrors", 0, 1);
 const NOT_REPEATABLE: Api = Api::write("for mirrors", 0, 1);
 
 impl Admin {
-    /// Sends any request about mirrors. Reading needs Describe on the cluster, a change Alter.
+    /// Sends any request about mirrors. Reading needs Describe on the cluster, and a change needs Alter.
     pub async fn mirror_request(&self, request: &MirrorRequest) -> Result<Vec<MirrorStatus>> {
         let api = match request {
             MirrorRequest::Create { .. } | MirrorRequest::Delete { .. } => NOT_REPEATABLE,
@@ -31,7 +31,7 @@ impl Admin {
         self.change_mirror(&MirrorRequest::Status { name: name.to_owned() }).await
     }
 
-    /// Sends a request whose response is the status of one mirror.
+    /// Sends a request whose response is the status of one mirror: either a change, or a query of the status.
     pub async fn change_mirror(&self, request: &MirrorRequest) -> Result<MirrorStatus> {
         match self.mirror_request(request).await?.pop() {
             Some(status) => Ok(status),
@@ -55,15 +55,16 @@ impl Admin {
 }
 
 impl crate::Profile {
-    /// This profile as the source of a mirror. `attempt` is the index of the credential that the mirror logs in with.
-    pub fn as_mirror_source(&self, attempt: usize) -> (MirrorSource, MirrorSecrets) {
-        let (client_certificate, client_key) = self.tls().and_then(|tls| tls.client.clone()).unzip();
+    /// This profile as the source of a mirror, which logs in with the profile's credential at `credential_index`.
+    pub fn as_mirror_source(&self, credential_index: usize) -> (MirrorSource, MirrorSecrets) {
+        let certificate_and_key = self.tls().and_then(|tls| tls.client.clone());
+        let (client_certificate, client_key) = certificate_and_key.unzip();
         let tls = if self.tls().is_some() {
             Some(MirrorTls { ca_certificate: self.ca_pem().map(str::to_owned), client_certificate })
         } else {
             None
         };
-        let credential = self.credential(attempt);
+        let credential = self.credential(credential_index);
 
         let source = MirrorSource {
             credential: None,
@@ -76,7 +77,8 @@ impl crate::Profile {
             }),
         };
 
-        (source, MirrorSecrets { password: credential.map(|credential| credential.password.clone()), client_key })
+        let password = credential.map(|credential| credential.password.clone());
+        (source, MirrorSecrets { password, client_key })
     }
 }
 
@@ -89,8 +91,9 @@ pub fn mirror_lag(mirror: &MirrorStatus) -> (Option<i64>, Option<u64>) {
         mirror.topics.iter().filter(|topic| !topic.state.is_final() && topic.state != MirrorState::Skipped);
     let seconds = copied_topics.clone().filter_map(|topic| topic.lag_seconds).max();
 
-    let known_lags: Option<Vec<i64>> = copied_topics.map(|topic| topic.lag_records).collect();
-    let records = known_lags.and_then(|lags| lags.into_iter().reduce(i64::saturating_add));
+    // Collecting into an `Option` gives `None` if the lag of any topic is `None`.
+    let record_lags: Option<Vec<i64>> = copied_topics.map(|topic| topic.lag_records).collect();
+    let records = record_lags.and_then(|lags| lags.into_iter().reduce(i64::saturating_add));
     (records, seconds)
 }
 

@@ -1,4 +1,4 @@
-//! Namespaces and usage of a Lockgate cluster, and who the client is.
+//! The namespaces and the usage of a Lockgate cluster, and the client's own identity.
 
 use lockgate_common::extensions::{
     FreeRequest, Freed, Identity, IdentityQuery, NamespaceRequest, NamespaceStatus, Usage, UsageQuery,
@@ -11,7 +11,8 @@ const LIST: Api = Api::read("for namespaces", 0, 1);
 const CHANGE: Api = Api::write("for namespaces", 0, 1);
 
 impl Admin {
-    /// A change needs Alter on the cluster. Without Describe on it, a list has only the client's own namespaces.
+    /// Lists or changes namespaces. A change needs Alter on the cluster. A client without Describe on the cluster sees only
+    /// its own namespaces.
     pub async fn namespaces(&self, request: &NamespaceRequest) -> Result<Vec<NamespaceStatus>> {
         let api = if matches!(request, NamespaceRequest::List { .. }) { LIST } else { CHANGE };
         self.command(api, request).await

@@ -37,7 +37,7 @@ impl std::fmt::Display for TopicPartition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
     Earliest,
-    /// The offset of the next record to be written, as far as consumers may see.
+    /// The high watermark: the offset after the last record that consumers may read.
     Latest,
     /// The offset up to which every transaction has ended: where consumers with `read_committed` have to wait.
     LastStable,
@@ -64,9 +64,9 @@ pub struct Lag {
 }
 
 const LIST: Api = Api::read("ListOffsets", 1, 10);
-/// Versions 6 and 7: all of one group's offsets, by topic name.
+/// These versions can ask for all offsets of one group, and identify topics by name.
 const FETCH: Api = Api::read("OffsetFetch", 6, 7);
-/// Version 9 is the last that names topics and not their ids.
+/// After version 9, the request identifies topics by id instead of by name.
 const COMMIT: Api = Api::write("OffsetCommit", 2, 9);
 
 // The protocol's values in a ListOffsets request.
@@ -77,7 +77,7 @@ const READ_COMMITTED: i8 = 1;
 const CONSUMER_REPLICA_ID: i32 = -1;
 
 impl Admin {
-    /// One offset of each partition.
+    /// Looks up the offset that `spec` selects in each partition.
     pub async fn list_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -93,17 +93,18 @@ impl Admin {
             OffsetSpec::AtTime(millis) => millis,
         };
         let isolation_level = if spec == OffsetSpec::LastStable { READ_COMMITTED } else { READ_UNCOMMITTED };
-        let request = |partitions: &[TopicPartition]| self.list_request(partitions, timestamp, isolation_level);
-        let mut offsets = self.call_leaders(LIST, partitions, request, offsets_of).await?;
+        let request_for = |partitions: &[TopicPartition]| self.list_request(partitions, timestamp, isolation_level);
+        let mut offsets = self.call_leaders(LIST, partitions, request_for, offsets_of).await?;
 
         // For a time after the last record, the broker returns a negative offset. Use the end offset instead.
         if matches!(spec, OffsetSpec::AtTime(_)) {
-            let after_the_end: Vec<TopicPartition> = offsets
+            let partitions_without_match: Vec<TopicPartition> = offsets
                 .iter()
                 .filter(|(_, result)| result.as_ref().is_ok_and(|offset| *offset < 0))
                 .map(|(partition, _)| partition.clone())
                 .collect();
-            offsets.extend(Box::pin(self.list_offsets(&after_the_end, OffsetSpec::Latest)).await?);
+            let end_offsets = Box::pin(self.list_offsets(&partitions_without_match, OffsetSpec::Latest)).await?;
+            offsets.extend(end_offsets);
         }
         Ok(offsets)
     }
@@ -122,17 +123,17 @@ impl Admin {
         let response = self.call(api, &request_for(partitions)).await?;
         let mut results = decode(response)?;
 
-        let mut led_elsewhere = Vec::new();
+        let mut partitions_led_elsewhere = Vec::new();
         for partition in partitions {
             // A partition that the response omits counts as led by another broker.
             let not_leader = BrokerError { code: ErrorCode::NotLeaderOrFollower, message: None };
             let result = results.entry(partition.clone()).or_insert(Err(not_leader.into()));
             if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::NotLeaderOrFollower)) {
-                led_elsewhere.push(partition.clone());
+                partitions_led_elsewhere.push(partition.clone());
             }
         }
 
-        for (leader, led_partitions) in self.leaders(&led_elsewhere).await? {
+        for (leader, led_partitions) in self.leaders(&partitions_led_elsewhere).await? {
             let response = self.call_broker(&leader, api, &request_for(&led_partitions)).await;
             match response.and_then(&decode) {
                 Ok(leader_results) => results.extend(leader_results),
@@ -175,37 +176,39 @@ impl Admin {
         let topics = self.describe_topics(&names).await?;
         let brokers = self.describe_cluster().await?.brokers;
 
-        for wanted in partitions {
-            if let Some(Ok(topic)) = topics.get(&wanted.topic)
-                && let Some(partition) = topic.partitions.iter().find(|partition| partition.index == wanted.partition)
+        for key in partitions {
+            if let Some(Ok(topic)) = topics.get(&key.topic)
+                && let Some(partition) = topic.partitions.iter().find(|partition| partition.index == key.partition)
                 && let Some(broker) = brokers.iter().find(|broker| broker.id == partition.leader)
             {
                 let address = BrokerAddress::new(broker.id, &broker.host, broker.port);
-                leaders.entry(address).or_default().push(wanted.clone());
+                leaders.entry(address).or_default().push(key.clone());
             }
         }
         Ok(leaders)
     }
 
-    /// Everything that the group has committed.
+    /// The group's committed offsets in all partitions that have one.
     pub async fn committed_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, Result<CommittedOffset>>> {
+        // A request without a list of topics asks for all topics.
         let request = OffsetFetchRequest::default().with_group_id(group_id(group)).with_topics(None);
         let response = self.call_for_group(group, FETCH, &request, |response| Some(response.error_code)).await?;
         check_code(response.error_code, None)?;
 
         let mut offsets = BTreeMap::new();
         for topic in response.topics {
-            for committed in topic.partitions {
-                let has_no_commit = committed.error_code == 0 && committed.committed_offset < 0;
+            for entry in topic.partitions {
+                let has_no_commit = entry.error_code == 0 && entry.committed_offset < 0;
                 if has_no_commit {
                     continue;
                 }
-                let partition = TopicPartition::new(&topic.name, committed.partition_index);
+
+                let partition = TopicPartition::new(&topic.name, entry.partition_index);
                 let offset = CommittedOffset {
-                    offset: committed.committed_offset,
-                    metadata: committed.metadata.as_deref().and_then(non_empty),
+                    offset: entry.committed_offset,
+                    metadata: entry.metadata.as_deref().and_then(non_empty),
                 };
-                offsets.insert(partition, check_code(committed.error_code, None).map(|()| offset));
+                offsets.insert(partition, check_code(entry.error_code, None).map(|()| offset));
             }
         }
         Ok(offsets)
@@ -228,20 +231,17 @@ impl Admin {
         });
         let request = OffsetCommitRequest::default().with_group_id(group_id(group)).with_topics(topics.collect());
 
-        let code = |response: &OffsetCommitResponse| {
-            response.topics.first().and_then(|topic| topic.partitions.first()).map(|partition| partition.error_code)
-        };
-        let response = self.call_for_group(group, COMMIT, &request, code).await?;
+        let response = self.call_for_group(group, COMMIT, &request, first_error_code).await?;
 
         let mut results = BTreeMap::new();
         for topic in response.topics {
-            for committed in topic.partitions {
-                let partition = TopicPartition::new(&topic.name, committed.partition_index);
+            for entry in topic.partitions {
+                let partition = TopicPartition::new(&topic.name, entry.partition_index);
                 // This request has no member id, which a coordinator accepts only for an empty group.
-                let has_members = committed.error_code == ErrorCode::UnknownMemberId.code();
+                let has_members = entry.error_code == ErrorCode::UnknownMemberId.code();
                 let cause =
                     if has_members { Some("the group has members; stop its consumers first".into()) } else { None };
-                results.insert(partition, check_code(committed.error_code, cause));
+                results.insert(partition, check_code(entry.error_code, cause));
             }
         }
         Ok(results)
@@ -271,12 +271,19 @@ impl Admin {
     }
 }
 
+/// The error code of the first partition. The response has no code for the group, and repeats the group's error in each partition.
+fn first_error_code(response: &OffsetCommitResponse) -> Option<i16> {
+    let topic = response.topics.first()?;
+    let partition = topic.partitions.first()?;
+    Some(partition.error_code)
+}
+
 fn offsets_of(response: ListOffsetsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
     let mut offsets = BTreeMap::new();
     for topic in response.topics {
-        for listed in topic.partitions {
-            let partition = TopicPartition::new(&topic.name, listed.partition_index);
-            offsets.insert(partition, check_code(listed.error_code, None).map(|()| listed.offset));
+        for entry in topic.partitions {
+            let partition = TopicPartition::new(&topic.name, entry.partition_index);
+            offsets.insert(partition, check_code(entry.error_code, None).map(|()| entry.offset));
         }
     }
     Ok(offsets)
@@ -285,11 +292,11 @@ fn offsets_of(response: ListOffsetsResponse) -> Result<BTreeMap<TopicPartition, 
 /// Makes a request's entry for each partition, and groups the entries by the topic's name.
 pub(super) fn by_topic<'a, T>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
-    entry: impl Fn(&TopicPartition) -> T,
+    entry_for: impl Fn(&TopicPartition) -> T,
 ) -> BTreeMap<&'a str, Vec<T>> {
     let mut topics: BTreeMap<&str, Vec<T>> = BTreeMap::new();
     for partition in partitions {
-        topics.entry(&partition.topic).or_default().push(entry(partition));
+        topics.entry(&partition.topic).or_default().push(entry_for(partition));
     }
     topics
 }

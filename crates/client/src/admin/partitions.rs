@@ -1,4 +1,4 @@
-//! The records of partitions: their size, and deleting the oldest.
+//! Reads the sizes of partitions, and deletes their oldest records.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const DESCRIBE_LOG_DIRS: Api = Api::read("DescribeLogDirs", 1, 4);
 const PROTECTED: &str = "the topic is compacted, mirrored, internal, or that of the schema registry";
 
 impl Admin {
-    /// Deletes the records before an offset of each partition. Returns the first offsets that are left.
+    /// Deletes the records before an offset of each partition. Returns the new log start offsets.
     pub async fn delete_records(
         &self,
         new_start_offsets: &BTreeMap<TopicPartition, i64>,
@@ -51,7 +51,7 @@ impl Admin {
         DeleteRecordsRequest::default().with_topics(topics.collect()).with_timeout_ms(self.broker_timeout_ms())
     }
 
-    /// The bytes of each partition, without its replicas. Empty if the user lacks Describe on the cluster.
+    /// The size in bytes of one replica of each partition. Empty if the user lacks Describe on the cluster.
     pub async fn partition_sizes(
         &self,
         partitions: &[TopicPartition],
@@ -79,15 +79,16 @@ fn sizes_request(partitions: &[TopicPartition]) -> DescribeLogDirsRequest {
     DescribeLogDirsRequest::default().with_topics(Some(topics.collect()))
 }
 
+/// Reads the new log start offsets, which the response calls low watermarks.
 fn first_offsets(response: DeleteRecordsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
     let mut offsets = BTreeMap::new();
     for topic in response.topics {
-        for deleted in topic.partitions {
-            let partition = TopicPartition::new(&topic.name, deleted.partition_index);
+        for entry in topic.partitions {
+            let partition = TopicPartition::new(&topic.name, entry.partition_index);
             // The response has no field for a message, so the client supplies the explanation.
-            let is_protected = error_code(deleted.error_code) == ErrorCode::PolicyViolation;
+            let is_protected = error_code(entry.error_code) == ErrorCode::PolicyViolation;
             let message = if is_protected { Some(PROTECTED.into()) } else { None };
-            let first_offset = check_code(deleted.error_code, message).map(|()| deleted.low_watermark);
+            let first_offset = check_code(entry.error_code, message).map(|()| entry.low_watermark);
             offsets.insert(partition, first_offset);
         }
     }
@@ -100,9 +101,9 @@ fn sizes(response: DescribeLogDirsResponse) -> Result<BTreeMap<TopicPartition, R
     let mut sizes = BTreeMap::new();
     for topic in response.results.into_iter().flat_map(|folder| folder.topics) {
         // A future replica is an incomplete copy on its way to another disk.
-        for described in topic.partitions.iter().filter(|described| !described.is_future_key) {
-            let partition = TopicPartition::new(&topic.name, described.partition_index);
-            sizes.insert(partition, Ok(described.partition_size));
+        for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
+            let partition = TopicPartition::new(&topic.name, replica.partition_index);
+            sizes.insert(partition, Ok(replica.partition_size));
         }
     }
     Ok(sizes)

@@ -32,12 +32,17 @@ impl PartitionProgress {
     fn new(partition: TopicPartition, committed: Option<i64>, end: Option<i64>, lag: Option<i64>) -> Self {
         Self { partition, committed, end, lag, lag_seconds: None, lost: None }
     }
+
+    fn without_commit(partition: TopicPartition, end: Option<i64>, lag: Option<i64>) -> Self {
+        Self { partition, committed: None, end, lag, lag_seconds: None, lost: None }
+    }
 }
 
 impl Admin {
     /// The progress in each of the group's partitions, sorted. [`Self::add_backlogs`] fills in `lag_seconds` and `lost`.
     pub async fn group_progress(&self, group: &Group) -> Result<Vec<PartitionProgress>> {
-        // Starts with all assigned partitions. Those with a committed offset are removed below.
+        // Start with all partitions that are assigned to a consumer group. Those with a committed offset are removed below.
+        // A share group is reported only for the partitions in which it has a start offset.
         let mut uncommitted_partitions = match group.kind() {
             GroupKind::Share => BTreeSet::new(),
             GroupKind::Consumer => assigned_partitions(group),
@@ -66,24 +71,22 @@ impl Admin {
         let end_offsets = self.list_offsets(partitions, OffsetSpec::Latest).await?;
 
         let mut progress = Vec::new();
-        for (partition, end) in end_offsets {
-            // If the user cannot see the topic, the group's commits there are hidden too. Do not report them as missing.
-            if end.as_ref().is_err_and(|error| error.is_denied() || error.is_not_found()) {
-                continue;
-            }
-
-            let end = end.ok();
-            let lag = match (start_offsets.remove(&partition), end) {
-                (Some(Ok(start)), Some(end)) => Some(end - start),
-                _ => None,
+        for (partition, end_result) in end_offsets {
+            let end = match end_result {
+                Ok(end) => Some(end),
+                // If the user cannot see the topic, the group's commits there are hidden too. Do not report them as missing.
+                Err(error) if error.is_denied() || error.is_not_found() => continue,
+                Err(_) => None,
             };
-            let committed = None;
-            progress.push(PartitionProgress::new(partition, committed, end, lag));
+            let start = start_offsets.remove(&partition).and_then(Result::ok);
+
+            let lag = start.zip(end).map(|(start, end)| end - start);
+            progress.push(PartitionProgress::without_commit(partition, end, lag));
         }
         Ok(progress)
     }
 
-    /// Sets `lag_seconds` and `lost`. They stay `None` with Apache Kafka and earlier releases, which lack the request.
+    /// Fills in `lag_seconds` and `lost`. They stay `None` with Apache Kafka and with Lockgate releases that lack the request.
     pub async fn add_backlogs(&self, partitions: &mut [PartitionProgress]) -> Result<()> {
         for chunk in partitions.chunks_mut(BacklogQuery::MAX_POSITIONS) {
             let positions = chunk.iter().map(|progress| ReadPosition {
@@ -93,11 +96,13 @@ impl Admin {
             });
             let query = BacklogQuery { positions: positions.collect() };
             let backlogs = match self.command(BACKLOGS, &query).await {
-                Err(Error::Unsupported { .. }) => break,
-                backlogs => backlogs?,
+                Ok(backlogs) => backlogs,
+                Err(Error::Unsupported { .. }) => return Ok(()),
+                Err(error) => return Err(error),
             };
 
             for (progress, backlog) in chunk.iter_mut().zip(backlogs) {
+                // An entry is `None` if the partition's leader has not reported a backlog.
                 let Some(backlog) = backlog else { continue };
                 progress.lag_seconds = backlog.seconds;
                 progress.lost = match progress.committed {

@@ -29,19 +29,29 @@ pub struct QuotaEntity {
     pub ip: Option<QuotaName>,
 }
 
+/// One part of a [`QuotaEntity`] in the form of the protocol.
+struct EntityPart<'a> {
+    /// `user`, `client-id` or `ip`.
+    kind: &'static str,
+    /// `None` for [`QuotaName::Default`].
+    name: Option<&'a str>,
+}
+
 impl QuotaEntity {
     const USER: &str = "user";
     const CLIENT_ID: &str = "client-id";
     const IP: &str = "ip";
 
-    /// The entity type and the name of each part that is set. As in the protocol, the default has the name `None`.
-    fn parts(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
-        [(Self::USER, &self.user), (Self::CLIENT_ID, &self.client_id), (Self::IP, &self.ip)]
-            .into_iter()
-            .filter_map(|(kind, name)| name.as_ref().map(|name| (kind, name.named())))
+    /// The parts that are set.
+    fn parts(&self) -> impl Iterator<Item = EntityPart<'_>> {
+        let user = self.user.as_ref().map(|user| EntityPart { kind: Self::USER, name: user.named() });
+        let client_id = self.client_id.as_ref().map(|id| EntityPart { kind: Self::CLIENT_ID, name: id.named() });
+        let ip = self.ip.as_ref().map(|ip| EntityPart { kind: Self::IP, name: ip.named() });
+        [user, client_id, ip].into_iter().flatten()
     }
 
-    /// `None` for an entity with parts that this client does not know.
+    /// Builds an entity from the kind and the name of each part in a response. Logs a warning and returns `None` if this
+    /// client does not know one of the kinds.
     fn from_parts(parts: impl Iterator<Item = (StrBytes, Option<StrBytes>)>) -> Option<Self> {
         let mut entity = Self::default();
         for (kind, name) in parts {
@@ -72,7 +82,7 @@ impl QuotaName {
 
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (kind, name)) in self.parts().enumerate() {
+        for (index, EntityPart { kind, name }) in self.parts().enumerate() {
             let comma = if index == 0 { "" } else { "," };
             write!(f, "{comma}{kind}={}", name.unwrap_or("<default>"))?;
         }
@@ -80,7 +90,7 @@ impl fmt::Display for QuotaEntity {
     }
 }
 
-/// An entity and what is set for it, by Kafka's keys (`producer_byte_rate`, …).
+/// An entity and its rates, by Kafka's keys (`producer_byte_rate`, …).
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Quota {
     pub entity: QuotaEntity,
@@ -104,7 +114,7 @@ const DEFAULT: i8 = 1;
 impl Admin {
     /// The sorted quotas of the entities that have all parts of the filter. With `strict`, they must have no other parts.
     pub async fn list_quotas(&self, filter: &QuotaEntity, strict: bool) -> Result<Vec<Quota>> {
-        let components = filter.parts().map(|(kind, name)| {
+        let components = filter.parts().map(|EntityPart { kind, name }| {
             ComponentData::default()
                 .with_entity_type(StrBytes::from_static_str(kind))
                 .with_match_type(if name.is_some() { EXACT } else { DEFAULT })
@@ -148,7 +158,7 @@ impl Admin {
 
 impl QuotaAlteration {
     fn to_entry(&self) -> EntryData {
-        let entity = self.entity.parts().map(|(kind, name)| {
+        let entity = self.entity.parts().map(|EntityPart { kind, name }| {
             EntityData::default()
                 .with_entity_type(StrBytes::from_static_str(kind))
                 .with_entity_name(name.map(str_bytes))

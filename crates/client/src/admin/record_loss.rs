@@ -9,6 +9,7 @@
 //! 2. Keep the limits that the change lowers (`RecordLoss::new`). Without any, the topic loses nothing.
 //! 3. Count its records, and those that are already beyond the lowered limits (`Admin::count_records`).
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -22,15 +23,30 @@ use super::offsets::{OffsetSpec, TopicPartition};
 use super::topics::Topic;
 use crate::error::Result;
 
-/// The configs by which records are deleted, with Kafka's defaults. Those of the brokers have `log.` before the name.
-pub(crate) const CLEANUP_CONFIGS: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.ms", "604800000"), ("retention.bytes", "-1")];
-/// The configs for how long compaction spares replaced records and tombstones, with Kafka's defaults. Those of the
-/// brokers have `log.cleaner.` before the name.
-const COMPACTION_CONFIGS: [(&str, &str); 2] = [("min.compaction.lag.ms", "0"), ("delete.retention.ms", "86400000")];
+/// A topic config, and the default that is built into Kafka.
+#[derive(Clone, Copy)]
+pub(crate) struct TopicConfig {
+    pub(crate) name: &'static str,
+    pub(crate) kafka_default: &'static str,
+}
+
+const CLEANUP_POLICY: TopicConfig = TopicConfig { name: "cleanup.policy", kafka_default: "delete" };
+const RETENTION_MS: TopicConfig = TopicConfig { name: "retention.ms", kafka_default: "604800000" };
+const RETENTION_BYTES: TopicConfig = TopicConfig { name: "retention.bytes", kafka_default: "-1" };
+
+/// The configs by which records are deleted. The matching broker configs have the prefix `log.`.
+pub(crate) const CLEANUP_CONFIGS: [TopicConfig; 3] = [CLEANUP_POLICY, RETENTION_MS, RETENTION_BYTES];
+/// The configs for how long compaction keeps replaced records and tombstones. The matching broker configs have the prefix
+/// `log.cleaner.`.
+const COMPACTION_CONFIGS: [TopicConfig; 2] = [
+    TopicConfig { name: "min.compaction.lag.ms", kafka_default: "0" },
+    TopicConfig { name: "delete.retention.ms", kafka_default: "86400000" },
+];
+
 /// How many topics get a warning of their own. The others are summed up in one line.
 const LISTED_TOPICS: usize = 20;
 
+/// Changes, each with the name of its config.
 type Changes = Vec<(String, ConfigChange)>;
 
 /// Changes of configs that take effect together.
@@ -59,14 +75,27 @@ pub struct RecordLoss {
 /// A topic's limits, by the names of their configs. Unlimited ones, and those that its cleanup policy ignores, are left out.
 type Limits = BTreeMap<&'static str, i64>;
 
-/// The name that a config of the brokers has at a topic.
+/// The result of counting a topic's records.
+#[derive(Default)]
+struct RecordCounts {
+    total: i64,
+    /// The number of records that exceed the retention limits.
+    expired: i64,
+}
+
+/// Converts the name of a broker config to the name of the matching topic config, which lacks the prefix.
 fn topic_key(key: &str) -> &str {
     key.trim_start_matches("log.").trim_start_matches("cleaner.")
 }
 
 /// Whether a config of a topic or of the brokers decides how long records live.
 pub fn is_cleanup_config(key: &str) -> bool {
-    CLEANUP_CONFIGS.iter().chain(&COMPACTION_CONFIGS).any(|(name, _)| *name == topic_key(key))
+    CLEANUP_CONFIGS.iter().chain(&COMPACTION_CONFIGS).any(|config| config.name == topic_key(key))
+}
+
+/// The limits that a topic has now. `entries` are its configs.
+fn current_limits(entries: &[ConfigEntry]) -> Limits {
+    limits_after(entries, &[], &[])
 }
 
 /// The limits that a topic has after changes of its own configs and of those of all brokers.
@@ -75,35 +104,42 @@ fn limits_after(
     topic_changes: &[(String, ConfigChange)],
     default_changes: &[(String, ConfigChange)],
 ) -> Limits {
-    let value_of = |name: &str, builtin: &str| {
-        let entry = entries.iter().find(|entry| entry.name == name)?;
-        let topic_change = topic_changes.iter().find(|(key, _)| key == name).map(|(_, change)| change);
-        let default_change = default_changes.iter().find(|(key, _)| topic_key(key) == name).map(|(_, change)| change);
-        Some(value_after(entry, topic_change, default_change).unwrap_or_else(|| builtin.to_owned()))
-    };
-
-    let [cleanup_policy, retention_ms, retention_bytes] = CLEANUP_CONFIGS;
-    let (policy_name, builtin_policy) = cleanup_policy;
-    let policies = value_of(policy_name, builtin_policy).unwrap_or_default();
+    let policies = config_after(CLEANUP_POLICY, entries, topic_changes, default_changes).unwrap_or_default();
 
     let mut limits = Limits::new();
     for policy in policies.split(',') {
         let configs = match policy.trim() {
-            "delete" => [retention_ms, retention_bytes],
+            "delete" => [RETENTION_MS, RETENTION_BYTES],
             "compact" => COMPACTION_CONFIGS,
             _ => continue,
         };
-        for (name, builtin) in configs {
+        for config in configs {
             // A negative number means that there is no limit.
-            if let Some(text) = value_of(name, builtin)
+            if let Some(text) = config_after(config, entries, topic_changes, default_changes)
                 && let Ok(limit) = text.trim().parse::<i64>()
                 && limit >= 0
             {
-                limits.insert(name, limit);
+                limits.insert(config.name, limit);
             }
         }
     }
     limits
+}
+
+/// Finds a config's entry and its changes, and returns its new value. `None` if the broker has not reported the config.
+fn config_after(
+    config: TopicConfig,
+    entries: &[ConfigEntry],
+    topic_changes: &[(String, ConfigChange)],
+    default_changes: &[(String, ConfigChange)],
+) -> Option<String> {
+    let TopicConfig { name, kafka_default } = config;
+    let entry = entries.iter().find(|entry| entry.name == name)?;
+    let topic_change = topic_changes.iter().find(|(key, _)| key == name).map(|(_, change)| change);
+    let default_change = default_changes.iter().find(|(key, _)| topic_key(key) == name).map(|(_, change)| change);
+
+    let new_value = value_after(entry, topic_change, default_change);
+    Some(new_value.unwrap_or_else(|| kafka_default.to_owned()))
 }
 
 /// The value of a topic's config after these changes. `None` stands for Kafka's default.
@@ -116,9 +152,10 @@ fn value_after(
         return Some(value.clone());
     }
 
-    // A change for all brokers does not affect a topic that has its own value.
-    let change = if entry.source == ConfigSource::Topic { topic_change } else { default_change };
-    if change.is_none() {
+    // A topic's own value changes only if it is reset at the topic. An inherited value changes only with the default.
+    let has_own_value = entry.source == ConfigSource::Topic;
+    let is_unchanged = if has_own_value { topic_change.is_none() } else { default_change.is_none() };
+    if is_unchanged {
         return entry.value.clone();
     }
 
@@ -127,7 +164,7 @@ fn value_after(
 
 /// The value that a topic without one of its own inherits from the brokers. `None` stands for Kafka's default.
 fn inherited_value(entry: &ConfigEntry, default_change: Option<&ConfigChange>) -> Option<String> {
-    // Find the first synonym that the changes leave in place.
+    // Find the synonym with the highest precedence. Skip the topic's own value, and a default that is being changed.
     let synonym = entry.synonyms.iter().find(|synonym| match synonym.source {
         ConfigSource::Topic => false,
         ConfigSource::AllBrokers => default_change.is_none(),
@@ -156,7 +193,7 @@ fn value_in_topic_unit(synonym: &ConfigSynonym) -> Option<String> {
     Some(value.parse::<i64>().ok()?.saturating_mul(unit_ms).to_string())
 }
 
-/// The new limits that are lower than the old ones, or where there were none.
+/// Keeps only those `new` limits that are lower than in `old`, or that `old` does not have.
 fn lowered(old: &Limits, mut new: Limits) -> Limits {
     new.retain(|name, new_limit| old.get(name).is_none_or(|old_limit| *new_limit < *old_limit));
     new
@@ -164,7 +201,7 @@ fn lowered(old: &Limits, mut new: Limits) -> Limits {
 
 /// Whether these are the limits of a compacted topic: only such a topic has the limits of compaction.
 fn compacts(limits: &Limits) -> bool {
-    COMPACTION_CONFIGS.iter().any(|(name, _)| limits.contains_key(name))
+    COMPACTION_CONFIGS.iter().any(|config| limits.contains_key(config.name))
 }
 
 fn without_resets(changes: &Changes) -> Changes {
@@ -182,8 +219,7 @@ impl RecordLoss {
     /// The effect of the changes on a topic, before its records are counted.
     fn new(topic: &str, entries: &[ConfigEntry], changes: &CombinedChanges) -> Self {
         let topic_changes = changes.topics.get(topic).cloned().unwrap_or_default();
-        let no_changes = Changes::new();
-        let old_limits = limits_after(entries, &no_changes, &no_changes);
+        let old_limits = current_limits(entries);
         let new_limits = limits_after(entries, &topic_changes, &changes.defaults);
         let lowered_limits = lowered(&old_limits, new_limits);
 
@@ -208,9 +244,9 @@ impl RecordLoss {
     }
 
     /// Lists those of `configs` that the change lowers, as in `retention.ms=1000 and retention.bytes=5`. `None` if there are none.
-    fn lowered_text(&self, configs: &[(&str, &str)]) -> Option<String> {
+    fn lowered_text(&self, configs: &[TopicConfig]) -> Option<String> {
         let mut settings = Vec::new();
-        for (name, _) in configs {
+        for TopicConfig { name, .. } in configs {
             if let Some(limit) = self.lowered.get(name) {
                 settings.push(format!("{name}={limit}"));
             }
@@ -254,7 +290,7 @@ pub fn reset_loses_records(alteration: &Alteration, losses: &Result<Vec<RecordLo
     }
 }
 
-/// A line for each of the first topics, or one that says why there is no result.
+/// The warnings to show: one for each of the first topics and a summary of the rest, or the reason why counting failed.
 pub fn loss_warnings(losses: &Result<Vec<RecordLoss>>) -> Vec<String> {
     let losses = match losses {
         Ok(losses) => losses,
@@ -311,7 +347,7 @@ impl Admin {
         if matches!(resource, ConfigResource::Broker(_)) {
             losses.retain(|loss| loss.records > 0);
         }
-        losses.sort_by_key(|loss| -loss.expired);
+        losses.sort_by_key(|loss| Reverse(loss.expired));
         Ok(losses)
     }
 
@@ -330,15 +366,16 @@ impl Admin {
                 Some(Ok(entries)) => entries,
                 Some(Err(error)) if error.is_not_found() => continue,
                 Some(Err(error)) => return Err(error),
-                None => Vec::new(),
+                // The response omits the topic, so none of its limits is known.
+                None => continue,
             };
 
-            let mut loss = RecordLoss::new(&topic.name, &entries, changes);
+            let loss = RecordLoss::new(&topic.name, &entries, changes);
             if loss.lowered.is_empty() {
                 continue;
             }
-            match self.count_records(topic, &mut loss).await {
-                Ok(()) => losses.push(loss),
+            match self.count_records(topic, &loss.lowered).await {
+                Ok(counts) => losses.push(RecordLoss { records: counts.total, expired: counts.expired, ..loss }),
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error),
             }
@@ -351,8 +388,7 @@ impl Admin {
     pub async fn moved_keys_warning(&self, name: &str, changes: &[(String, ConfigChange)]) -> Option<String> {
         let mut configs = self.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await.ok()?;
         let (_resource, entries) = configs.pop()?;
-        let no_default_changes = Changes::new();
-        let new_limits = limits_after(&entries.ok()?, changes, &no_default_changes);
+        let new_limits = limits_after(&entries.ok()?, changes, &[]);
         if !compacts(&new_limits) {
             return None;
         }
@@ -370,10 +406,8 @@ impl Admin {
 
     /// Whether a topic has no records. False if they cannot be counted.
     async fn is_known_to_be_empty(&self, topic: &Topic) -> bool {
-        // A loss without configs and changes lowers no limit, so only the total is counted.
-        let mut count = RecordLoss::new(&topic.name, &[], &CombinedChanges::default());
-        let result = self.count_records(topic, &mut count).await;
-        result.is_ok() && count.records == 0
+        let counts = self.count_records(topic, &Limits::new()).await;
+        counts.is_ok_and(|counts| counts.total == 0)
     }
 
     /// One offset of each partition, sorted by partition. Fails if any partition fails.
@@ -381,16 +415,17 @@ impl Admin {
         self.list_offsets(partitions, spec).await?.into_values().collect()
     }
 
-    /// Adds the records of a topic to `loss`, and those of them that are beyond its lowered limits.
-    async fn count_records(&self, topic: &Topic, loss: &mut RecordLoss) -> Result<()> {
+    /// Counts the records of a topic, and those of them that exceed the retention in `limits`.
+    async fn count_records(&self, topic: &Topic, limits: &Limits) -> Result<RecordCounts> {
         let partitions: Vec<_> =
             topic.partitions.iter().map(|partition| TopicPartition::new(&topic.name, partition.index)).collect();
-        let max_ms = loss.lowered.get("retention.ms").copied();
-        let max_bytes = loss.lowered.get("retention.bytes").copied();
+        let max_ms = limits.get(RETENTION_MS.name).copied();
+        let max_bytes = limits.get(RETENTION_BYTES.name).copied();
 
         let start_offsets = self.offsets_in_order(&partitions, OffsetSpec::Earliest).await?;
         // The time is rounded up to the end of the current second.
         let now_ms = OffsetDateTime::now_utc().unix_timestamp() * 1000 + 999;
+        // The offsets at which the logs will start once the records older than `retention.ms` are deleted.
         let starts_after_expiry = match max_ms {
             Some(max_ms) => {
                 let oldest_kept_ms = now_ms.saturating_sub(max_ms).max(0);
@@ -400,6 +435,7 @@ impl Admin {
         };
         let end_offsets = self.offsets_in_order(&partitions, OffsetSpec::Latest).await?;
 
+        // The sizes are needed only for `retention.bytes`.
         let mut sizes: Vec<i64> = Vec::new();
         if max_bytes.is_some() {
             let by_partition = self.request_sizes(&partitions).await?;
@@ -407,19 +443,21 @@ impl Admin {
         }
 
         // Each of the lists has one entry per partition, in the same order.
-        let bounds = start_offsets.into_iter().zip(end_offsets).map(|(start, end)| start..end);
-        for (index, (log, start_after_expiry)) in bounds.zip(starts_after_expiry).enumerate() {
-            let records = log.end - log.start;
-            let expired_by_time = start_after_expiry - log.start;
+        let partition_count = start_offsets.len().min(end_offsets.len()).min(starts_after_expiry.len());
+        let mut counts = RecordCounts::default();
+        for index in 0..partition_count {
+            let records = end_offsets[index] - start_offsets[index];
+            let expired_by_time = starts_after_expiry[index] - start_offsets[index];
             let expired_by_size = match (sizes.get(index), max_bytes) {
                 (Some(&size_bytes), Some(max_bytes)) => records_over_size(records, size_bytes, max_bytes),
                 _ => 0,
             };
 
-            loss.records += records;
-            loss.expired += expired_by_time.max(expired_by_size);
+            counts.total += records;
+            // Both limits delete the oldest records first, so the larger number includes the smaller one.
+            counts.expired += expired_by_time.max(expired_by_size);
         }
-        Ok(())
+        Ok(counts)
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the caller may do, for requests that have no dry run. Asking leaves no denial in the audit log.
+//! Checks the caller's permissions before a request that has no dry run. The check leaves no denial in the audit log.
 
 use kafka_protocol::messages::DescribeClusterRequest;
 
@@ -8,7 +8,7 @@ use super::cluster::DESCRIBE;
 use super::topics::{METADATA, metadata_request};
 use crate::error::Result;
 
-/// The bit set of authorized operations from a broker that does not report them.
+/// The value that a broker sends in place of the bit set of authorized operations if it does not report them.
 const NOT_REPORTED: i32 = i32::MIN;
 
 impl Admin {

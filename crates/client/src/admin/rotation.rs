@@ -45,12 +45,13 @@ impl Admin {
         }
     }
 
-    /// Gives `admin` or `terraform` a new password, and writes it where their credentials are read.
+    /// Has the brokers give `admin` or `terraform` a new password, and store it where clients read that user's credentials.
     pub async fn rotate_password(&self, user: &str) -> Result<()> {
         self.rotate(&Rotation::Password(user.to_owned())).await?;
         Ok(())
     }
 
+    /// Sends a rotation request, and returns the undecoded answer.
     async fn rotate(&self, rotation: &Rotation) -> Result<bytes::Bytes> {
         let field = serde_json::to_vec(rotation).expect("plain names always become JSON");
         self.send_in_elect_leaders(ROTATE, ROTATION_TAG, field.into()).await

@@ -31,9 +31,9 @@ const DELETE_OFFSETS: Api = Api::write("DeleteShareGroupOffsets", 0, 0);
 /// How far a share group is in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareOffset {
-    /// No record before it is delivered again.
+    /// The start offset. No record before this offset is delivered again.
     pub start: i64,
-    /// Records that are still to be delivered or acknowledged. Brokers before Kafka 4.2 do not say.
+    /// The number of records that are still to be delivered or acknowledged. `None` with brokers before Kafka 4.2.
     pub lag: Option<i64>,
 }
 
@@ -42,8 +42,9 @@ impl Admin {
     /// another kind, or the cluster may not support share groups.
     pub(super) async fn describe_share_group(&self, name: &str) -> Option<Result<Group>> {
         let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
-        let code = |response: &ShareGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
-        let response = self.call_for_group(name, DESCRIBE, &request, code).await.ok()?;
+        let error_code_of =
+            |response: &ShareGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
+        let response = self.call_for_group(name, DESCRIBE, &request, error_code_of).await.ok()?;
 
         match decode_group(response.groups.into_iter().next()?) {
             Ok(group) => Some(Ok(group)),
@@ -57,13 +58,14 @@ impl Admin {
         let all_topics =
             DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(group)).with_topics(None);
         let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![all_topics]);
-        let code = |response: &DescribeShareGroupOffsetsResponse| response.groups.first().map(|group| group.error_code);
-        let response = self.call_for_group(group, DESCRIBE_OFFSETS, &request, code).await?;
+        let error_code_of =
+            |response: &DescribeShareGroupOffsetsResponse| response.groups.first().map(|group| group.error_code);
+        let response = self.call_for_group(group, DESCRIBE_OFFSETS, &request, error_code_of).await?;
 
         let mut offsets = BTreeMap::new();
-        for described in response.groups {
-            check_code(described.error_code, described.error_message)?;
-            for topic in described.topics {
+        for description in response.groups {
+            check_code(description.error_code, description.error_message)?;
+            for topic in description.topics {
                 for entry in topic.partitions {
                     let has_no_start = entry.error_code == 0 && entry.start_offset < 0;
                     if has_no_start {
@@ -115,9 +117,9 @@ impl Admin {
 
         let mut results = BTreeMap::new();
         for topic in response.responses {
-            for altered in topic.partitions {
-                let partition = TopicPartition::new(&topic.topic_name, altered.partition_index);
-                results.insert(partition, check_code(altered.error_code, altered.error_message));
+            for entry in topic.partitions {
+                let partition = TopicPartition::new(&topic.topic_name, entry.partition_index);
+                results.insert(partition, check_code(entry.error_code, entry.error_message));
             }
         }
         Ok(results)

@@ -37,6 +37,7 @@ impl Admin {
     /// Makes a broker hand over its shards and accept none afterwards, or accept shards again if `drain` is false. Returns when the
     /// broker has accepted the command, before the shards have moved.
     pub async fn drain_broker(&self, broker: i32, drain: bool) -> Result<()> {
+        // The field is the broker's id, followed by one byte: 1 to drain, 0 to accept shards again.
         let mut field = broker.to_be_bytes().to_vec();
         field.push(u8::from(drain));
         self.send_in_elect_leaders(DRAIN, LOCKGATE_TAG, field.into()).await?;
@@ -62,8 +63,8 @@ impl Admin {
         self.decode_json(REBALANCE, &plan).await
     }
 
-    /// Sends a tagged field of ElectLeaders, for no partition. Returns the field of the response. Lockgate authorizes it like a change
-    /// of leaders.
+    /// Sends `field` as a tagged field of an ElectLeaders request that names no partition. Returns the tagged field of the
+    /// response. The caller needs the same permission as for a real election.
     pub(super) async fn send_in_elect_leaders(&self, api: Api, tag: i32, field: Bytes) -> Result<Bytes> {
         // The default request has an empty list of partitions, so Kafka elects no leader. A null list would mean all.
         let request = ElectLeadersRequest::default().with_timeout_ms(0).with_unknown_tagged_field(tag, field);
@@ -95,7 +96,7 @@ impl Admin {
         Ok(RawResponse { connection, version, body })
     }
 
-    /// Sends a tagged field of DescribeCluster. Returns the field of the response.
+    /// Sends `field` as a tagged field of a DescribeCluster request. Returns the tagged field of the response.
     pub(super) async fn send_query(&self, api: Api, tag: i32, field: Bytes) -> Result<Bytes> {
         let request = DescribeClusterRequest::default().with_unknown_tagged_field(tag, field);
         let mut response = self.call(api, &request).await?;
@@ -132,6 +133,7 @@ impl Admin {
         }
     }
 
+    /// Decodes the JSON of an answer. It is async only because an error needs the connection, to name the server.
     pub(super) async fn decode_json<T: DeserializeOwned>(&self, api: Api, json: &[u8]) -> Result<T> {
         match serde_json::from_slice(json) {
             Ok(value) => Ok(value),

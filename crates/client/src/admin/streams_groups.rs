@@ -16,11 +16,12 @@ const ASSIGNOR: &str = "sticky";
 const DESCRIBE: Api = Api::read("StreamsGroupDescribe", 0, 1);
 
 impl Admin {
-    /// `None` if the broker knows no streams groups.
+    /// Describes a streams group. `None` if the request fails, as at a broker without the streams protocol.
     pub(super) async fn describe_streams_group(&self, name: &str) -> Option<Result<Group>> {
         let request = StreamsGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
-        let code = |response: &StreamsGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
-        let response = self.call_for_group(name, DESCRIBE, &request, code).await.ok()?;
+        let error_code_of =
+            |response: &StreamsGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
+        let response = self.call_for_group(name, DESCRIBE, &request, error_code_of).await.ok()?;
         response.groups.into_iter().next().map(decode_group)
     }
 }
@@ -28,21 +29,21 @@ impl Admin {
 fn decode_group(group: DescribedGroup) -> Result<Group> {
     check_code(group.error_code, group.error_message)?;
 
-    let mut subtopologies = HashMap::new();
+    let mut subtopologies_by_id = HashMap::new();
     if let Some(topology) = &group.topology
-        && let Some(listed) = &topology.subtopologies
+        && let Some(subtopologies) = &topology.subtopologies
     {
-        for subtopology in listed {
-            subtopologies.insert(subtopology.subtopology_id.as_str(), subtopology);
+        for subtopology in subtopologies {
+            subtopologies_by_id.insert(subtopology.subtopology_id.as_str(), subtopology);
         }
     }
 
     let mut members = Vec::new();
     for member in &group.members {
-        // A member's assignment is the input of its active tasks.
+        // A member is assigned tasks, not partitions. Each task reads one partition of every input topic of its subtopology.
         let mut assignment = Vec::new();
         for tasks in &member.assignment.active_tasks {
-            let Some(subtopology) = subtopologies.get(tasks.subtopology_id.as_str()) else { continue };
+            let Some(subtopology) = subtopologies_by_id.get(tasks.subtopology_id.as_str()) else { continue };
             for topic in subtopology.inputs() {
                 assignment.push(TopicPartitions { topic: topic.to_string(), partitions: tasks.partitions.clone() });
             }

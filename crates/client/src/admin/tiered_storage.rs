@@ -29,10 +29,12 @@ impl Admin {
         None
     }
 
-    async fn single_broker_warning(&self, name: &str) -> Option<String> {
-        // Apache Kafka has no status. For users who may not read it, the warning is only in the broker's log.
+    /// The warning about this config, or `None` unless the cluster is known to be a single broker.
+    async fn single_broker_warning(&self, config_name: &str) -> Option<String> {
+        // The request fails with Apache Kafka, and for users who may not read the status. For those users, the warning is
+        // only in the broker's log.
         let status = self.cluster_status().await.ok()?;
         let is_single_broker = status.shards.is_empty();
-        if is_single_broker { Some(tiered_storage::warning(name)) } else { None }
+        if is_single_broker { Some(tiered_storage::warning(config_name)) } else { None }
     }
 }

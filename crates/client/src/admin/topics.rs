@@ -1,4 +1,4 @@
-//! Topics: list, describe by name, create, delete, more partitions.
+//! Lists, describes, creates and deletes topics, and adds partitions to them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -96,7 +96,7 @@ pub struct NewPartitions {
 /// Before version 4 a Metadata request creates the topics that it names.
 pub(super) const METADATA: Api = Api::read("Metadata", 4, 13);
 const CREATE: Api = Api::write("CreateTopics", 2, 7);
-/// Version 5 is the last with plain names; the one after it brought ids.
+/// After version 5, the request has a list of names or ids instead of a plain list of names.
 const DELETE: Api = Api::write("DeleteTopics", 1, 5);
 const CREATE_PARTITIONS: Api = Api::write("CreatePartitions", 0, 3);
 
@@ -109,14 +109,14 @@ pub(super) fn metadata_request(names: Option<&[&str]>) -> MetadataRequest {
 }
 
 impl Admin {
-    /// Every topic that the user may describe, by name. A topic that is missing here may exist all the same: ask for it by
-    /// name with [`Admin::describe_topics`].
+    /// Lists the topics that the user may describe, sorted by name. Topics for which the broker reports an error are left
+    /// out. To find out whether a topic exists, use [`Admin::describe_topics`].
     pub async fn list_topics(&self) -> Result<Vec<Topic>> {
         let response = self.call(METADATA, &metadata_request(None)).await?;
         check_code(response.error_code, None)?;
 
-        let described = response.topics.into_iter().filter(|topic| topic.error_code == 0);
-        let mut topics: Vec<Topic> = described.filter_map(decode_topic).collect();
+        let valid_entries = response.topics.into_iter().filter(|topic| topic.error_code == 0);
+        let mut topics: Vec<Topic> = valid_entries.filter_map(decode_topic).collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
     }
@@ -131,12 +131,13 @@ impl Admin {
         check_code(response.error_code, None)?;
 
         let mut topics = BTreeMap::new();
-        for described in response.topics {
-            let Some(name) = &described.name else { continue };
+        for entry in response.topics {
+            // The name is optional only for requests by topic id.
+            let Some(name) = &entry.name else { continue };
             let name = name.to_string();
-            if let Err(error) = check_code(described.error_code, None) {
+            if let Err(error) = check_code(entry.error_code, None) {
                 topics.insert(name, Err(error));
-            } else if let Some(topic) = decode_topic(described) {
+            } else if let Some(topic) = decode_topic(entry) {
                 topics.insert(name, Ok(topic));
             }
         }
@@ -184,7 +185,7 @@ impl Admin {
         Ok(results)
     }
 
-    /// Adds partitions; a topic never loses any.
+    /// Raises the partition counts of topics. A count cannot be lowered. With `validate_only`, the broker only checks them.
     pub async fn create_partitions(
         &self,
         topics: &[NewPartitions],

@@ -95,7 +95,7 @@ const PRODUCERS: Api = Api::read("DescribeProducers", 0, 0);
 const WRITE_MARKERS: Api = Api::write("WriteTxnMarkers", 1, 1);
 
 impl Admin {
-    /// The transactional ids that the user may describe and that pass the filter, by name.
+    /// The transactional ids that the user may describe and that pass the filter, sorted.
     pub async fn list_transactions(&self, filter: &TransactionFilter) -> Result<Vec<TransactionListing>> {
         let request = ListTransactionsRequest::default()
             .with_state_filters(filter.states.iter().map(|state| str_bytes(state)).collect())
@@ -104,12 +104,14 @@ impl Admin {
             .with_transactional_id_pattern(filter.id_pattern.as_deref().map(str_bytes));
 
         // Require a version that has the filters in use. With an older one, the response would not be filtered.
-        let min = match filter {
-            TransactionFilter { id_pattern: Some(_), .. } => LIST_BY_PATTERN,
-            TransactionFilter { longer_than_ms: Some(_), .. } => LIST_BY_DURATION,
-            _ => LIST.versions.min,
+        let min_version = if filter.id_pattern.is_some() {
+            LIST_BY_PATTERN
+        } else if filter.longer_than_ms.is_some() {
+            LIST_BY_DURATION
+        } else {
+            LIST.versions.min
         };
-        let api = Api { versions: VersionRange { min, ..LIST.versions }, ..LIST };
+        let api = Api { versions: VersionRange { min: min_version, ..LIST.versions }, ..LIST };
 
         let responses = self.call_all_brokers(api, &request, |response| response.error_code).await?;
         if let Some(response) = responses.iter().find(|response| !response.unknown_state_filters.is_empty()) {
@@ -128,6 +130,7 @@ impl Admin {
         });
         let mut transactions: Vec<TransactionListing> = listing.collect();
         transactions.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+        // An id is listed twice if its coordinator changed between the requests to two brokers.
         transactions.dedup_by(|a, b| a.transactional_id == b.transactional_id);
         Ok(transactions)
     }
@@ -135,63 +138,65 @@ impl Admin {
     /// Describes the open transactions among the listed ones.
     pub async fn describe_open_transactions(
         &self,
-        listed: &[TransactionListing],
+        listings: &[TransactionListing],
     ) -> Result<BTreeMap<String, Result<Transaction>>> {
-        let open = listed.iter().filter(|listing| is_open(&listing.state));
-        let ids: Vec<_> = open.map(|listing| listing.transactional_id.as_str()).collect();
+        let open_listings = listings.iter().filter(|listing| is_open(&listing.state));
+        let ids: Vec<_> = open_listings.map(|listing| listing.transactional_id.as_str()).collect();
         self.describe_transactions(&ids).await
     }
 
-    /// The named transactional ids; one that does not exist is an error of its own ([`Error::is_not_found`]).
+    /// Describes the named transactional ids. The result for an id that does not exist is an error: see [`Error::is_not_found`].
     pub async fn describe_transactions(&self, ids: &[&str]) -> Result<BTreeMap<String, Result<Transaction>>> {
         let response = self.call(DESCRIBE, &describe_request(ids)).await?;
 
         let mut transactions = BTreeMap::new();
         for entry in response.transaction_states {
             let id = entry.transactional_id.to_string();
-            let described = match error_code(entry.error_code) {
+            let state = match error_code(entry.error_code) {
                 ErrorCode::NotCoordinator => self.describe_at_coordinator(&id).await,
                 _ => Ok(entry),
             };
-            transactions.insert(id, described.and_then(decode_transaction));
+            transactions.insert(id, state.and_then(decode_transaction));
         }
         Ok(transactions)
     }
 
     async fn describe_at_coordinator(&self, id: &str) -> Result<TransactionState> {
-        let code =
+        let error_code_of =
             |response: &DescribeTransactionsResponse| response.transaction_states.first().map(|entry| entry.error_code);
         let request = describe_request(&[id]);
-        let response = self.call_coordinator(CoordinatorKey::Transaction(id), DESCRIBE, &request, code).await?;
+        let response =
+            self.call_coordinator(CoordinatorKey::Transaction(id), DESCRIBE, &request, error_code_of).await?;
         response.transaction_states.into_iter().next().ok_or_else(|| missing(ErrorCode::NotCoordinator))
     }
 
-    /// The producers that a partition remembers, those with an open transaction among them, by producer id.
+    /// The producers that a partition has state for, sorted by producer id. They include all with an open transaction.
     pub async fn describe_producers(&self, partition: &TopicPartition) -> Result<Vec<PartitionProducer>> {
         let topic = TopicRequest::default()
             .with_name(topic_name(&partition.topic))
             .with_partition_indexes(vec![partition.partition]);
         let request = DescribeProducersRequest::default().with_topics(vec![topic]);
 
-        let mut described = only_partition(self.call(PRODUCERS, &request).await?)?;
-        if error_code(described.error_code) == ErrorCode::NotLeaderOrFollower
+        // Ask the bootstrap server first, and the partition's leader only if that is another broker.
+        let mut response = only_partition(self.call(PRODUCERS, &request).await?)?;
+        if error_code(response.error_code) == ErrorCode::NotLeaderOrFollower
             && let Some(leader) = self.leader_of(partition).await?
         {
-            described = only_partition(self.call_broker(&leader, PRODUCERS, &request).await?)?;
+            response = only_partition(self.call_broker(&leader, PRODUCERS, &request).await?)?;
         }
-        check_code(described.error_code, described.error_message)?;
+        check_code(response.error_code, response.error_message)?;
 
-        let mut producers: Vec<PartitionProducer> = described.active_producers.iter().map(decode_producer).collect();
+        let mut producers: Vec<PartitionProducer> = response.active_producers.iter().map(decode_producer).collect();
         producers.sort_by_key(|producer| producer.producer_id);
         Ok(producers)
     }
 
-    /// Writes an abort marker for a producer's open transaction into one partition, whatever its coordinator thinks of it.
+    /// Writes an abort marker for a producer's open transaction into one partition, bypassing the transaction coordinator.
     /// `producer` is one that [`Admin::describe_producers`] returned for that partition.
     pub async fn abort_transaction(&self, partition: &TopicPartition, producer: &PartitionProducer) -> Result<()> {
         let request = abort_request(partition, producer)?;
         let mut code = marker_code(&self.call(WRITE_MARKERS, &request).await?);
-        // The first broker wrote nothing, so asking the leader is not a second write.
+        // If the bootstrap server is not the leader, it has written no marker, so the request can safely go to the leader.
         if error_code(code) == ErrorCode::NotLeaderOrFollower
             && let Some(leader) = self.leader_of(partition).await?
         {
@@ -220,6 +225,7 @@ fn abort_request(partition: &TopicPartition, producer: &PartitionProducer) -> Re
     let marker = WritableTxnMarker::default()
         .with_producer_id(producer.producer_id.into())
         .with_producer_epoch(producer_epoch)
+        // `false` aborts the transaction, and `true` would commit it.
         .with_transaction_result(false)
         .with_topics(vec![topic])
         // Kafka's own tool sends 0 too where no coordinator has written yet.

@@ -87,8 +87,8 @@ const DESCRIBE: Api = Api::read("DescribeUserScramCredentials", 0, 0);
 const ALTER: Api = Api::write("AlterUserScramCredentials", 0, 0);
 
 impl Admin {
-    /// The credentials of the named users, or of all; a user without any is an error of its own
-    /// ([`crate::Error::is_not_found`]).
+    /// Describes the credentials of the named users, or of all users for `None`. The result for a user without credentials
+    /// is an error: see [`crate::Error::is_not_found`].
     pub async fn describe_users(
         &self,
         users: Option<&[&str]>,
@@ -134,8 +134,7 @@ impl Admin {
     /// and returns `DuplicateResource`. Apache Kafka has no such condition, and replaces the password.
     pub async fn create_users(&self, upserts: Vec<ScramUpsert>) -> Result<BTreeMap<String, Result<()>>> {
         if !self.is_lockgate().await? {
-            let no_deletions = &[];
-            return self.alter_users(upserts, no_deletions).await;
+            return self.alter_users(upserts, &[]).await;
         }
 
         // The empty tagged field tells Lockgate not to replace an existing credential.
@@ -185,6 +184,7 @@ fn one_change_per_user(
 /// Requests that are being filled. A user's first change goes into the first request, the second into the second, and so on.
 struct UserRequests {
     requests: Vec<AlterUserScramCredentialsRequest>,
+    /// The number of each user's changes that are already in `requests`.
     changes_by_user: BTreeMap<String, usize>,
 }
 

@@ -1,4 +1,4 @@
-//! Tokens by OAuth's client credentials grant (RFC 6749, section 4.4).
+//! Obtains tokens with OAuth's client credentials grant (RFC 6749, section 4.4).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::error::{Error, Result};
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Longest response (bytes): twice the longest token that brokers accept.
 const MAX_RESPONSE: usize = 256 << 10;
-/// The error codes of RFC 6749. Nothing else of a response is shown: the URL may be that of any internal service.
+/// The error codes of RFC 6749. They are the only part of a response body that an error may quote, because the URL could
+/// point at an internal service whose responses must not be revealed.
 const ERROR_CODES: [&str; 6] = [
     "invalid_request",
     "invalid_client",
@@ -36,8 +37,9 @@ const ERROR_CODES: [&str; 6] = [
 #[derive(Clone, Copy, Debug)]
 pub struct TokenEndpoint<'a> {
     pub url: &'a str,
-    /// PEM text; `None`: the system's authorities.
+    /// The trusted CA certificates as PEM text, or `None` for those of the system.
     pub ca_pem: Option<&'a str>,
+    /// Decides which IP addresses may be connected to.
     pub is_allowed: AddressFilter,
 }
 
@@ -71,22 +73,21 @@ impl ClientCredentials {
         client_secret: Secret,
         scope: Option<&str>,
     ) -> Result<Self> {
-        let unusable = |reason: &str| Error::Settings(format!("The token endpoint cannot be used: {reason}."));
-        let url = parse_url(endpoint.url, endpoint.is_allowed).map_err(|reason| unusable(&reason))?;
+        let url = parse_url(endpoint.url, endpoint.is_allowed).map_err(|reason| unusable_endpoint(&reason))?;
 
         let is_https = url.scheme() == "https";
         let tls = if is_https {
             let ca_pem = endpoint.ca_pem.map(str::to_owned).or_else(system_authorities);
-            let ca_pem = ca_pem.ok_or_else(|| unusable("this machine has no CA certificates; set its CA"))?;
-            let tls = TlsCredentials { ca_pem, client: None, server_name: None };
-            tls.client_config().map_err(|reason| Error::Settings(format!("Token endpoint: {reason}")))?
+            let ca_pem = ca_pem.ok_or_else(|| unusable_endpoint("this machine has no CA certificates; set its CA"))?;
+            let credentials = TlsCredentials { ca_pem, client: None, server_name: None };
+            credentials.client_config().map_err(|reason| Error::Settings(format!("Token endpoint: {reason}")))?
         } else {
-            no_tls().map_err(|error| unusable(&error.to_string()))?
+            no_tls().map_err(|error| unusable_endpoint(&error.to_string()))?
         };
         // Without TLS, the secret must not leave this machine.
         let filter: AddressFilter = if is_https { endpoint.is_allowed } else { |address| address.is_loopback() };
 
-        // The client uses no proxy, which would resolve the name itself, and follows no redirects, which could lead anywhere.
+        // Proxies and redirects are off, because both could lead to an address that the filter does not see.
         let client = Client::builder()
             .timeout(TIMEOUT)
             .no_proxy()
@@ -96,7 +97,7 @@ impl ClientCredentials {
             .use_preconfigured_tls(tls)
             .dns_resolver(Arc::new(FilteringResolver(filter)))
             .build()
-            .map_err(|error| unusable(&error.to_string()))?;
+            .map_err(|error| unusable_endpoint(&error.to_string()))?;
 
         Ok(Self {
             client,
@@ -108,8 +109,9 @@ impl ClientCredentials {
         })
     }
 
-    /// Asks for a token. RFC 6749 (2.3.1) wants id and secret form-encoded, but some issuers do not decode them. So this
-    /// tries the form that worked last, and after a refusal the other one. If both are refused, it returns the first error.
+    /// Requests a token. RFC 6749 (2.3.1) requires the id and the secret to be form-encoded, but some issuers do not decode
+    /// them. So there are two variants, plain and encoded. The variant that worked last is tried first, and the other one
+    /// after a refusal. If both are refused, the first error is returned.
     async fn request(&self) -> Result<Token, String> {
         let plain = BasicAuth { id: self.client_id.clone(), secret: self.client_secret.expose().to_owned() };
         let encoded = BasicAuth { id: form_encoded(&plain.id), secret: form_encoded(&plain.secret) };
@@ -118,18 +120,20 @@ impl ClientCredentials {
 
         let (status, body) = self.post(&first_auth).await?;
         let first_result = parse_response(status, &body);
-        // Every error status counts as a refusal: some issuers answer 500 to a `%` that they cannot decode.
-        if status.is_success() || first_auth == second_auth {
+        // Any error status leads to the second attempt, because some issuers answer 500 to a `%` that they cannot decode.
+        let variants_are_equal = first_auth == second_auth;
+        if status.is_success() || variants_are_equal {
             return first_result;
         }
 
         let (status, body) = self.post(&second_auth).await?;
         let Ok(second_token) = parse_response(status, &body) else { return first_result };
-        // The other form has worked, so the next request tries it first.
+        // The other variant has worked, so the next request tries it first.
         self.is_encoded.store(!encoded_worked_last, Ordering::Relaxed);
         Ok(second_token)
     }
 
+    /// Sends one token request. Returns the status and the body of the response.
     async fn post(&self, BasicAuth { id, secret }: &BasicAuth) -> Result<(StatusCode, Vec<u8>), String> {
         let mut form = vec![("grant_type", "client_credentials")];
         if let Some(scope) = &self.scope {
@@ -165,7 +169,11 @@ impl TokenSource for ClientCredentials {
     }
 }
 
-/// The HTTP client needs a TLS config even if it never uses one.
+fn unusable_endpoint(reason: &str) -> Error {
+    Error::Settings(format!("The token endpoint cannot be used: {reason}."))
+}
+
+/// A TLS config that trusts no server, for an `http` URL. The HTTP client needs a config even if it never uses TLS.
 fn no_tls() -> Result<rustls::ClientConfig, rustls::Error> {
     let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     Ok(builder
@@ -220,10 +228,14 @@ fn parse_response(status: StatusCode, body: &[u8]) -> Result<Token, String> {
     }
 
     let value = response.access_token.ok_or("the response is not JSON with an access_token")?;
-    let seconds = response.expires_in.as_u64().or_else(|| response.expires_in.as_str()?.parse().ok());
+    let seconds = match &response.expires_in {
+        serde_json::Value::String(text) => text.parse().ok(),
+        number => number.as_u64(),
+    };
     Ok(Token { value: Secret::new(value), lifetime: Duration::from_secs(seconds.unwrap_or(0)) })
 }
 
+/// The message of the innermost error, without the URL, which may contain a secret.
 fn root_cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut cause: &dyn std::error::Error = &error;

@@ -17,9 +17,10 @@ use crate::error::{Error, ErrorContext, Result};
 pub struct Connector {
     pub tls: Option<TlsCredentials>,
     pub login: Option<Login>,
+    /// Decides which IP addresses may be connected to.
     pub is_allowed: AddressFilter,
     pub limits: DecodeLimits,
-    /// The limit for the TCP connection, and again for TLS and the login.
+    /// Applies twice: once to opening the TCP connection, and once to the TLS handshake and the login together.
     pub connect_timeout: Duration,
     pub request_timeout: Duration,
 }
@@ -53,7 +54,7 @@ impl Connector {
         let context = ErrorContext { server, operation: "the connection", user, timeout: self.connect_timeout };
 
         match error {
-            // What a TLS port says to a client without TLS is not a Kafka response.
+            // A likely cause is a TLS port, whose reply to a plaintext request cannot be parsed as a Kafka response.
             ConnectionError::Malformed(reason) => {
                 unreachable(format!("malformed response ({reason}); the port may expect TLS, or not be Kafka's"))
             }
@@ -90,7 +91,7 @@ impl Connection {
         self.inner.stream.get_mut().budget = Some(budget);
     }
 
-    /// Sends a request once. Errors call it `name`. Requests of several callers wait for each other.
+    /// Sends a request without retries. `name` identifies it in error messages. Concurrent requests are sent one at a time.
     pub async fn call<R: Request + Sync>(&self, name: &str, version: i16, request: &R) -> Result<R::Response> {
         let body = self.send(name, version, request).await?;
         decode_within(version, body, self.limits)

@@ -1,13 +1,18 @@
-//! Decodes responses without trusting the lengths in them: the codec reserves memory for as many elements as a message claims.
+//! Decodes responses without trusting the lengths in them.
+//!
+//! The *codec*, the crate `kafka_protocol`, reserves memory for as many elements as the length of an array claims. Without
+//! a check, a response of a few bytes could make it reserve gigabytes.
 //!
 //! The codec reads from a [`LengthCheckedBuf`], which checks each number before the codec sees it. The buffer does not know
 //! whether a number is the length of an array, the length of a byte string, or a plain value. It finds out in two ways:
 //!
 //! - It *hides* a 32-bit number that is larger than the rest of the message, by returning `i32::MIN`. The codec refuses that
 //!   as a length. So if the message decodes, the number was a plain value.
-//! - It *defers* a number that fits the message but exceeds the limit for arrays, by returning a length of zero. If the codec
-//!   asks for bytes next, the number was the length of a byte string, and the codec gets the whole string. Otherwise a varint
-//!   was the length of an array, which is an error, and a 32-bit number is hidden in a second pass.
+//! - It *defers* a number that fits the message but exceeds the limit for arrays, by returning a length of zero. The codec's
+//!   next read then shows what the number was:
+//!   - If the codec asks for bytes, the number was the length of a byte string. The codec gets the whole string.
+//!   - If not, and the number is a varint, it was the length of an array. The message is refused.
+//!   - If not, and the number has 32 bits, it was an array's length or a plain value. A second pass hides it to find out.
 //!
 //! The message is decoded up to three times:
 //!
@@ -25,12 +30,13 @@ use kafka_protocol::protocol::buf::{ByteBuf, NotEnoughBytesError};
 
 use super::ConnectionError;
 
-/// Varints up to this value are never refused: they may be the number of a tagged field. As a length they cost little.
+/// Varints up to this value are never refused, because they may be the tag of a tagged field. If such a varint is a length
+/// after all, it is too small to make the codec reserve much memory.
 const MAX_TAG: u64 = (1 << 14) - 1;
 const MAX_VARINT_BYTES: usize = 5;
 /// The bit that is set in each byte of a varint but the last.
 const CONTINUATION_BIT: u8 = 0x80;
-/// What the codec gets for a hidden number. It accepts this as a value, but not as a length.
+/// The value that the codec gets in place of a hidden number. The codec accepts it as a plain value, but not as a length.
 const HIDDEN_NUMBER: i32 = i32::MIN;
 /// The varint for an empty compact array or string, whose varint is its length plus one.
 const EMPTY_COMPACT_LENGTH: u8 = 1;
@@ -38,12 +44,13 @@ const EMPTY_COMPACT_LENGTH: u8 = 1;
 /// Runs the codec on a buffer, and keeps the decoded message for the caller.
 type DecodeFn<'a> = dyn FnMut(&mut LengthCheckedBuf) -> anyhow::Result<()> + 'a;
 
-/// Bounds the memory of a decoded response, in which an element of a few bytes may take a hundred.
+/// Bounds the memory of a decoded response. An element that has a few bytes on the wire may take a hundred in memory.
 #[derive(Clone, Copy, Debug)]
 pub struct DecodeLimits {
-    /// Elements of one array.
+    /// The maximum number of elements in one array.
     pub elements: usize,
-    /// Lengths, strings and 32-bit numbers in the whole response. Every element has at least one.
+    /// The maximum number of lengths, strings and 32-bit numbers in the whole response. Every element has at least one such
+    /// field, so this also bounds the elements of all arrays together.
     pub fields: usize,
 }
 
@@ -51,7 +58,7 @@ impl DecodeLimits {
     pub(crate) const NONE: Self = Self { elements: usize::MAX, fields: usize::MAX };
 }
 
-/// Decodes a message of the given version. An array never has more elements than bytes that follow.
+/// Decodes a message of the given version. Lengths are checked only against the remaining bytes of the message.
 pub(crate) fn decode<T: Decodable>(version: i16, bytes: Bytes) -> Result<T, ConnectionError> {
     decode_within(version, bytes, DecodeLimits::NONE).map_err(|error| ConnectionError::Malformed(error.to_string()))
 }
@@ -76,19 +83,20 @@ pub fn decode_within<T: Decodable>(version: i16, bytes: Bytes, limits: DecodeLim
     Ok(message.expect("the last pass has succeeded"))
 }
 
-/// Decodes a message in up to three passes. Even the last pass uses a [`LengthCheckedBuf`], because the codec is compiled
-/// once for each type of buffer.
+/// Decodes a message in up to three passes. Even the last pass uses a [`LengthCheckedBuf`], because a second type of buffer
+/// would make the compiler generate the whole codec twice.
 fn run_passes(bytes: Bytes, limits: DecodeLimits, decode: &mut DecodeFn<'_>) -> Result<(), DecodeError> {
     let mut first_pass = LengthCheckedBuf::new(bytes.clone(), limits);
     run_pass(&mut first_pass, decode)?;
 
-    let deferred_only_strings = first_pass.deferred_numbers <= first_pass.long_strings.len();
-    if deferred_only_strings && !first_pass.has_hidden_values {
+    let has_unresolved_numbers = first_pass.deferred_numbers > first_pass.long_strings.len();
+    let has_wrong_values = has_unresolved_numbers || first_pass.has_hidden_values;
+    if !has_wrong_values {
         return Ok(());
     }
 
-    if !deferred_only_strings {
-        // Hide the other deferred numbers. The pass fails if one of them is the length of an array.
+    if has_unresolved_numbers {
+        // Hide the deferred numbers that were not lengths of strings. The pass fails if one is the length of an array.
         let mut second_pass = LengthCheckedBuf::new(bytes.clone(), limits);
         second_pass.known_strings = Some(first_pass.long_strings);
         run_pass(&mut second_pass, decode)?;
@@ -100,7 +108,8 @@ fn run_passes(bytes: Bytes, limits: DecodeLimits, decode: &mut DecodeFn<'_>) -> 
     run_pass(&mut last_pass, decode)
 }
 
-/// Decodes the message once. An exceeded limit is reported in place of the codec's error, which it may have caused.
+/// Decodes the message once. An exceeded limit takes precedence over the codec's error, because the buffer enforces a limit
+/// by making the codec fail.
 fn run_pass(buffer: &mut LengthCheckedBuf, decode: &mut DecodeFn<'_>) -> Result<(), DecodeError> {
     let result = decode(buffer);
     if buffer.exceeds_limits() {
@@ -109,7 +118,7 @@ fn run_pass(buffer: &mut LengthCheckedBuf, decode: &mut DecodeFn<'_>) -> Result<
     result.map_err(DecodeError::Codec)
 }
 
-/// Refuses lengths beyond the end of the message, and arrays beyond the limit.
+/// The codec's input during one pass. It refuses lengths beyond the end of the message, and arrays beyond the limit.
 struct LengthCheckedBuf {
     bytes: Bytes,
     limits: DecodeLimits,
@@ -127,17 +136,25 @@ struct LengthCheckedBuf {
     deferred_numbers: usize,
     /// The positions of the deferred 32-bit numbers that were lengths of byte strings.
     long_strings: BTreeSet<usize>,
-    /// The `long_strings` of the first pass, during the second one.
+    /// In the second pass, the `long_strings` that the first pass has found. `None` in the other passes.
     known_strings: Option<BTreeSet<usize>>,
 }
 
+/// A number for which the codec was given a length of zero.
 #[derive(Clone, Copy)]
 struct DeferredLength {
-    /// The number of bytes that follow it.
+    /// The number of bytes of the message that follow the number.
     position: usize,
     /// The real length, for which the codec was told zero.
     rest: usize,
     is_varint: bool,
+}
+
+/// A decoded varint.
+struct Varint {
+    value: u64,
+    /// The number of bytes that encode it.
+    size: usize,
 }
 
 impl LengthCheckedBuf {
@@ -184,8 +201,8 @@ impl LengthCheckedBuf {
         if self.exceeds_limits() { Err(self.refusal()) } else { Ok(()) }
     }
 
-    /// The value and the size of the varint that begins here.
-    fn peek_varint(&self) -> Option<(u64, usize)> {
+    /// Decodes the next varint without consuming it. `None` if it is truncated, or has too many bytes.
+    fn peek_varint(&self) -> Option<Varint> {
         let last_index = self.bytes.iter().take(MAX_VARINT_BYTES).position(|byte| byte & CONTINUATION_BIT == 0)?;
 
         // Each byte has seven bits of the value, and the last byte has the highest ones.
@@ -193,7 +210,7 @@ impl LengthCheckedBuf {
         for byte in self.bytes[..=last_index].iter().rev() {
             value = value << 7 | u64::from(byte & !CONTINUATION_BIT);
         }
-        Some((value, last_index + 1))
+        Some(Varint { value, size: last_index + 1 })
     }
 }
 
@@ -218,7 +235,7 @@ impl Buf for LengthCheckedBuf {
         // The codec reserves nothing for a negative number.
         let length = usize::try_from(value).unwrap_or(0);
         let position = self.bytes.len();
-        let fits_message = length <= position;
+        let fits_message = length <= self.bytes.remaining();
         let is_valid_array_length = fits_message && length <= self.limits.elements;
         if is_valid_array_length || !self.hides_values {
             return Ok(value);
@@ -239,27 +256,31 @@ impl Buf for LengthCheckedBuf {
         Ok(HIDDEN_NUMBER)
     }
 
-    /// Checks varints, which the codec reads byte by byte; only booleans are read this way too. The check runs again for
-    /// each later byte of a varint, and passes, because the remaining bytes form a smaller varint.
+    /// Checks the varint that starts at this byte, and defers it if it is too large for the length of an array.
+    ///
+    /// The codec calls this for each byte of a varint, and otherwise only for booleans. So the check also runs in the middle
+    /// of a varint. It always passes there, because the rest of an accepted varint is a smaller varint.
     fn try_get_u8(&mut self) -> Result<u8, TryGetError> {
         self.count_field()?;
-        let (value, varint_size) = self.peek_varint().ok_or_else(|| self.refusal())?;
-        if value <= MAX_TAG {
+        let varint = self.peek_varint().ok_or_else(|| self.refusal())?;
+        if varint.value <= MAX_TAG {
             return self.bytes.try_get_u8();
         }
 
         // The length of a compact array or string is its varint less one.
-        let position = self.bytes.len() - varint_size;
-        let length = match usize::try_from(value - 1) {
-            Ok(length) if length <= position => length,
-            _ => return Err(self.too_long(value - 1)),
+        let claimed_length = varint.value - 1;
+        let bytes_after_varint = self.bytes.len() - varint.size;
+        let length = match usize::try_from(claimed_length) {
+            Ok(length) if length <= bytes_after_varint => length,
+            _ => return Err(self.too_long(claimed_length)),
         };
         if length <= self.limits.elements {
             return self.bytes.try_get_u8();
         }
 
-        self.bytes.advance(varint_size);
-        self.deferred = Some(DeferredLength { position, rest: length, is_varint: true });
+        // Defer the length: skip the whole varint, and give the codec a one-byte varint that means "empty".
+        self.bytes.advance(varint.size);
+        self.deferred = Some(DeferredLength { position: bytes_after_varint, rest: length, is_varint: true });
         Ok(EMPTY_COMPACT_LENGTH)
     }
 }
@@ -275,6 +296,8 @@ impl ByteBuf for LengthCheckedBuf {
 
     /// If the length just before was deferred, the codec asks for zero bytes here, and gets the whole string.
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {
+        // A deferred number directly before these bytes was their length. Take it out before `count_field`, which would
+        // treat it as the length of an array.
         let position = self.bytes.len();
         let deferred_length = self.deferred.take_if(|length| length.position == position);
         if deferred_length.is_some_and(|length| !length.is_varint) {

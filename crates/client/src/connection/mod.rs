@@ -52,7 +52,7 @@ use crate::tunnel::{SharedSshSession, TunnelError};
 const API_VERSIONS: i16 = 4;
 /// The first version of ApiVersions in which a client names its software.
 const FIRST_WITH_SOFTWARE: i16 = 3;
-/// A connection is replaced after this part of its login's lifetime.
+/// A connection is replaced after this fraction of its login's lifetime.
 const USABLE_LIFETIME: f64 = 0.9;
 
 /// Why a connection cannot be opened or used.
@@ -78,7 +78,7 @@ pub(crate) enum ConnectionError {
 
 impl From<io::Error> for ConnectionError {
     fn from(error: io::Error) -> Self {
-        // With TLS 1.3 a server refuses the client's certificate after the handshake, so that any read may fail with it.
+        // Recognize TLS errors in any read: with TLS 1.3, a server refuses the client's certificate only after the handshake.
         if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) {
             return Self::Tls(error.to_string());
         }
@@ -95,7 +95,7 @@ impl From<Elapsed> for ConnectionError {
     }
 }
 
-/// Opens connections in memory.
+/// A broker in the same process. Each call of the function opens an in-memory connection to it.
 #[derive(Clone)]
 pub(crate) struct InProcessBroker(pub(crate) std::sync::Arc<dyn Fn() -> tokio::io::DuplexStream + Send + Sync>);
 
@@ -110,11 +110,12 @@ impl std::fmt::Debug for InProcessBroker {
 pub(crate) struct ConnectionSettings<'a> {
     pub(crate) tls: Option<&'a TlsCredentials>,
     pub(crate) login: Option<&'a Login>,
+    /// Decides which IP addresses may be connected to.
     pub(crate) is_allowed: AddressFilter,
     pub(crate) limits: DecodeLimits,
     pub(crate) ssh: Option<&'a SharedSshSession>,
     pub(crate) in_process: Option<&'a InProcessBroker>,
-    /// The limit for the TCP connection, and again for TLS and the login.
+    /// Applies twice: once to opening the TCP connection, and once to the TLS handshake and the login together.
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
 }
@@ -126,7 +127,7 @@ pub(crate) struct BrokerConnection {
     versions: HashMap<i16, VersionRange>,
     /// Levels of the features that the cluster has switched on.
     features: BTreeMap<String, i16>,
-    /// The time from which the login is about to expire.
+    /// When the connection stops being usable, shortly before its login expires. `None` if the login does not expire.
     expires_at: Option<Instant>,
     stream: Mutex<MessageStream>,
 }
@@ -161,7 +162,7 @@ impl BrokerConnection {
         &self.server
     }
 
-    /// The level of each feature that the cluster has switched on, by name. Brokers before Kafka 2.4 tell of none.
+    /// The level of each feature that the cluster has switched on, by name. Brokers before Kafka 2.4 report none.
     pub(crate) fn features(&self) -> &BTreeMap<String, i16> {
         &self.features
     }
@@ -172,9 +173,9 @@ impl BrokerConnection {
         if common.is_empty() { None } else { Some(common.max) }
     }
 
-    /// Whether the next request may go over this connection, as far as that can be seen.
+    /// Whether the next request may use this connection: it is not known to be closed, and its login is not about to expire.
     pub(crate) fn is_usable(&self) -> bool {
-        if self.expires_at.is_some_and(|at| Instant::now() >= at) {
+        if self.expires_at.is_some_and(|expires_at| Instant::now() >= expires_at) {
             return false;
         }
         match self.stream.try_lock() {
@@ -251,8 +252,10 @@ async fn open_plain_socket(server: &str, settings: ConnectionSettings<'_>) -> Re
     Ok(Box::new(socket))
 }
 
-/// Asks which versions the broker speaks. A broker that does not know this request's version answers in version 0
-/// with the ones that it knows, and is asked again.
+/// Asks which API versions the broker speaks.
+///
+/// The ApiVersions request has versions too. If ours is too new, the broker answers with an error in version 0, which names
+/// the versions that it supports. The request is then repeated with an older version.
 async fn fetch_versions(
     stream: &mut MessageStream,
     limits: DecodeLimits,
@@ -267,7 +270,7 @@ async fn fetch_versions(
         }
         let body = stream.exchange_raw(version, &request).await?;
 
-        // The error code is the first field in every version.
+        // Read the error code first, because it decides how the response is decoded. It is the first field in every version.
         let code = body.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
         let is_unsupported = code == ResponseError::UnsupportedVersion.code();
         let response_version = if is_unsupported { 0 } else { version };
@@ -284,6 +287,7 @@ async fn fetch_versions(
 
         // Try the broker's newest version of ApiVersions. Going down by at least one makes the loop end.
         let broker_versions = response.api_keys.iter().find(|api| api.api_key == ApiVersionsRequest::KEY);
-        version = broker_versions.map_or(0, |api| api.max_version).clamp(0, version - 1);
+        let newest_at_broker = broker_versions.map_or(0, |api| api.max_version);
+        version = newest_at_broker.clamp(0, version - 1);
     }
 }

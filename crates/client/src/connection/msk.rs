@@ -15,7 +15,7 @@ const MESSAGE_VERSION: &str = "2020_10_22";
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SERVICE: &str = "kafka-cluster";
 const EXPIRY_SECONDS: &str = "900";
-/// All but the unreserved characters of RFC 3986.
+/// The characters to percent-encode: all but the unreserved ones of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A login at Amazon MSK.
@@ -58,6 +58,7 @@ fn region_of(host: &str) -> Option<&str> {
     if service.starts_with("kafka") { Some(region) } else { None }
 }
 
+/// Formats a time as AWS requires, such as `20240131T235959Z`.
 fn timestamp(time: OffsetDateTime) -> String {
     let (hour, minute, second) = time.to_hms();
     format!("{:04}{:02}{:02}T{hour:02}{minute:02}{second:02}Z", time.year(), u8::from(time.month()), time.day())
@@ -82,6 +83,7 @@ fn sign(keys: &AwsKeys, region: &str, host: &str, timestamp: &str) -> String {
 
     let query: Vec<_> =
         parameters.iter().map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ENCODED))).collect();
+    // Signature Version 4 prescribes these lines: method, path, query, headers, names of the signed headers, hash of the body.
     let canonical_request = format!("GET\n/\n{}\nhost:{host}\n\nhost\n{}", query.join("&"), sha256_hex(""));
     let string_to_sign = format!("{ALGORITHM}\n{timestamp}\n{}\n{}", scope.join("/"), sha256_hex(&canonical_request));
 

@@ -37,6 +37,7 @@ pub enum Login {
 /// The secret that a client presents in one login at one broker.
 pub(super) enum Proof<'a> {
     Password(&'a Credential),
+    /// A token, with the login whose cache has to discard it if the broker refuses it.
     Token(&'a TokenLogin, Secret),
     Signature(SignedMessage),
     /// A Kerberos exchange, with its first message.
@@ -97,6 +98,7 @@ pub(super) async fn authenticate(
         Proof::Ticket(exchange, first_message) => exchange_ticket(stream, exchange, first_message).await?,
     };
 
+    // A broker that sets no limit sends a lifetime of zero.
     match u64::try_from(last_response.session_lifetime_ms) {
         Ok(0) | Err(_) => Ok(None),
         Ok(millis) => Ok(Some(Duration::from_millis(millis))),
@@ -122,7 +124,8 @@ async fn choose_mechanism(stream: &mut MessageStream, mechanism: &'static str) -
     Err(ConnectionError::Authentication(reason))
 }
 
-/// Replaces a reason that contains the secret, because a server that refuses a secret may quote it.
+/// Replaces the reason of an authentication error by a generic one if it contains the secret. A server may quote a secret
+/// that it refuses.
 fn without_secret(error: ConnectionError, secret: &Secret) -> ConnectionError {
     match error {
         ConnectionError::Authentication(reason) if reason.contains(secret.expose().trim()) => {
@@ -136,6 +139,7 @@ async fn exchange_plain(
     stream: &mut MessageStream,
     credential: &Credential,
 ) -> Result<SaslAuthenticateResponse, ConnectionError> {
+    // RFC 4616: an empty authorization id, the user and the password, separated by NUL.
     let message = format!("\0{}\0{}", credential.username, credential.password.expose());
     send_message(stream, message).await.map_err(|error| without_secret(error, &credential.password))
 }
@@ -167,6 +171,7 @@ async fn exchange_token(
         Err(error) => error,
     };
 
+    // Remove a refused token from the cache, so that the next login fetches a new one.
     if matches!(error, ConnectionError::Authentication(_)) {
         login.discard(&token).await;
     }

@@ -21,16 +21,18 @@ use tokio::time::Instant;
 
 use super::{ConnectionError, decode};
 
-/// How brokers know this client in their quotas and logs.
+/// The client id, by which brokers identify this client in their quotas and logs.
 pub(crate) const CLIENT_ID: &str = "lockgate";
 /// Longest response before the login (bytes).
 const MAX_UNAUTHENTICATED: usize = 64 << 10;
-/// Longest response: the configs of ten thousand topics are half of that (bytes).
+/// Longest response after the login (bytes). It is twice the size of the configs of ten thousand topics.
 const MAX_RESPONSE: usize = 100 << 20;
-/// Memory that is reserved for a response before it arrives, unless an earlier one was longer (bytes).
+/// The least memory that is reserved for a long response before its bytes arrive (bytes).
 const MIN_RESERVED: usize = 64 << 10;
-/// Longest header of a response: it has a correlation id, and no known tagged field (bytes).
+/// Longest header of a response (bytes). That is ample for a correlation id and some unknown tagged fields.
 const MAX_HEADER: usize = 1 << 10;
+/// The size of the length at the start of each frame (bytes).
+const LENGTH_PREFIX: usize = size_of::<i32>();
 /// Longest time that a broker can have us wait after a response.
 const MAX_THROTTLE: Duration = Duration::from_secs(300);
 
@@ -64,7 +66,7 @@ impl<R: Request + Sync> AnyRequest for R {
     }
 }
 
-/// Bounds the memory of many connections whose servers may send more than they were asked for.
+/// A memory limit that many connections share, for servers that may send more bytes than they were asked for.
 #[derive(Clone, Debug)]
 pub struct ResponseBudget {
     /// A response may be this long without using the budget (bytes).
@@ -77,6 +79,7 @@ pub struct ResponseBudget {
 /// A stream that carries one request at a time.
 pub(super) struct MessageStream {
     socket: Box<dyn Socket>,
+    /// The correlation id of the latest request. The first request has the id 1.
     correlation_id: i32,
     /// The longest response that is accepted (bytes).
     max_response: usize,
@@ -127,7 +130,8 @@ impl MessageStream {
         !is_readable
     }
 
-    /// Waits out the throttle time of the last response. The broker reads no request before that.
+    /// Returns the last response's permits to the budget, and waits until its throttle time is over. The broker reads no
+    /// request before that.
     pub(super) async fn wait_for_throttle(&mut self) {
         // Release the permits first, so that other connections do not have to wait for this pause.
         self.excess = None;
@@ -162,6 +166,7 @@ impl MessageStream {
             // A Lockgate broker that refuses the connection answers the first request with a text.
             let is_first_request = self.correlation_id == 1;
             if is_first_request && response.starts_with(BrokerProblem::REFUSAL.as_bytes()) {
+                // The text is untrusted, so shorten and escape it.
                 response.truncate(MAX_HEADER);
                 return Err(io::Error::other(response.escape_ascii().to_string()).into());
             }
@@ -186,12 +191,7 @@ impl MessageStream {
             _ => return Err(ConnectionError::Malformed("its length is invalid".to_owned())),
         };
 
-        if let Some(budget) = self.budget.clone()
-            && length > budget.expected
-        {
-            let excess_bytes = (length - budget.expected) as u32;
-            self.excess = budget.excess.acquire_many_owned(excess_bytes).await.ok();
-        }
+        self.acquire_budget(length).await;
 
         let mut frame = Vec::new();
         while frame.len() < length {
@@ -214,6 +214,16 @@ impl MessageStream {
         self.longest_response = self.longest_response.max(length);
         Ok(frame.into())
     }
+
+    /// Waits until the budget, if there is one, has room for a response of this length, and keeps the permits.
+    async fn acquire_budget(&mut self, length: usize) {
+        if let Some(budget) = self.budget.clone()
+            && length > budget.expected
+        {
+            let excess_bytes = (length - budget.expected) as u32;
+            self.excess = budget.excess.acquire_many_owned(excess_bytes).await.ok();
+        }
+    }
 }
 
 fn encode_frame(version: i16, correlation_id: i32, request: &dyn AnyRequest) -> Result<BytesMut, ConnectionError> {
@@ -231,9 +241,9 @@ fn encode_frame(version: i16, correlation_id: i32, request: &dyn AnyRequest) -> 
         .and_then(|()| request.encode_body(&mut frame, version))
         .map_err(|error| ConnectionError::Settings(format!("The request cannot be sent: {error}.")))?;
 
-    let length = i32::try_from(frame.len() - 4)
+    let length = i32::try_from(frame.len() - LENGTH_PREFIX)
         .map_err(|_| ConnectionError::Settings("The request is too long to be sent.".to_owned()))?;
-    frame[..4].copy_from_slice(&length.to_be_bytes());
+    frame[..LENGTH_PREFIX].copy_from_slice(&length.to_be_bytes());
     Ok(frame)
 }
 
@@ -263,6 +273,7 @@ fn throttle_time(key: i16, version: i16, response: &[u8]) -> Duration {
         ApiKey::Produce => response.len().saturating_sub(size_of::<i32>()),
         // The field after the error code.
         ApiKey::OffsetDelete => size_of::<i16>(),
+        // The first field.
         _ => 0,
     };
     let field = response.get(field_offset..).unwrap_or_default();
@@ -282,6 +293,7 @@ fn has_throttle_time(api: ApiKey, version: i16) -> bool {
         | ApiKey::DescribeGroups
         | ApiKey::ListGroups
         | ApiKey::DeleteTopics => version >= 1,
+        // The other APIs that this client uses have it in every version.
         _ => version >= 0,
     }
 }

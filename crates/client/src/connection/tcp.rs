@@ -10,9 +10,10 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-/// The time after which the next address is tried beside the one before, as RFC 8305 recommends.
+/// How long an attempt may run before the next address is tried in parallel, as RFC 8305 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Firewalls forget idle connections; the provider may keep one for minutes without a request.
+/// The idle time before TCP keepalives are sent. Firewalls drop idle connections, and the Terraform provider may keep one
+/// for minutes without a request.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Whether a connection to an address may be opened. It gets resolved addresses, so that no host name can bypass it.

@@ -13,7 +13,7 @@ use tokio_rustls::client::TlsStream;
 use super::ConnectionError;
 use super::stream::Socket;
 
-/// What a TLS connection needs, as PEM text.
+/// The certificates and the key for a TLS connection, as PEM text.
 #[derive(Clone, Debug)]
 pub struct TlsCredentials {
     pub ca_pem: String,
@@ -23,7 +23,7 @@ pub struct TlsCredentials {
     pub server_name: Option<String>,
 }
 
-/// The authorities that this machine trusts, as PEM text.
+/// The certificate authorities that this machine trusts, as PEM text. `None` if it has no usable one.
 pub fn system_authorities() -> Option<String> {
     // The store only serves to find out which certificates rustls accepts.
     let mut trial_store = RootCertStore::empty();
@@ -36,6 +36,10 @@ pub fn system_authorities() -> Option<String> {
     }
 
     if usable_certificates.is_empty() { None } else { Some(pem::certificate_text(&usable_certificates)) }
+}
+
+fn pem_error(error: PemError) -> String {
+    format!("The TLS settings cannot be used: {error}.")
 }
 
 fn tls_error(error: rustls::Error) -> String {
@@ -59,7 +63,6 @@ impl TlsCredentials {
     }
 
     pub(super) fn client_config(&self) -> Result<ClientConfig, String> {
-        let pem_error = |error: PemError| format!("The TLS settings cannot be used: {error}.");
         let mut authorities = RootCertStore::empty();
         for certificate in pem::certificates(&self.ca_pem).map_err(pem_error)? {
             authorities.add(certificate).map_err(tls_error)?;
@@ -83,7 +86,7 @@ impl TlsCredentials {
     pub(super) async fn connect<S: Socket>(&self, server: &str, socket: S) -> Result<TlsStream<S>, ConnectionError> {
         let name = self.server_name.as_deref().unwrap_or_else(|| host(server));
         let server_name = ServerName::try_from(name.to_owned())
-            // The name may be set with a port, too.
+            // The configured name may include a port. Try again without it.
             .or_else(|_| ServerName::try_from(host(name).to_owned()))
             .map_err(|_| ConnectionError::Settings(format!("{name:?} is not a valid TLS server name.")))?;
 

@@ -76,8 +76,8 @@ impl TokenLogin {
     /// Returns the cached token, or fetches one. Concurrent callers share one fetch. If a renewal fails, the old token is used
     /// until it expires.
     pub(super) async fn token(&self, now: Instant) -> Result<Secret> {
-        let mut cached = self.cached.lock().await;
-        if let Some(token) = &*cached
+        let mut cache = self.cached.lock().await;
+        if let Some(token) = &*cache
             && now < token.renew_at
         {
             return Ok(token.value.clone());
@@ -88,10 +88,10 @@ impl TokenLogin {
                 let lifetime = lifetime.min(MAX_LIFETIME);
                 let renew_at = now + lifetime.mul_f64(RENEW_AFTER);
                 let expires_at = now + lifetime;
-                *cached = Some(CachedToken { value: value.clone(), renew_at, expires_at });
+                *cache = Some(CachedToken { value: value.clone(), renew_at, expires_at });
                 Ok(value)
             }
-            Err(error) => match &*cached {
+            Err(error) => match &*cache {
                 Some(token) if now < token.expires_at => Ok(token.value.clone()),
                 _ => Err(error),
             },

@@ -1,4 +1,4 @@
-//! Tokens from a file, from a command, and of the identity that a cloud gives this program.
+//! Three sources of tokens: a file, a shell command, and this program's cloud identity.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serde::Deserialize;
 use super::token::{Token, TokenSource};
 use crate::error::{Error, Result};
 
-/// How the base64 of a JSON object begins, and so every JSON Web Token.
+/// The prefix of a JSON Web Token. It is the base64 of the start of its header, a JSON object.
 const JWT_START: &str = "eyJ";
 
 /// A file with a token. It is read for each connection, since another program replaces the file.
@@ -91,8 +91,8 @@ fn with_lifetime(text: &Secret) -> Token {
     Token { value: value.into(), lifetime: remaining_lifetime(value, SystemClock.now_ms()).unwrap_or_default() }
 }
 
-/// The time that is left by the claim `exp` of a JSON Web Token, which is not verified here. `None` for other tokens, and
-/// for expired ones.
+/// The time until a JSON Web Token expires, according to its claim `exp`. The signature is not verified. `None` if the token
+/// has expired, or is not a JSON Web Token with that claim.
 pub fn remaining_lifetime(token: &str, now_ms: i64) -> Option<Duration> {
     #[derive(Deserialize)]
     struct Claims {
@@ -100,9 +100,13 @@ pub fn remaining_lifetime(token: &str, now_ms: i64) -> Option<Duration> {
     }
 
     // The token is `header.claims.signature`, and `exp` is in seconds since 1970.
-    let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    let encoded_claims = token.split('.').nth(1)?;
+    let claims = BASE64_URL_SAFE_NO_PAD.decode(encoded_claims).ok()?;
     let Claims { exp } = serde_json::from_slice(&claims).ok()?;
-    Duration::try_from_secs_f64(exp - now_ms as f64 / 1000.0).ok()
+
+    // The conversion fails for a negative time, that is, for an expired token.
+    let now_seconds = now_ms as f64 / 1000.0;
+    Duration::try_from_secs_f64(exp - now_seconds).ok()
 }
 
 #[cfg(test)]

@@ -19,10 +19,10 @@ const CLUSTER: &str = "kafka-cluster";
 
 pub async fn export_acls(admin: &Admin) -> Result<ExportFile> {
     let mut export = ExportFile::new(FILE, "the ACLs");
-    let listed = admin.list_acls_of_all_kinds(&AclFilter::default()).await;
-    let Some((acls, unknown)) = export.value_or_note("the ACLs", listed)? else { return Ok(export) };
+    let response = admin.list_acls_of_all_kinds(&AclFilter::default()).await;
+    let Some((acls, unknown_acls)) = export.value_or_note("the ACLs", response)? else { return Ok(export) };
 
-    for acl in &unknown {
+    for acl in &unknown_acls {
         export.left_out.push(format!("an ACL of a kind that the provider does not support: {acl}."));
     }
     fill(&mut export, acls);
@@ -53,17 +53,20 @@ fn fill(export: &mut ExportFile, acls: Vec<Acl>) {
     }
 }
 
-/// Why the provider does not support ACLs with this scope.
+/// Why the provider does not support ACLs with this scope. `None` if it does.
 fn export_problem(scope: &AclScope) -> Option<&'static str> {
     let AclScope { principal, resource_name, host, .. } = scope;
     let has_type_and_name = principal.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty());
+    // Terraform converts all strings to Unicode's normal form NFC.
+    let is_normalized = is_nfc(principal) && is_nfc(resource_name) && is_nfc(host);
+
     if !has_type_and_name {
         Some("the principal has no type and name")
     } else if resource_name.is_empty() || host.is_empty() {
         Some("the name or the host is empty")
     } else if scope.resource_type == AclResourceType::Cluster && resource_name != CLUSTER {
         Some("the provider requires the cluster name kafka-cluster")
-    } else if ![principal, resource_name, host].into_iter().all(|text| is_nfc(text)) {
+    } else if !is_normalized {
         Some("Terraform would change the name (NFC)")
     } else {
         None

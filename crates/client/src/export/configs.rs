@@ -10,8 +10,8 @@ use crate::{Admin, Result};
 pub async fn export_configs(admin: &Admin) -> Result<ExportFile> {
     let mut export =
         ExportFile::new("configs.tf", "the configs that were set at run time for all brokers and for groups");
-    let groups = admin.list_configured_groups().await;
-    let groups = export.value_or_note("the configs of groups", groups)?.unwrap_or_default();
+    let response = admin.list_configured_groups().await;
+    let groups = export.value_or_note("the configs of groups", response)?.unwrap_or_default();
 
     let mut group_labels = labels(&groups).into_iter();
     let mut resources: Vec<_> = groups.into_iter().map(ConfigResource::Group).collect();
@@ -20,7 +20,7 @@ pub async fn export_configs(admin: &Admin) -> Result<ExportFile> {
 
     for batch in resources.chunks(DESCRIBE_BATCH_SIZE) {
         let mut configs = admin.describe_config_values(batch).await?;
-        // Put the response into the order of the request, so that each group meets its own label.
+        // The labels are handed out in the order of the request, so the response has to be in that order too.
         configs.sort_by_key(|(resource, _)| batch.iter().position(|requested| requested == resource));
 
         for (resource, entries) in configs {

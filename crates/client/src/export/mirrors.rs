@@ -33,8 +33,11 @@ pub async fn export_mirrors(admin: &Admin) -> Result<ExportFile> {
         return Ok(export);
     }
 
+    let response = admin.list_mirrors().await;
+    let mirrors = export.value_or_note("the mirrors", response)?.unwrap_or_default();
+
     let mut resources = Vec::new();
-    for mirror in export.value_or_note("the mirrors", admin.list_mirrors().await)?.unwrap_or_default() {
+    for mirror in mirrors {
         if matches!(mirror.state, MirrorState::Mirroring | MirrorState::Paused) {
             resources.push((mirror.name.clone(), attributes(&mirror)));
         } else {
@@ -54,6 +57,7 @@ pub async fn export_mirrors(admin: &Admin) -> Result<ExportFile> {
 
 /// The mirror's settings under the provider's names. Attributes that are null are not written.
 fn attributes(MirrorStatus { name, spec, .. }: &MirrorStatus) -> Value {
+    // Most attributes have the names of the spec's fields. Start with those, and then rename or convert the others.
     let mut attributes = json!(spec);
     attributes["name"] = json!(name);
     attributes["stop_at"] = json!(spec.stop_at_ms.and_then(rfc3339));
@@ -66,7 +70,9 @@ fn attributes(MirrorStatus { name, spec, .. }: &MirrorStatus) -> Value {
 
     if let Some(sasl) = &source.sasl {
         let login = &mut attributes["source"]["sasl"];
+        // Rename the field: `take` leaves null under the old name.
         login["token_endpoint_ca_pem"] = login["token_endpoint_ca_certificate"].take();
+
         // Omit the provider's default, to match the imported state, which has no value for it.
         let default_mechanism = if sasl.token_endpoint.is_some() { "OAUTHBEARER" } else { "SCRAM-SHA-512" };
         if sasl.mechanism == default_mechanism {
@@ -77,22 +83,27 @@ fn attributes(MirrorStatus { name, spec, .. }: &MirrorStatus) -> Value {
 }
 
 fn rfc3339(time_ms: i64) -> Option<String> {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000).ok()?;
+    const NANOS_PER_MILLI: i128 = 1_000_000;
+    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * NANOS_PER_MILLI).ok()?;
     time.format(&Rfc3339).ok()
 }
 
 /// Adds the password to `source.sasl` and the client key to `source.tls`, as lookups in the variables of [`PREAMBLE`].
 fn add_secrets(attributes: &mut [(String, HclExpression)], mirror: &str) {
     for (name, value) in attributes {
-        let HclExpression::Object(inner) = value else { continue };
-        let lookup = |variable| HclExpression::Bare(format!("lookup(var.{variable}, {}, null)", quoted(mirror)));
+        let HclExpression::Object(fields) = value else { continue };
         match name.as_str() {
-            "source" => add_secrets(inner, mirror),
-            "sasl" => inner.push(("password_wo".to_owned(), lookup("mirror_passwords"))),
-            "tls" if inner.iter().any(|(name, _)| name == "client_cert_pem") => {
-                inner.push(("client_key_wo".to_owned(), lookup("mirror_client_keys")));
+            "source" => add_secrets(fields, mirror),
+            "sasl" => fields.push(("password_wo".to_owned(), secret_lookup("mirror_passwords", mirror))),
+            "tls" if fields.iter().any(|(field, _)| field == "client_cert_pem") => {
+                fields.push(("client_key_wo".to_owned(), secret_lookup("mirror_client_keys", mirror)));
             }
             _ => {}
         }
     }
+}
+
+/// The expression that reads a mirror's secret from a Terraform variable.
+fn secret_lookup(variable: &str, mirror: &str) -> HclExpression {
+    HclExpression::Bare(format!("lookup(var.{variable}, {}, null)", quoted(mirror)))
 }

@@ -15,7 +15,7 @@ pub async fn export_namespaces(admin: &Admin) -> Result<ExportFile> {
     let response = admin.namespaces(&NamespaceRequest::List { prefix: None, with_violations: false }).await;
     let statuses = export.value_or_note("the namespaces", response)?.unwrap_or_default();
 
-    // A namespace's JSON serves as it is, because the resource's attributes have the names of its fields.
+    // The JSON needs no conversion, because the resource's attributes have the same names as the namespace's fields.
     let resources = statuses.iter().map(|status| (status.namespace.prefix.clone(), json!(status.namespace)));
     let kept_when_empty = ["owners"];
     export.add_resources("lockgate_namespace", resources.collect(), &kept_when_empty);

@@ -13,16 +13,18 @@ pub const IMPORTS_FILE: &str = "imports.tf";
 
 pub const HEADING: &str = "Written by lockgate export terraform";
 
+/// One `.tf` file of an export.
 pub struct ExportFile {
+    /// The file's name.
     pub file: &'static str,
-    /// The file's content in a few words.
+    /// Describes the file's content in its heading, such as "the ACLs".
     pub about: &'static str,
     /// One sentence for each omitted object.
     pub left_out: Vec<String>,
     /// Text before the resources, such as a variable that they use.
     pub preamble: Option<&'static str>,
     pub blocks: Vec<ExportedResource>,
-    /// Files that the resources read, with their texts.
+    /// The path and the text of each further file that the resources read.
     pub attachments: Vec<(String, String)>,
 }
 
@@ -61,8 +63,8 @@ impl ExportFile {
         Self { file, about, left_out: Vec::new(), preamble: None, blocks: Vec::new(), attachments: Vec::new() }
     }
 
-    /// Adds resources by their import ids and attributes. It omits values that are empty or false, except those named in
-    /// `kept_when_empty`.
+    /// Adds resources of one type. Each is given as its import id and a JSON object of its attributes. Attributes that are
+    /// empty or false are omitted, except those named in `kept_when_empty`.
     pub(super) fn add_resources(
         &mut self,
         kind: &'static str,
@@ -72,13 +74,14 @@ impl ExportFile {
         let ids: Vec<_> = resources.iter().map(|(id, _)| id.clone()).collect();
         for ((id, attributes), label) in resources.into_iter().zip(labels(&ids)) {
             // Terraform normalizes all strings to Unicode's form NFC, so it cannot manage an object with other strings.
-            match expression(&attributes, kept_when_empty) {
-                HclExpression::Object(mut hcl_attributes) if is_nfc(&attributes.to_string()) => {
-                    hcl_attributes.sort_by_key(|(name, value)| AttributeOrder::of(name, value));
-                    let block = HclBlock { attributes: hcl_attributes, ..HclBlock::resource(kind, &label, Vec::new()) };
-                    self.blocks.push(ExportedResource { kind, label, id, block });
-                }
-                _ => self.left_out.push(format!("{id}: Terraform would change a text (NFC).")),
+            let is_normalized = is_nfc(&attributes.to_string());
+            if is_normalized && let HclExpression::Object(mut hcl_attributes) = expression(&attributes, kept_when_empty)
+            {
+                hcl_attributes.sort_by_key(|(name, value)| AttributeOrder::of(name, value));
+                let block = HclBlock { attributes: hcl_attributes, ..HclBlock::resource(kind, &label, Vec::new()) };
+                self.blocks.push(ExportedResource { kind, label, id, block });
+            } else {
+                self.left_out.push(format!("{id}: Terraform would change a text (NFC)."));
             }
         }
     }
@@ -121,12 +124,14 @@ fn attribute(name: &str, value: &Value, kept_when_empty: &[&str]) -> Option<(Str
         HclExpression::Object(attributes) => attributes.is_empty(),
         HclExpression::Texts(texts) => texts.is_empty(),
         // An empty string is written like any other, except for a mirror's `topic_prefix`, where it means no prefix.
-        _ => value == false || (value == "" && name == "topic_prefix"),
+        HclExpression::Text(text) => text.is_empty() && name == "topic_prefix",
+        HclExpression::Bare(_) => *value == Value::Bool(false),
     };
     if is_empty && !kept_when_empty.contains(&name) {
         return None;
     }
 
+    // Quote a key that HCL might not read as a plain name.
     let is_word = name.bytes().all(|letter| letter.is_ascii_lowercase() || letter == b'_');
     let is_keyword = matches!(name, "for" | "null");
     let key = if is_word && !is_keyword { name.to_owned() } else { quoted(name) };
@@ -159,12 +164,12 @@ impl fmt::Display for ExportFile {
 }
 
 /// The import blocks for the resources of all files.
-pub fn imports(pages: &[ExportFile]) -> String {
+pub fn imports(files: &[ExportFile]) -> String {
     let mut text = format!(
         "# {HEADING}. This file imports the cluster's existing objects; you can delete it after the apply.\n\
          # To create them in another cluster, delete this file and point provider.tf at that cluster.\n"
     );
-    for ExportedResource { kind, label, id, .. } in pages.iter().flat_map(|page| &page.blocks) {
+    for ExportedResource { kind, label, id, .. } in files.iter().flat_map(|file| &file.blocks) {
         let _ = write!(text, "\nimport {{\n  to = {kind}.{label}\n  id = {}\n}}\n", quoted(id));
     }
     text

@@ -34,9 +34,9 @@ const RATES: [(&str, RateRange); 5] = [
 
 pub async fn export_quotas(admin: &Admin) -> Result<ExportFile> {
     let mut export = ExportFile::new(FILE, "the quotas");
-    let strict = false;
-    let listed = admin.list_quotas(&QuotaEntity::default(), strict).await;
-    let Some(quotas) = export.value_or_note("the quotas", listed)? else { return Ok(export) };
+    // An empty filter that is not strict matches all entities.
+    let response = admin.list_quotas(&QuotaEntity::default(), false).await;
+    let Some(quotas) = export.value_or_note("the quotas", response)? else { return Ok(export) };
     fill(&mut export, quotas);
     Ok(export)
 }
@@ -82,6 +82,7 @@ fn parts(entity: &QuotaEntity) -> Vec<EntityPart<'_>> {
     parts
 }
 
+/// A name as the provider writes it.
 fn text(name: &QuotaName) -> &str {
     match name {
         QuotaName::Default => DEFAULT,
@@ -93,24 +94,24 @@ fn text(name: &QuotaName) -> &str {
 fn entity_problem(entity: &QuotaEntity) -> Option<&'static str> {
     for EntityPart { attribute, name, .. } in parts(entity) {
         let QuotaName::Named(name) = name else { continue };
-        let problem = if name == DEFAULT {
-            "the provider reserves that name for the default"
-        } else if name.is_empty() {
-            "the name is empty"
-        } else if !is_nfc(name) {
-            "Terraform would change the name (NFC)"
-        } else if attribute == "ip" && name.parse::<IpAddr>().is_err() {
-            "the name is not an IP address"
-        } else {
-            continue;
-        };
-        return Some(problem);
+        if name == DEFAULT {
+            return Some("the provider reserves that name for the default");
+        }
+        if name.is_empty() {
+            return Some("the name is empty");
+        }
+        if !is_nfc(name) {
+            return Some("Terraform would change the name (NFC)");
+        }
+        if attribute == "ip" && name.parse::<IpAddr>().is_err() {
+            return Some("the name is not an IP address");
+        }
     }
     None
 }
 
-/// Whether the provider supports a quota's entity and at least one of its rates. Adds a note to `left_out` for each
-/// thing that it does not support.
+/// Whether the provider supports a quota's entity and at least one of its rates. Also adds a note to `left_out` for an
+/// unsupported entity or rate.
 fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
     let entity = &quota.entity;
     if let Some(problem) = entity_problem(entity) {

@@ -18,7 +18,13 @@ const WHOLE_REGISTRY: &str = "";
 /// The labels of the exported resources, by subject and version.
 type LabelsByVersion<'a> = HashMap<(&'a str, i32), &'a str>;
 
-/// `None` if the cluster has no registry.
+/// The latest version of a subject, with the label of its Terraform resource.
+struct LabeledSchema {
+    schema: RegisteredSchema,
+    label: String,
+}
+
+/// Exports the schemas. Returns `None` if the cluster has no registry.
 pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
     let include_deleted = false;
     let subjects = match registry.subjects(include_deleted).await {
@@ -37,25 +43,14 @@ pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
             .push(format!("the compatibility level of the whole registry, {}; set it with PUT /config.", level.name()));
     }
 
-    let mut schemas = Vec::new();
-    for (subject, label) in subjects.iter().zip(labels(&subjects)) {
-        let latest_version = None;
-        match optional(registry.version(subject, latest_version).await)? {
-            Some(schema) if is_nfc(subject) && is_nfc(&schema.definition.schema) => schemas.push((schema, label)),
-            Some(_) => {
-                export.left_out.push(format!("subject {subject}: Terraform would change its name or text (NFC)."))
-            }
-            // It was deleted after the list was read.
-            None => {}
-        }
-    }
-
+    let schemas = latest_schemas(registry, &subjects, &mut export).await?;
     let mut labels_by_version = LabelsByVersion::new();
-    for (schema, label) in &schemas {
+    for LabeledSchema { schema, label } in &schemas {
         labels_by_version.insert((schema.subject.as_str(), schema.version), label.as_str());
     }
 
-    for (RegisteredSchema { subject, definition, .. }, label) in &schemas {
+    for LabeledSchema { schema, label } in &schemas {
+        let RegisteredSchema { subject, definition, .. } = schema;
         let file = format!("schemas/{label}.{}", definition.schema_type.extension());
         let mut attributes = vec![
             ("subject", HclExpression::Text(subject.clone())),
@@ -76,6 +71,30 @@ pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
         export.attachments.push((file, definition.schema.clone()));
     }
     Ok(Some(export))
+}
+
+/// Reads the latest version of each subject. A subject that cannot be exported is left out, with a note in `export`.
+async fn latest_schemas(
+    registry: &Registry,
+    subjects: &[String],
+    export: &mut ExportFile,
+) -> Result<Vec<LabeledSchema>> {
+    let mut schemas = Vec::new();
+    for (subject, label) in subjects.iter().zip(labels(subjects)) {
+        // Without a version number, the registry returns the latest version.
+        let response = registry.version(subject, None).await;
+        let Some(schema) = optional(response)? else {
+            // The subject was deleted after the list was read.
+            continue;
+        };
+
+        if is_nfc(subject) && is_nfc(&schema.definition.schema) {
+            schemas.push(LabeledSchema { schema, label });
+        } else {
+            export.left_out.push(format!("subject {subject}: Terraform would change its name or text (NFC)."));
+        }
+    }
+    Ok(schemas)
 }
 
 /// A reference as an HCL object. If the referenced version is exported too, the object takes the version from that

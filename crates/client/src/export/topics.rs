@@ -21,12 +21,12 @@ type Configs = BTreeMap<String, Vec<ConfigEntry>>;
 pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {
     let mut export =
         ExportFile::new(FILE, "the topics that the user may describe, with the configs that are set on them");
-    let listed = admin.list_topics().await;
-    let Some(topics) = export.value_or_note("the topics", listed)? else { return Ok(export) };
+    let response = admin.list_topics().await;
+    let Some(topics) = export.value_or_note("the topics", response)? else { return Ok(export) };
 
-    let (internal, mut topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| topic.internal);
-    if !internal.is_empty() {
-        let names: Vec<_> = internal.into_iter().map(|topic| topic.name).collect();
+    let (internal_topics, mut topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| topic.internal);
+    if !internal_topics.is_empty() {
+        let names: Vec<_> = internal_topics.into_iter().map(|topic| topic.name).collect();
         export.left_out.push(format!("internal topics, which every cluster creates itself: {}.", names.join(", ")));
     }
     if let Some(index) = topics.iter().position(|topic| topic.name == SCHEMAS_TOPIC) {
@@ -40,14 +40,16 @@ pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {
     Ok(export)
 }
 
-/// Notes about the cleanup that topics inherit from the brokers' config files, and would not have in another cluster.
+/// Notes about cleanup configs that topics inherit from the brokers' own configs, and that differ from Kafka's defaults.
+/// These values are not exported, so the topics would not have them in another cluster.
 fn file_defaults(configs: &Configs) -> Vec<String> {
+    // The number of topics for each pair of a config's name and value.
     let mut topic_counts = BTreeMap::<_, usize>::new();
     for entry in configs.values().flatten() {
         let is_exported = matches!(entry.source, ConfigSource::Topic | ConfigSource::AllBrokers);
-        let changes_cleanup =
-            CLEANUP_CONFIGS.iter().any(|(name, default)| *name == entry.name && !entry.has_value(default));
-        if changes_cleanup && !is_exported {
+        let differs_from_kafka_default =
+            CLEANUP_CONFIGS.iter().any(|config| config.name == entry.name && !entry.has_value(config.kafka_default));
+        if differs_from_kafka_default && !is_exported {
             let value = entry.value.as_deref().unwrap_or_default();
             *topic_counts.entry((&entry.name, value)).or_default() += 1;
         }
@@ -67,16 +69,15 @@ async fn describe_configs(admin: &Admin, topics: &[Topic], export: &mut ExportFi
     let mut configs = Configs::new();
     for batch in topics.chunks(DESCRIBE_BATCH_SIZE) {
         let resources: Vec<_> = batch.iter().map(|topic| ConfigResource::Topic(topic.name.clone())).collect();
-        for (resource, described) in admin.describe_config_values(&resources).await? {
+        for (resource, result) in admin.describe_config_values(&resources).await? {
             let ConfigResource::Topic(name) = &resource else { continue };
-            match described {
+            if result.as_ref().is_err_and(|error| error.is_not_found()) {
                 // The topic was deleted after the list was read.
-                Err(error) if error.is_not_found() => {}
-                described => {
-                    let entries = export.value_or_note(&format!("the configs of {resource}"), described)?;
-                    configs.insert(name.clone(), entries.unwrap_or_default());
-                }
+                continue;
             }
+
+            let entries = export.value_or_note(&format!("the configs of {resource}"), result)?;
+            configs.insert(name.clone(), entries.unwrap_or_default());
         }
     }
     Ok(configs)

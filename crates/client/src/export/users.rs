@@ -36,17 +36,17 @@ struct UserCredentials {
 
 pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
     let mut export = ExportFile::new(FILE, "the users that log in with a SCRAM password");
-    let all_users = None;
-    let response = admin.describe_users(all_users).await;
+    // Without a list of names, all users are described.
+    let response = admin.describe_users(None).await;
     let Some(users) = export.value_or_note("the users", response)? else { return Ok(export) };
 
-    let (built_in, users): (Vec<_>, Vec<_>) = if admin.is_lockgate().await? {
+    let (built_in_users, users): (Vec<_>, Vec<_>) = if admin.is_lockgate().await? {
         users.into_iter().partition(|(user, _)| FIRST_USERS.contains(&user.as_str()))
     } else {
         (Vec::new(), users.into_iter().collect())
     };
-    if !built_in.is_empty() {
-        let names = built_in.into_iter().map(|(user, _)| user).collect::<Vec<_>>().join(" and ");
+    if !built_in_users.is_empty() {
+        let names = built_in_users.into_iter().map(|(user, _)| user).collect::<Vec<_>>().join(" and ");
         export.left_out.push(format!(
             "{names}: the cluster creates and needs these users itself, and Terraform would delete them along with this file."
         ));
@@ -67,17 +67,17 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
 /// Adds the resources of each user, or a note if the user cannot be exported.
 fn fill(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
     export.preamble = Some(PREAMBLE);
-    let mut exported = Vec::new();
+    let mut resources = Vec::new();
     for (user, credentials) in users {
         if is_nfc(&user) {
-            exported.extend(group_credentials(&user, &credentials));
+            resources.extend(group_credentials(&user, &credentials));
         } else {
             export.left_out.push(format!("the user {user:?}: Terraform would change the name (NFC)."));
         }
     }
 
-    let texts: Vec<_> = exported.iter().map(label_text).collect();
-    for (credentials, label) in exported.into_iter().zip(labels(&texts)) {
+    let label_texts: Vec<_> = resources.iter().map(label_text).collect();
+    for (credentials, label) in resources.into_iter().zip(labels(&label_texts)) {
         let id = import_id(&credentials);
         let block = HclBlock::resource(KIND, &label, attributes(credentials));
         export.blocks.push(ExportedResource { kind: KIND, label, id, block });
@@ -85,31 +85,32 @@ fn fill(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
 }
 
 impl UserCredentials {
-    /// `credentials` must not be empty, and must all have the same number of iterations.
-    fn new(user: &str, credentials: &[ScramCredential], complete: bool) -> Self {
-        Self {
-            user: user.to_owned(),
-            mechanisms: credentials.iter().map(|credential| credential.mechanism).collect(),
-            iterations: credentials[0].iterations,
-            complete,
-        }
+    /// The resource for all credentials of a user, which have the same number of iterations.
+    fn whole_user(user: &str, credentials: &[ScramCredential], iterations: i32) -> Self {
+        let mechanisms = credentials.iter().map(|credential| credential.mechanism).collect();
+        Self { user: user.to_owned(), mechanisms, iterations, complete: true }
+    }
+
+    /// The resource for one of a user's credentials.
+    fn one_mechanism(user: &str, credential: ScramCredential) -> Self {
+        let mechanisms = BTreeSet::from([credential.mechanism]);
+        Self { user: user.to_owned(), mechanisms, iterations: credential.iterations, complete: false }
     }
 }
 
 /// Groups a user's credentials by resource. Each mechanism gets its own resource if their iterations differ, or if the
-/// user's name looks like the import id of a single mechanism.
+/// user's name looks like the import id of a single mechanism, such as `alice|SCRAM-SHA-256`.
 fn group_credentials(user: &str, credentials: &[ScramCredential]) -> Vec<UserCredentials> {
     let Some(first) = credentials.first() else { return Vec::new() };
     let has_same_iterations = credentials.iter().all(|other| other.iterations == first.iterations);
     let is_ambiguous = user.rsplit_once('|').is_some_and(|(_, suffix)| suffix.parse::<ScramMechanism>().is_ok());
-    let complete = has_same_iterations && !is_ambiguous;
-    if complete {
-        return vec![UserCredentials::new(user, credentials, complete)];
+    if has_same_iterations && !is_ambiguous {
+        return vec![UserCredentials::whole_user(user, credentials, first.iterations)];
     }
 
     let mut sorted = credentials.to_vec();
     sorted.sort_by_key(|credential| credential.mechanism);
-    sorted.into_iter().map(|credential| UserCredentials::new(user, &[credential], complete)).collect()
+    sorted.into_iter().map(|credential| UserCredentials::one_mechanism(user, credential)).collect()
 }
 
 fn mechanisms(credentials: &UserCredentials) -> Vec<String> {

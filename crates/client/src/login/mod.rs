@@ -1,4 +1,4 @@
-//! The settings of a SASL login, which of them go together, and the [`Login`] that they make.
+//! The settings of a SASL login: how they are merged with environment variables, checked, and turned into a [`Login`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -98,7 +98,7 @@ pub struct SaslSettings {
     pub service_name: Option<String>,
 }
 
-/// Splits `name=value`. The error does not show the text.
+/// Splits a SASL extension of the form `name=value`. The error does not quote the text, which may be secret.
 pub fn parse_extension(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("an extension must be written as name=value")?;
     Ok((name.trim().to_owned(), value.to_owned()))
@@ -113,7 +113,8 @@ fn variable_error(name: &str, reason: &str) -> Error {
 }
 
 impl SaslSettings {
-    /// `get` returns the values of variables that are not empty.
+    /// Reads the settings from environment variables. Returns `None` if none is set. `get` returns a variable's value, or
+    /// `None` if the variable is unset or empty.
     pub(crate) fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>> {
         const MECHANISM_VARIABLE: &str = "LOCKGATE_SASL_MECHANISM";
         const CLOUD_VARIABLE: &str = "LOCKGATE_SASL_CLOUD_IDENTITY";
@@ -145,6 +146,7 @@ impl SaslSettings {
 
     /// Completes these settings with those of the environment, unless those are for another user or another kind of login.
     pub(crate) fn or(self, env: Self) -> Self {
+        // Settings with their own password, or for another user, take nothing from the environment.
         let is_other_user = match (&self.username, &env.username) {
             (Some(own), Some(from_env)) => own != from_env,
             _ => false,
@@ -193,18 +195,25 @@ impl SaslSettings {
         matches!(self.mechanism(), LoginMechanism::Password(_)) || self.token_endpoint.is_some()
     }
 
-    /// Names of the settings that say where tokens come from.
+    /// The names of the token sources that are set. Valid settings have at most one.
     fn token_origins(&self) -> Vec<&'static str> {
-        let origins = [
-            ("token_file", self.token_file.is_some()),
-            ("token_command", self.token_command.is_some()),
-            ("token_endpoint", self.token_endpoint.is_some()),
-            ("cloud_identity", self.cloud_identity.is_some()),
-        ];
-        origins.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name).collect()
+        let mut origins = Vec::new();
+        if self.token_file.is_some() {
+            origins.push("token_file");
+        }
+        if self.token_command.is_some() {
+            origins.push("token_command");
+        }
+        if self.token_endpoint.is_some() {
+            origins.push("token_endpoint");
+        }
+        if self.cloud_identity.is_some() {
+            origins.push("cloud_identity");
+        }
+        origins
     }
 
-    /// Fails if settings contradict each other. Missing ones may still come from the environment.
+    /// Fails if settings contradict each other. A missing setting is no error here, because the environment may supply it.
     pub fn check(&self) -> Result<()> {
         let mechanism = self.mechanism();
         let origins = self.token_origins();
@@ -212,9 +221,9 @@ impl SaslSettings {
             return Err(Error::Settings(format!("The SASL settings {first} and {second} are mutually exclusive.")));
         }
 
-        let has_tokens = mechanism == LoginMechanism::OauthBearer;
+        let is_oauth = mechanism == LoginMechanism::OauthBearer;
         let is_kerberos = mechanism == LoginMechanism::Gssapi;
-        if !has_tokens {
+        if !is_oauth {
             let needed = "the mechanism OAUTHBEARER";
             if let Some(origin) = origins.first() {
                 return Err(unused(origin, needed));
@@ -242,7 +251,7 @@ impl SaslSettings {
         }
 
         // The environment may still add a token endpoint, for which the username is the client id.
-        let may_get_endpoint = has_tokens && origins.is_empty();
+        let may_get_endpoint = is_oauth && origins.is_empty();
         let uses_username = self.needs_password() || is_kerberos || may_get_endpoint;
         if !uses_username {
             refuse_if_set(&self.username, "username", "PLAIN, SCRAM, GSSAPI or token_endpoint")?;
@@ -322,8 +331,9 @@ fn unused(name: &str, needed: &str) -> Error {
     Error::Settings(format!("The SASL setting {name} needs {needed}; remove it, or set that."))
 }
 
-fn missing(what: &str, variable: &str) -> Error {
-    Error::Settings(format!("SASL needs {what} (LOCKGATE_SASL_{variable})."))
+/// The error for a required setting that is not set. It names the environment variable for the setting.
+fn missing(what: &str, variable_suffix: &str) -> Error {
+    Error::Settings(format!("SASL needs {what} (LOCKGATE_SASL_{variable_suffix})."))
 }
 
 #[cfg(test)]

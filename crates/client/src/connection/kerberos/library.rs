@@ -90,11 +90,18 @@ struct OidSet {
     elements: *const Oid,
 }
 
-/// Where credentials are: pairs of key and value.
+/// Tells the library where to find credentials (`gss_key_value_set_desc`).
 #[repr(C)]
 struct Store {
     count: u32,
-    elements: *const [*const c_char; 2],
+    elements: *const StoreElement,
+}
+
+/// One setting of a [`Store`] (`gss_key_value_element_desc`).
+#[repr(C)]
+struct StoreElement {
+    key: *const c_char,
+    value: *const c_char,
 }
 
 /// The library's functions, by their names without `gss_`.
@@ -110,7 +117,7 @@ pub(super) struct Library {
         actual_mechanisms: *mut Handle,
         actual_lifetime: *mut u32,
     ) -> u32,
-    /// An extension of MIT's.
+    /// An extension of MIT's library, which is needed for keytabs. `None` if the library lacks it.
     acquire_cred_from: Option<AcquireFromStore>,
     init_sec_context: InitContext,
     wrap: unsafe extern "C" fn(
@@ -165,7 +172,7 @@ type InitContext = unsafe extern "C" fn(
 /// # Safety
 /// `library` comes from `dlopen`, and `F` is the type of a pointer to the function `name`.
 unsafe fn function<F>(library: Handle, name: &CStr) -> Result<F, GssError> {
-    // SAFETY: the caller's conditions.
+    // SAFETY: the caller guarantees that the handle is valid, and that `F` is the function's pointer type.
     unsafe {
         let address = libc::dlsym(library, name.as_ptr());
         if address.is_null() {
@@ -180,18 +187,21 @@ impl Library {
     /// Loads the library once. A failure is not remembered, because the library may be installed later.
     pub(super) fn get() -> Result<&'static Self, GssError> {
         static LOADED: OnceLock<Library> = OnceLock::new();
-        match LOADED.get() {
-            Some(library) => Ok(library),
-            None => Self::load(&LIBRARY_NAMES).map(|library| LOADED.get_or_init(|| library)),
+        if let Some(library) = LOADED.get() {
+            return Ok(library);
         }
+
+        let library = Self::load(&LIBRARY_NAMES)?;
+        Ok(LOADED.get_or_init(|| library))
     }
 
     /// Loads the first of these libraries that can be opened.
     pub(super) fn load(names: &[&CStr]) -> Result<Self, GssError> {
-        // In a statically linked program, `dlsym` does not even find `dlopen`. Loading the library there would bring in a
-        // second glibc, and crash.
+        // Loading the library into a statically linked program would bring in a second glibc, and crash. Such a program is
+        // recognized by `dlsym` not even finding `dlopen`.
         // SAFETY: the name ends with a zero.
-        if unsafe { libc::dlsym(libc::RTLD_DEFAULT, c"dlopen".as_ptr()) }.is_null() {
+        let is_statically_linked = unsafe { libc::dlsym(libc::RTLD_DEFAULT, c"dlopen".as_ptr()) }.is_null();
+        if is_statically_linked {
             return Err(GssError::NoLibrary);
         }
 
@@ -230,12 +240,14 @@ impl Library {
         }
     }
 
-    /// Turns a status into a result. It has to run in the thread of the call, which holds the details of the minor status.
+    /// Turns the statuses of a call into a result. It has to run in the thread that made the call, because the library keeps
+    /// the details of the minor status per thread.
     fn check(&self, major: u32, minor: u32) -> Result<(), GssError> {
         if major == COMPLETE {
             return Ok(());
         }
 
+        // The minor status is more specific, so explain that one if there is one.
         let (status, kind) = if minor == 0 { (major, MAJOR_STATUS) } else { (minor, MINOR_STATUS) };
         let mut text = Buffer::EMPTY;
         // SAFETY: all pointers are to locals, or null where that is allowed.
@@ -256,7 +268,9 @@ pub(super) struct Keytab {
 /// The client's side of one security context, with the handles that it needs.
 pub(super) struct Context {
     library: &'static Library,
+    /// The client's name. Null for the default principal.
     client: Handle,
+    /// The name of the broker's service.
     service: Handle,
     credential: Handle,
     context: Handle,
@@ -272,9 +286,14 @@ impl Context {
         let library = Library::get()?;
 
         // Start with null handles, so that `drop` releases those that were obtained if a later step fails.
-        let none = null_mut();
-        let mut this =
-            Self { library, client: none, service: none, credential: none, context: none, is_established: false };
+        let mut this = Self {
+            library,
+            client: null_mut(),
+            service: null_mut(),
+            credential: null_mut(),
+            context: null_mut(),
+            is_established: false,
+        };
 
         this.service = this.import_name(service, SERVICE_NAME)?;
         if let Some(client) = client {
@@ -284,6 +303,7 @@ impl Context {
         Ok(this)
     }
 
+    /// Converts a name to the library's form. `kind` is the OID of the name's syntax.
     fn import_name(&self, text: &str, kind: &'static [u8]) -> Result<Handle, GssError> {
         let mut minor = 0;
         let mut name = null_mut();
@@ -295,45 +315,54 @@ impl Context {
 
     /// Sets `self.credential`, from the keytab or else from the user's ticket cache.
     fn acquire_credential(&mut self, keytab: Option<&Keytab>) -> Result<(), GssError> {
-        let mut minor = 0;
         let mechanism = Oid::of(KERBEROS);
         let mechanisms = OidSet { count: 1, elements: &mechanism };
-        let client = self.client;
-        let credential_out = &raw mut self.credential;
+        match keytab {
+            Some(keytab) => self.acquire_from_keytab(keytab, &mechanisms),
+            None => self.acquire_from_ticket_cache(&mechanisms),
+        }
+    }
 
-        let major = match keytab {
-            // SAFETY: all pointers are to values that outlive the call, or null where that is allowed.
-            None => unsafe {
-                (self.library.acquire_cred)(
-                    &mut minor,
-                    client,
-                    DEFAULT_LIFETIME,
-                    &mechanisms,
-                    INITIATE,
-                    credential_out,
-                    null_mut(),
-                    null_mut(),
-                )
-            },
-            Some(Keytab { name, cache }) => {
-                let acquire = self.library.acquire_cred_from.ok_or(GssError::NoKeytabSupport)?;
-                let pairs = [[c"client_keytab".as_ptr(), name.as_ptr()], [c"ccache".as_ptr(), cache.as_ptr()]];
-                let store = Store { count: pairs.len() as u32, elements: pairs.as_ptr() };
-                // SAFETY: as above.
-                unsafe {
-                    acquire(
-                        &mut minor,
-                        client,
-                        DEFAULT_LIFETIME,
-                        &mechanisms,
-                        INITIATE,
-                        &store,
-                        credential_out,
-                        null_mut(),
-                        null_mut(),
-                    )
-                }
-            }
+    fn acquire_from_ticket_cache(&mut self, mechanisms: &OidSet) -> Result<(), GssError> {
+        let mut minor = 0;
+        // SAFETY: all pointers are to values that outlive the call, or null where that is allowed.
+        let major = unsafe {
+            (self.library.acquire_cred)(
+                &mut minor,
+                self.client,
+                DEFAULT_LIFETIME,
+                mechanisms,
+                INITIATE,
+                &mut self.credential,
+                null_mut(),
+                null_mut(),
+            )
+        };
+        self.library.check(major, minor)
+    }
+
+    fn acquire_from_keytab(&mut self, keytab: &Keytab, mechanisms: &OidSet) -> Result<(), GssError> {
+        let acquire = self.library.acquire_cred_from.ok_or(GssError::NoKeytabSupport)?;
+        let elements = [
+            StoreElement { key: c"client_keytab".as_ptr(), value: keytab.name.as_ptr() },
+            StoreElement { key: c"ccache".as_ptr(), value: keytab.cache.as_ptr() },
+        ];
+        let store = Store { count: elements.len() as u32, elements: elements.as_ptr() };
+
+        let mut minor = 0;
+        // SAFETY: all pointers are to values that outlive the call, or null where that is allowed.
+        let major = unsafe {
+            acquire(
+                &mut minor,
+                self.client,
+                DEFAULT_LIFETIME,
+                mechanisms,
+                INITIATE,
+                &store,
+                &mut self.credential,
+                null_mut(),
+                null_mut(),
+            )
         };
         self.library.check(major, minor)
     }
@@ -411,16 +440,20 @@ impl Context {
 impl Drop for Context {
     fn drop(&mut self) {
         let Library { delete_sec_context, release_cred, release_name, .. } = *self.library;
-        let handles =
-            [(release_cred, &mut self.credential), (release_name, &mut self.client), (release_name, &mut self.service)];
 
         // SAFETY: each handle that is not null came from the library, and is released once.
         unsafe {
             if !self.context.is_null() {
                 delete_sec_context(&mut 0, &mut self.context, null_mut());
             }
-            for (release, handle) in handles.into_iter().filter(|(_, handle)| !handle.is_null()) {
-                release(&mut 0, handle);
+            if !self.credential.is_null() {
+                release_cred(&mut 0, &mut self.credential);
+            }
+            if !self.client.is_null() {
+                release_name(&mut 0, &mut self.client);
+            }
+            if !self.service.is_null() {
+                release_name(&mut 0, &mut self.service);
             }
         }
     }

@@ -71,7 +71,7 @@ impl KerberosLogin {
         self.principal.as_deref()
     }
 
-    /// Gets a ticket for the broker on `host`. Returns the first message, too.
+    /// Gets a ticket for the broker on `host`. Returns the new exchange, and the first message to send.
     pub(super) async fn start(&self, host: &str) -> Result<(KerberosExchange, Vec<u8>)> {
         let service = format!("{}@{host}", self.service_name);
         let principal = self.principal.clone();
@@ -105,9 +105,14 @@ fn keytab(path: &Path, principal: Option<&str>) -> Result<Keytab, GssError> {
     // Check that the file can be read. The library would only report missing credentials, without the cause.
     std::fs::File::open(path)?;
 
-    let with_path = |prefix: &str| CString::new([prefix.as_bytes(), path.as_os_str().as_bytes()].concat());
-    let cache = with_path(&format!("MEMORY:lockgate {} ", principal.unwrap_or_default()))?;
-    Ok(Keytab { name: with_path("FILE:")?, cache })
+    // The cache is named after the principal and the keytab, so that different logins do not share tickets.
+    let cache_prefix = format!("MEMORY:lockgate {} ", principal.unwrap_or_default());
+    let cache = prefixed_path(&cache_prefix, path)?;
+    Ok(Keytab { name: prefixed_path("FILE:", path)?, cache })
+}
+
+fn prefixed_path(prefix: &str, path: &Path) -> Result<CString, std::ffi::NulError> {
+    CString::new([prefix.as_bytes(), path.as_os_str().as_bytes()].concat())
 }
 
 impl KerberosExchange {
@@ -115,8 +120,8 @@ impl KerberosExchange {
     fn start(service: &str, principal: Option<&str>, keytab_path: Option<&Path>) -> Result<(Self, Vec<u8>), GssError> {
         let keytab = keytab_path.map(|path| keytab(path, principal)).transpose()?;
         let mut context = Context::new(service, principal, keytab.as_ref())?;
-        let no_server_token = &[];
-        let first_message = context.step(no_server_token)?;
+        // The client speaks first, so the server's token is still empty.
+        let first_message = context.step(&[])?;
         Ok((Self { context }, first_message))
     }
 
