@@ -1,11 +1,11 @@
-//! What the provider asks of a cluster: one narrow trait, so that resources can be tested against a cluster in memory.
+//! The provider's calls to a cluster. They form one trait, so that resources can be tested against a cluster in memory.
 //!
 //! `None` and an empty list mean that an object does not exist, and are only returned when the broker said so. Everything
 //! else that goes wrong is an error.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use lockgate_client::admin::{
     Acl, AclFilter, AclOperation, AclScope, Alteration, Cluster, ClusterStatus, ConfigChange, ConfigEntry,
@@ -17,11 +17,11 @@ use lockgate_client::{Admin, BrokerError, Error, ErrorCode, Result, SaslSettings
 use lockgate_common::extensions::{DeletedTopicStatus, Identity};
 use tonic::async_trait;
 
-use crate::cluster_cache::ClusterCache;
+use crate::cluster_cache::{ClusterCache, read_users};
 use crate::requests::{AclOperations, BatchedRequests, TopicDeletion, UserAlteration, UserCreation, missing_answer};
 pub use crate::shared_read::ReadError;
 
-/// What the brokers say of a topic.
+/// A topic's metadata, as the brokers report it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicInfo {
     /// The topic id in Kafka's text form; `None` when the broker has no topic ids.
@@ -61,7 +61,8 @@ pub trait ClusterAdmin: Send + Sync {
         None
     }
 
-    /// A deleted topic of this name that can still be restored, if the user may see those.
+    /// The most recently deleted topic of this name that can still be restored. `None` if there is none, or if the
+    /// deleted topics cannot be listed.
     async fn deleted_topic(&self, _name: &str) -> Option<DeletedTopicStatus> {
         None
     }
@@ -94,7 +95,7 @@ pub trait ClusterAdmin: Send + Sync {
 
     async fn describe_configs(&self, topic: &str) -> Result<Vec<ConfigEntry>>;
 
-    /// The topics that the provider's user may describe, by name. One that is missing here may exist.
+    /// The topics that the provider's user may describe, by name. Other topics may exist.
     async fn list_topics(&self) -> Result<BTreeMap<String, TopicInfo>>;
 
     async fn cached_topic(&self, name: &str) -> Result<Option<TopicWithConfigs>, ReadError> {
@@ -159,16 +160,17 @@ pub trait ClusterAdmin: Send + Sync {
     /// Whether it is a Lockgate cluster, which creates its first users itself.
     fn is_lockgate(&self) -> bool;
 
-    /// Sets credentials that do not exist. Lockgate sets none, and fails with `DuplicateResource`, if one of them does.
+    /// Creates credentials. If one of them exists already, Lockgate creates none and fails with `DuplicateResource`.
     async fn create_credentials(&self, user: &str, set: &[NewCredential]) -> Result<()>;
 
     /// Sets some credentials and deletes others, all or nothing.
     async fn alter_credentials(&self, user: &str, set: &[NewCredential], delete: &[ScramMechanism]) -> Result<()>;
 
-    /// The quotas of entities that have at least the parts of `entity`; with `strict` only the one of `entity` itself.
+    /// The quotas of all entities that have the parts (user, client id, IP address) of `entity`. With `strict`, entities
+    /// that have further parts are left out.
     async fn list_quotas(&self, entity: &QuotaEntity, strict: bool) -> Result<Vec<Quota>>;
 
-    /// Sets and removes (`None`) rates, all or nothing. A rate that does not exist counts as removed.
+    /// Changes rates, all or nothing. The value `None` removes a rate, which succeeds even if the rate is not set.
     async fn alter_quota(&self, entity: &QuotaEntity, changes: &BTreeMap<String, Option<f64>>) -> Result<()>;
 
     async fn describe_group(&self, name: &str) -> Result<Option<Group>>;
@@ -184,7 +186,7 @@ pub(crate) async fn describe_topic_with_configs<A: ClusterAdmin + ?Sized>(
     let Some(info) = admin.describe_topic(name).await? else { return Ok(None) };
     match admin.describe_configs(name).await {
         Ok(entries) => Ok(Some((info, entries))),
-        // It was deleted between the two requests.
+        // The topic was deleted between the two requests.
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error),
     }
@@ -192,8 +194,9 @@ pub(crate) async fn describe_topic_with_configs<A: ClusterAdmin + ?Sized>(
 
 /// Implements [`ClusterAdmin`] over a connection to brokers. Concurrent calls share requests.
 ///
-/// On Lockgate the `cached_` calls share whole lists, since one broker answers for its cluster. On other clusters they
-/// do not, because a list may be long, and mostly about objects of other owners.
+/// On Lockgate, where one broker answers for the whole cluster, the `cached_` calls read from shared lists of all
+/// objects. On other clusters they ask for each object by name, because a list may be long and consist mostly of objects
+/// that this configuration does not manage.
 pub struct BrokerAdmin {
     client: Admin,
     is_lockgate: bool,
@@ -203,7 +206,8 @@ pub struct BrokerAdmin {
     validations: Mutex<HashMap<NewTopic, Result<()>>>,
     /// Whether a denied read of a topic has been reported to the user. See [`Self::read_error`].
     is_denial_reported: AtomicBool,
-    /// Read at the first use. `None` if the cluster is not Lockgate, or if the request failed.
+    /// The cluster's response to the identity request, which is sent at the first use. `None` if the cluster is not
+    /// Lockgate, or if the request failed.
     identity: tokio::sync::OnceCell<Option<Identity>>,
     /// The topics that can still be restored, read at the first use. `None` if the request failed.
     deleted_topics: tokio::sync::OnceCell<Option<Vec<DeletedTopicStatus>>>,
@@ -253,14 +257,13 @@ impl BrokerAdmin {
     /// topic is sent, because a namespace or a policy may make the result depend on the name.
     async fn validate_topic(&self, topic: &NewTopic) -> Result<()> {
         let without_name = NewTopic { name: String::new(), ..topic.clone() };
-        let validations = || self.validations.lock().expect("the lock is not poisoned");
 
-        let cached_validation = validations().get(&without_name).cloned();
+        let cached_validation = self.lock_validations().get(&without_name).cloned();
         if let Some(validation) = cached_validation {
-            // The stored result was for another name, so this one is checked for a collision here.
-            let colliding = self.cache.colliding_topic(&self.client, &topic.name).await;
+            // The cached result is for another name, so it does not show whether this name collides with a topic.
+            let colliding_name = self.cache.colliding_topic(&self.client, &topic.name).await;
             validation?;
-            return match colliding {
+            return match colliding_name {
                 Some(other) => Err(collision_error(&topic.name, &other)),
                 None => Ok(()),
             };
@@ -274,21 +277,25 @@ impl BrokerAdmin {
             Err(error) => error.code() == Some(ErrorCode::InvalidConfig),
         };
         if self.is_lockgate && holds_for_any_name && !self.has_namespaces().await {
-            validations().insert(without_name, validation.clone());
+            self.lock_validations().insert(without_name, validation.clone());
         }
         validation
+    }
+
+    fn lock_validations(&self) -> MutexGuard<'_, HashMap<NewTopic, Result<()>>> {
+        self.validations.lock().expect("the lock is not poisoned")
     }
 }
 
 /// Converts and checks credentials before they are sent: an invalid one would fail the request for the other users in it.
-fn checked_upserts(user: &str, set: &[NewCredential]) -> Result<Vec<ScramUpsert>> {
+fn checked_upserts(user: &str, credentials: &[NewCredential]) -> Result<Vec<ScramUpsert>> {
     let mut upserts = Vec::new();
-    for new in set {
+    for credential in credentials {
         let upsert = ScramUpsert {
             user: user.to_owned(),
-            mechanism: new.mechanism,
-            iterations: new.iterations,
-            password: new.password.clone(),
+            mechanism: credential.mechanism,
+            iterations: credential.iterations,
+            password: credential.password.clone(),
         };
         upsert.check()?;
         upserts.push(upsert);
@@ -312,10 +319,10 @@ impl ClusterAdmin for BrokerAdmin {
             return None;
         }
 
-        let deleted =
-            self.deleted_topics.get_or_init(async || self.client.list_deleted_topics().await.ok()).await.as_ref()?;
+        let listing = self.deleted_topics.get_or_init(async || self.client.list_deleted_topics().await.ok()).await;
+        let deleted_topics = listing.as_ref()?;
         // Topics of one name are sorted by the time of their deletion, so this finds the latest.
-        deleted.iter().rfind(|topic| topic.name == name).cloned()
+        deleted_topics.iter().rfind(|topic| topic.name == name).cloned()
     }
 
     async fn restored_ms(&self) -> Option<i64> {
@@ -351,9 +358,9 @@ impl ClusterAdmin for BrokerAdmin {
             return Ok(());
         }
 
-        let wanted = [NewPartitions { topic: topic.to_owned(), total }];
-        let validate_only = true;
-        self.client.create_partitions(&wanted, validate_only).await?.into_values().collect()
+        let new_partitions = [NewPartitions { topic: topic.to_owned(), total }];
+        let results_by_topic = self.client.create_partitions(&new_partitions, /* validate_only */ true).await?;
+        results_by_topic.into_values().collect()
     }
 
     async fn describe_topic(&self, name: &str) -> Result<Option<TopicInfo>> {
@@ -370,9 +377,9 @@ impl ClusterAdmin for BrokerAdmin {
 
     async fn cached_topic(&self, name: &str) -> Result<Option<TopicWithConfigs>, ReadError> {
         if self.is_lockgate
-            && let Some(found) = self.cache.topic(&self.client, name).await?
+            && let Some(topic) = self.cache.topic(&self.client, name).await?
         {
-            return Ok(Some(found));
+            return Ok(Some(topic));
         }
 
         // A topic that is missing in the list may still exist. Only a request by its name proves that it does not.
@@ -381,7 +388,8 @@ impl ClusterAdmin for BrokerAdmin {
 
     async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<Option<TopicInfo>> {
         if validate_only {
-            self.validate_topic(topic).await.map(|()| None)
+            self.validate_topic(topic).await?;
+            Ok(None)
         } else {
             self.requests.create_topics.call(topic.clone()).await
         }
@@ -424,7 +432,8 @@ impl ClusterAdmin for BrokerAdmin {
 
     async fn acl_operations(&self, scope: &AclScope) -> Result<Vec<AclOperation>> {
         let acls = self.client.list_acls(&scope.filter()).await?;
-        // The filter is exact, but a broker that matches more must not add ACLs of other owners to the state.
+        // A broker might return more ACLs than the exact filter asks for. Those belong to other resources, so they are
+        // left out.
         Ok(acls.into_iter().filter(|acl| *acl == scope.acl(acl.operation)).map(|acl| acl.operation).collect())
     }
 
@@ -456,16 +465,15 @@ impl ClusterAdmin for BrokerAdmin {
 
     async fn cached_credentials(&self, user: &str) -> Result<Vec<ScramCredential>, ReadError> {
         if self.is_lockgate
-            && let Some(found) = self.cache.credentials(&self.client, user).await?
+            && let Some(credentials) = self.cache.credentials(&self.client, user).await?
         {
-            return Ok(found);
+            return Ok(credentials);
         }
         Ok(self.credentials(user).await?)
     }
 
     async fn list_users(&self) -> Result<BTreeMap<String, Vec<ScramCredential>>> {
-        let users = self.client.describe_users(None).await?;
-        users.into_iter().map(|(user, credentials)| Ok((user, credentials?))).collect()
+        read_users(&self.client).await
     }
 
     async fn can_log_in(&self, user: &str, mechanism: ScramMechanism, password: &Secret) -> bool {
@@ -500,18 +508,18 @@ impl ClusterAdmin for BrokerAdmin {
 
     async fn alter_quota(&self, entity: &QuotaEntity, changes: &BTreeMap<String, Option<f64>>) -> Result<()> {
         let alteration = QuotaAlteration { entity: entity.clone(), changes: changes.clone() };
-        let validate_only = false;
-        let results = self.client.alter_quotas(&[alteration], validate_only).await?;
-        let found = results.into_iter().find(|(altered, _)| altered == entity);
-        let (_, result) = found.ok_or_else(|| missing_answer("AlterClientQuotas", &entity.to_string()))?;
+        let results = self.client.alter_quotas(&[alteration], /* validate_only */ false).await?;
+        let answer = results.into_iter().find(|(altered_entity, _)| altered_entity == entity);
+        let (_, result) = answer.ok_or_else(|| missing_answer("AlterClientQuotas", &entity.to_string()))?;
         result
     }
 
     async fn describe_group(&self, name: &str) -> Result<Option<Group>> {
         let mut results = self.client.describe_groups(&[name]).await?;
         match results.remove(name).ok_or_else(|| missing_answer("DescribeGroups", name))? {
+            Ok(group) => Ok(Some(group)),
             Err(error) if error.is_not_found() => Ok(None),
-            result => result.map(Some),
+            Err(error) => Err(error),
         }
     }
 

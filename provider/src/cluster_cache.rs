@@ -1,8 +1,11 @@
-//! The topics with their configs, the ACLs and the users of a Lockgate cluster, each listed once for all reads of an
-//! operation.
+//! Caches the lists of a Lockgate cluster's topics, ACLs and users, so that all reads of a plan or apply share one request
+//! for each list.
 //!
-//! A list holds what the provider's user may describe. An object that is missing in one is therefore looked up by its
-//! name: only that response proves that it does not exist.
+//! A list has only the objects that the provider's user may describe. A topic or user that is missing from its list may
+//! therefore exist, and the caller has to ask the cluster for it by name.
+//!
+//! The configs of topics are large, so they are read in *pages*. A page covers [`TOPICS_PER_PAGE`] consecutive topics in
+//! the order of their names, and is read when one of these topics is first needed.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -41,7 +44,8 @@ struct ListedTopic {
     info: TopicInfo,
 }
 
-/// The configs of a page of topics. Inherited configs are the same for all of them, and kept once.
+/// The configs of a page of topics. A config is *inherited* if it is not set on the topic itself. Inherited configs are
+/// usually the same for all topics, so the page stores them only once.
 #[derive(Default)]
 struct ConfigPage {
     /// The inherited configs, by the name of the config.
@@ -104,8 +108,8 @@ impl ClusterCache {
         names.get(&collision_key(name)).filter(|other| *other != name).cloned()
     }
 
-    /// The operations that have an ACL of exactly this scope. A user that may describe one ACL may describe all, so this
-    /// list also proves absence.
+    /// The operations that have an ACL of exactly this scope. A user that may describe one ACL may describe all, so an ACL
+    /// that is missing from the list does not exist.
     pub(crate) async fn acl_operations(
         &self,
         client: &Admin,
@@ -134,7 +138,8 @@ async fn read_acls(client: &Admin) -> Result<BTreeMap<AclScope, Vec<AclOperation
     Ok(list)
 }
 
-async fn read_users(client: &Admin) -> Result<BTreeMap<String, Vec<ScramCredential>>> {
+/// Reads the credentials of all users from the cluster, by user name.
+pub(crate) async fn read_users(client: &Admin) -> Result<BTreeMap<String, Vec<ScramCredential>>> {
     let users = client.describe_users(None).await?;
     users.into_iter().map(|(user, credentials)| Ok((user, credentials?))).collect()
 }
@@ -152,13 +157,15 @@ fn collision_key(name: &str) -> String {
 impl TopicList {
     async fn read(client: &Admin) -> Result<Self> {
         let mut topics = BTreeMap::new();
+        // The client sorts the topics by name, so `read_page` finds each topic at the same position in the map.
         for (position, topic) in client.list_topics().await?.into_iter().enumerate() {
             let page_index = position / TOPICS_PER_PAGE;
             topics.insert(topic.name.clone(), ListedTopic { page_index, info: TopicInfo::from(topic) });
         }
 
-        let pages = (0..topics.len().div_ceil(TOPICS_PER_PAGE)).map(|_| SharedRead::new("the configs of topics"));
-        Ok(Self { pages: pages.collect(), topics })
+        let page_count = topics.len().div_ceil(TOPICS_PER_PAGE);
+        let pages = (0..page_count).map(|_| SharedRead::new("the configs of topics")).collect();
+        Ok(Self { topics, pages })
     }
 }
 
@@ -172,32 +179,37 @@ impl ConfigPage {
         page
     }
 
-    /// Keeps the first inherited config of each name for all topics. Returns the configs that are this topic's own, or
-    /// that differ from the shared ones.
+    /// Adds a topic's inherited configs to `self.inherited`, unless an earlier topic has added a config of the same name.
+    ///
+    /// Returns the configs to store for this topic alone: those set on the topic, and those that differ from
+    /// `self.inherited`.
     fn share_inherited(&mut self, entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
-        let mut own = Vec::new();
+        let mut own_configs = Vec::new();
         for entry in entries {
-            if entry.source != ConfigSource::Topic {
-                let shared = self.inherited.entry(entry.name.clone()).or_insert_with(|| entry.clone());
-                if *shared == entry {
-                    continue;
-                }
+            if entry.source == ConfigSource::Topic {
+                own_configs.push(entry);
+                continue;
             }
-            own.push(entry);
+
+            let shared_entry = self.inherited.entry(entry.name.clone()).or_insert_with(|| entry.clone());
+            if *shared_entry != entry {
+                own_configs.push(entry);
+            }
         }
-        own
+        own_configs
     }
 
     /// All configs of a topic of this page.
     fn configs_of(&self, topic: &str) -> Result<Vec<ConfigEntry>> {
-        let Some(own) = self.by_topic.get(topic) else {
+        let Some(own_configs) = self.by_topic.get(topic) else {
             return Err(missing_answer("DescribeConfigs", topic));
         };
 
-        let mut configs = own.clone()?;
-        for (name, inherited) in &self.inherited {
-            if !configs.iter().any(|entry| entry.name == *name) {
-                configs.push(inherited.clone());
+        let mut configs = own_configs.clone()?;
+        for (name, inherited_entry) in &self.inherited {
+            let is_overridden = configs.iter().any(|entry| entry.name == *name);
+            if !is_overridden {
+                configs.push(inherited_entry.clone());
             }
         }
         Ok(configs)

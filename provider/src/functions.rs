@@ -111,6 +111,12 @@ impl Function for AclId {
 /// `producer_acls`: the ACLs that a producer needs.
 pub struct ProducerAcls;
 
+/// The positions of the parameters in the signature.
+impl ProducerAcls {
+    const PRINCIPAL_AT: usize = 0;
+    const TOPIC_AT: usize = 1;
+}
+
 impl Function for ProducerAcls {
     fn name(&self) -> &'static str {
         "producer_acls"
@@ -127,17 +133,24 @@ impl Function for ProducerAcls {
     }
 
     fn call(&self, arguments: &[Value]) -> Result<Value, FunctionError> {
-        check_principal(arguments, 0)?;
-        check_not_empty(arguments, 1, "topic")?;
+        check_principal(arguments, Self::PRINCIPAL_AT)?;
+        check_not_empty(arguments, Self::TOPIC_AT, "topic")?;
 
         let [principal, topic] = arguments else { unreachable!("the server counts the arguments") };
-        let write = allow(principal, AclResourceType::Topic, topic, &[AclOperation::Write, AclOperation::Describe]);
-        Ok(Value::object([("topic", write)]))
+        let topic_acl = allow(principal, AclResourceType::Topic, topic, &[AclOperation::Write, AclOperation::Describe]);
+        Ok(Value::object([("topic", topic_acl)]))
     }
 }
 
 /// `consumer_acls`: the ACLs that a consumer in a group needs.
 pub struct ConsumerAcls;
+
+/// The positions of the parameters in the signature.
+impl ConsumerAcls {
+    const PRINCIPAL_AT: usize = 0;
+    const TOPIC_AT: usize = 1;
+    const GROUP_AT: usize = 2;
+}
 
 impl Function for ConsumerAcls {
     fn name(&self) -> &'static str {
@@ -155,14 +168,14 @@ impl Function for ConsumerAcls {
     }
 
     fn call(&self, arguments: &[Value]) -> Result<Value, FunctionError> {
-        check_principal(arguments, 0)?;
-        check_not_empty(arguments, 1, "topic")?;
-        check_not_empty(arguments, 2, "group")?;
+        check_principal(arguments, Self::PRINCIPAL_AT)?;
+        check_not_empty(arguments, Self::TOPIC_AT, "topic")?;
+        check_not_empty(arguments, Self::GROUP_AT, "group")?;
 
         let [principal, topic, group] = arguments else { unreachable!("the server counts the arguments") };
-        let read = allow(principal, AclResourceType::Topic, topic, &[AclOperation::Read, AclOperation::Describe]);
-        let join = allow(principal, AclResourceType::Group, group, &[AclOperation::Read]);
-        Ok(Value::object([("topic", read), ("group", join)]))
+        let topic_acl = allow(principal, AclResourceType::Topic, topic, &[AclOperation::Read, AclOperation::Describe]);
+        let group_acl = allow(principal, AclResourceType::Group, group, &[AclOperation::Read]);
+        Ok(Value::object([("topic", topic_acl), ("group", group_acl)]))
     }
 }
 
@@ -203,7 +216,8 @@ fn parse_argument<T: FromStr<Err = String>>(arguments: &[Value], index: usize) -
     parse_value(&arguments[index], index)
 }
 
-/// Parses a value that is, or is an element of, the argument at `index`.
+/// Parses an argument or one of its elements. Returns `None` if the value is not known yet. An error points to the
+/// argument at `index`.
 fn parse_value<T: FromStr<Err = String>>(value: &Value, index: usize) -> Result<Option<T>, FunctionError> {
     let Some(text) = value.as_str() else { return Ok(None) };
     text.parse().map(Some).map_err(|problem| argument_error(index, format!("{problem}.")))
@@ -211,8 +225,8 @@ fn parse_value<T: FromStr<Err = String>>(value: &Value, index: usize) -> Result<
 
 /// Parses the operations of `acl_id`. Returns `None` if one of them is not known yet.
 fn parse_operations(argument: &Value) -> Result<Option<BTreeSet<AclOperation>>, FunctionError> {
-    let Some(listed) = argument.as_list() else { return Ok(None) };
-    if listed.is_empty() || listed.contains(&Value::Null) {
+    let Some(elements) = argument.as_list() else { return Ok(None) };
+    if elements.is_empty() || elements.contains(&Value::Null) {
         return Err(argument_error(
             AclId::OPERATIONS_AT,
             "operations must name at least one operation, and none of them may be null.",
@@ -220,7 +234,7 @@ fn parse_operations(argument: &Value) -> Result<Option<BTreeSet<AclOperation>>, 
     }
 
     let mut operations = BTreeSet::new();
-    for element in listed {
+    for element in elements {
         let Some(operation) = parse_value(element, AclId::OPERATIONS_AT)? else { return Ok(None) };
         operations.insert(operation);
     }

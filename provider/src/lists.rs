@@ -66,9 +66,11 @@ pub(crate) fn lists(session: &Session) -> Vec<Arc<dyn ListResource>> {
     lists
 }
 
+/// The identity and the list resource of one resource type.
 struct ExportList {
     session: Session,
     type_name: &'static str,
+    /// The attributes that identify an object of this type.
     identity: &'static [IdentityAttribute],
 }
 
@@ -90,6 +92,7 @@ impl ListResource for ExportList {
 
     fn identity(&self, state: &Value) -> Value {
         Value::object(self.identity.iter().map(|attribute| match attribute.name() {
+            // Only `lockgate_cluster_config` is identified by `id`, whose value is fixed.
             "id" => ("id", "cluster".into()),
             name => (name, state.attr(name).clone()),
         }))
@@ -108,23 +111,54 @@ impl ListResource for ExportList {
                 Ok(export::quota_import_id(&entity))
             }
             // All other types have one identifying attribute, which is their import id.
-            _ => Ok(text(self.identity[0].name()).unwrap_or_default().to_owned()),
+            _ => {
+                let attribute_name = self.identity[0].name();
+                Ok(text(attribute_name).unwrap_or_default().to_owned())
+            }
         }
     }
 
     /// Returns the import ids, and a warning if the export leaves out some objects.
     async fn list(&self) -> Result<(Vec<String>, Option<Diagnostic>), Diagnostic> {
-        let subject = format!("the list of {}", self.type_name);
-        let failed = |problem: String| Diagnostic::error(format!("Could not read {subject}"), problem);
-        if self.type_name == "lockgate_connector" {
-            let names = connector_names(&self.session).await.map_err(failed)?;
-            return Ok((names, None));
-        }
+        let listing = if self.type_name == "lockgate_connector" {
+            self.list_connectors().await?
+        } else {
+            self.list_cluster_objects().await?
+        };
+        Ok((listing.import_ids, listing.warning))
+    }
+}
 
+/// The objects of one resource type.
+#[derive(Default)]
+struct Listing {
+    import_ids: Vec<String>,
+    /// Names the objects that the export has left out, if there are any.
+    warning: Option<Diagnostic>,
+}
+
+impl ExportList {
+    /// Names this list in messages.
+    fn subject(&self) -> String {
+        format!("the list of {}", self.type_name)
+    }
+
+    fn read_error(&self, problem: String) -> Diagnostic {
+        Diagnostic::error(format!("Could not read {}", self.subject()), problem)
+    }
+
+    async fn list_connectors(&self) -> Result<Listing, Diagnostic> {
+        let names = connector_names(&self.session).await.map_err(|problem| self.read_error(problem))?;
+        Ok(Listing { import_ids: names, warning: None })
+    }
+
+    async fn list_cluster_objects(&self) -> Result<Listing, Diagnostic> {
+        let subject = self.subject();
         let connection = connection_for_query(&self.session, &subject).await?;
-        let Some(admin) = connection.admin.client() else { return Ok((Vec::new(), None)) };
-        let exported = self.export(admin).await.map_err(|error| failed(error.to_string()))?;
-        let Some(file) = exported else { return Ok((Vec::new(), None)) };
+        // Only the in-memory cluster of the tests has no client.
+        let Some(admin) = connection.admin.client() else { return Ok(Listing::default()) };
+        let file = self.export(admin).await.map_err(|error| self.read_error(error.to_string()))?;
+        let Some(file) = file else { return Ok(Listing::default()) };
 
         let notes: Vec<_> = file.left_out.iter().map(|note| export::one_line(note)).collect();
         let warning = if notes.is_empty() {
@@ -132,12 +166,12 @@ impl ListResource for ExportList {
         } else {
             Some(Diagnostic::warning(format!("Not in {subject}"), notes.join("\n")))
         };
-        let ids = file.blocks.into_iter().filter(|block| block.kind == self.type_name).map(|block| block.id).collect();
-        Ok((ids, warning))
-    }
-}
 
-impl ExportList {
+        let blocks = file.blocks.into_iter().filter(|block| block.kind == self.type_name);
+        Ok(Listing { import_ids: blocks.map(|block| block.id).collect(), warning })
+    }
+
+    /// Exports the file that has the objects of this type. Returns `None` for schemas if the cluster has no registry.
     async fn export(&self, admin: &Admin) -> Result<Option<ExportFile>, Error> {
         let file = match self.type_name {
             "lockgate_topic" => export::export_topics(admin).await?,
@@ -157,7 +191,8 @@ impl ExportList {
     async fn acl_id(&self, identity: &Value) -> Result<String, Diagnostic> {
         let failed = |detail: String| Diagnostic::error("Could not import the ACL", detail);
 
-        // The identity is parsed as an import id, in which `All` stands in for the operations.
+        // The parser of import ids turns the identity into a scope. An import id must name operations, which an identity
+        // does not have, so `All` is a placeholder for them.
         let part = |name, default| acl_id::encode(identity.attr(name).as_str().unwrap_or(default));
         let parts = [
             part("principal", ""),
@@ -168,7 +203,7 @@ impl ExportList {
             part("resource_name", ""),
             part("pattern_type", "Literal"),
         ];
-        let (scope, _) = acl_id::parse(&parts.join("|")).map_err(failed)?;
+        let (scope, _placeholder_operations) = acl_id::parse(&parts.join("|")).map_err(failed)?;
 
         let connection = connection_for_query(&self.session, "the ACLs").await?;
         let operations = connection.admin.acl_operations(&scope).await.map_err(|error| failed(error.to_string()))?;

@@ -45,10 +45,14 @@ pub(crate) fn import_id(source: &str, target: &str, state: &Value) -> Result<Str
             Ok(parts.join("|"))
         }
         // Only `kafka_quota` is left.
-        _ => Ok(quota_import_id(&quota_entity(required("entity_type")?, text("entity_name")))),
+        _ => {
+            let entity = quota_entity(required("entity_type")?, text("entity_name"));
+            Ok(quota_import_id(&entity))
+        }
     }
 }
 
+/// Converts the `entity_type` and `entity_name` of a `kafka_quota`. Without a name, it is the default entity of its type.
 fn quota_entity(kind: &str, name: Option<&str>) -> QuotaEntity {
     let name = match name {
         Some(name) => QuotaName::Named(name.to_owned()),

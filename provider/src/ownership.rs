@@ -7,14 +7,15 @@
 //! Terraform calls the provider for one resource at a time, in any order, and does not say how resources relate. It plans in
 //! one process and applies in another one, which is called only for the resources that change. Therefore:
 //!
-//! - The plan counts the holders of each object. A planned removal stores in its private state which objects it has to keep. A
-//!   resource that is refreshed after the removal was planned gets a state without the object, so that Terraform plans to
-//!   create it again.
-//! - The apply remembers which objects its resources need and which ones it deleted, for resources that the same plan creates.
+//! - The plan counts the holders of each object. If a resource gives up an object that has another holder, its plan notes in
+//!   Terraform's private state that the apply must keep the object.
+//! - Terraform may refresh a holder only after another resource has planned to delete the object. The refresh then leaves
+//!   the object out of that holder's state, so that Terraform plans to create the object again.
+//! - The apply remembers which objects the applied resources need, so that a later resource does not delete them. It also
+//!   remembers which objects were released, so that a later resource knows that they may be gone.
 //!
-//! `terraform test` may use one process for all its plans and applies, and does not say where one ends. Such a process has applied
-//! every resource itself. It therefore ignores plans, and counts the holders by what it has applied.
-//! It is called a *reused* process here.
+//! `terraform test` may use one process for all its plans and applies, and does not say where one ends. This is called a
+//! *reused* process here. It has applied every resource itself, so it ignores plans and counts holders during the applies.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -30,6 +31,7 @@ const KEPT_OBJECTS: &str = "kept";
 pub(crate) type ObjectNames = BTreeSet<String>;
 
 /// A resource's plan to create a user's credentials.
+#[derive(Clone)]
 pub(crate) struct PlannedCreation {
     /// `None` if the password is known only after apply.
     pub(crate) password: Option<Secret>,
@@ -45,7 +47,7 @@ pub(crate) struct Ownership {
 
 #[derive(Default)]
 struct OwnershipState {
-    /// How many resources hold an object, by the stored states and by the plans made so far.
+    /// The number of holders of each object, according to the stored states and the plans made so far.
     holders: HashMap<String, usize>,
     /// The objects that planned changes remove.
     planned_removals: HashSet<String>,
@@ -53,15 +55,33 @@ struct OwnershipState {
     has_refreshed: bool,
     /// A resource was applied.
     has_applied: bool,
-    /// The objects that the applied resources need. The count is of the resources that added the object to their state
-    /// in this process, so it is 0 if all of them had the object before.
+    /// The objects that applied resources need. An object is needed as long as it is a key here, even with a count of 0.
+    ///
+    /// The count says how many resources added the object to their state in this process. Only a reused process reads it,
+    /// to find out when the last holder releases the object.
     needed: HashMap<String, usize>,
     /// The process serves several plans and applies.
     is_reused: bool,
-    /// The passwords, if known, of credentials that are planned to be created.
-    planned_passwords: HashMap<String, Option<Secret>>,
+    /// The planned creations of credentials, by the object name of the credential.
+    planned_passwords: HashMap<String, PlannedCreation>,
     /// The objects that applied resources gave up, whether they were deleted or not.
     released: HashSet<String>,
+}
+
+impl OwnershipState {
+    fn add_holder(&mut self, object: &str) {
+        *self.holders.entry(object.to_owned()).or_default() += 1;
+    }
+
+    /// Subtracts one resource from those that need an object. After the last one, the object is no longer needed.
+    fn subtract_need(&mut self, object: &str) {
+        let Some(holder_count) = self.needed.get_mut(object) else { return };
+        if *holder_count > 1 {
+            *holder_count -= 1;
+        } else {
+            self.needed.remove(object);
+        }
+    }
 }
 
 impl Ownership {
@@ -79,22 +99,24 @@ impl Ownership {
         self.lock_state().is_reused = true;
     }
 
-    /// Notes that a resource is refreshed. Returns `true` if that starts a new run: the process is reused, and this is the
-    /// first refresh after an apply.
+    /// Notes that a resource is refreshed.
+    ///
+    /// In a reused process, the first refresh after an apply shows that a new run (a plan and its apply) has started. In
+    /// that case this forgets which objects the previous apply released, and returns `true`.
     pub(crate) fn set_refreshed(&self) -> bool {
         let mut state = self.lock_state();
         state.has_refreshed = true;
-        let starts_new_run = state.is_reused && state.has_applied;
-        if !starts_new_run {
-            return false;
-        }
 
-        state.has_applied = false;
-        state.released.clear();
-        true
+        let starts_new_run = state.is_reused && state.has_applied;
+        if starts_new_run {
+            state.has_applied = false;
+            state.released.clear();
+        }
+        starts_new_run
     }
 
-    /// Whether this process certainly makes a plan. With `-refresh=false` a plan looks like an apply.
+    /// Whether this process is known to make a plan, because it has refreshed a resource. A plan with `-refresh=false`
+    /// refreshes nothing, so `false` does not prove that the process applies.
     pub(crate) fn is_planning(&self) -> bool {
         self.lock_state().has_refreshed
     }
@@ -108,7 +130,7 @@ impl Ownership {
             if state.planned_removals.contains(object) {
                 objects_to_recreate.insert(object.clone());
             } else {
-                *state.holders.entry(object.clone()).or_default() += 1;
+                state.add_holder(object);
             }
         }
         objects_to_recreate
@@ -123,7 +145,7 @@ impl Ownership {
         }
 
         for object in after.difference(before) {
-            *state.holders.entry(object.clone()).or_default() += 1;
+            state.add_holder(object);
         }
 
         let mut objects_still_held = ObjectNames::new();
@@ -141,18 +163,20 @@ impl Ownership {
 
     /// Registers the password with which credentials are planned to be created.
     pub(crate) fn plan_password(&self, credentials: &ObjectNames, password: Option<&Secret>) {
-        let passwords = credentials.iter().map(|name| (name.clone(), password.cloned()));
-        self.lock_state().planned_passwords.extend(passwords);
+        let mut state = self.lock_state();
+        for name in credentials {
+            state.planned_passwords.insert(name.clone(), PlannedCreation { password: password.cloned() });
+        }
     }
 
-    /// The planned creation of one of these credentials, with its password. `None` if no resource is known to plan that.
+    /// The planned creation of one of these credentials, with its password. Returns `None` if no resource has planned one.
+    /// Plans no longer count once the apply has begun, nor in a reused process, so the result is then `None` too.
     pub(crate) fn planned_password(&self, credentials: &ObjectNames) -> Option<PlannedCreation> {
         let state = self.lock_state();
         if state.has_applied || state.is_reused {
             return None;
         }
-        let password = credentials.iter().find_map(|name| state.planned_passwords.get(name))?;
-        Some(PlannedCreation { password: password.clone() })
+        credentials.iter().find_map(|name| state.planned_passwords.get(name)).cloned()
     }
 
     /// Whether one of these objects is planned to be removed.
@@ -161,7 +185,8 @@ impl Ownership {
         objects.iter().any(|object| state.planned_removals.contains(object))
     }
 
-    /// Registers that a plan needs an object which cannot be created again. Returns whether another plan removes it.
+    /// Registers that a resource's plan needs an object which cannot be created again once it is deleted. Returns `true` on
+    /// a conflict: another resource has planned to remove the object, with [`Self::plan_removal`].
     pub(crate) fn plan_need(&self, object: &str) -> bool {
         let mut state = self.lock_state();
         // `plan_removal` only asks whether there is a holder, so the holders need not be counted.
@@ -169,7 +194,8 @@ impl Ownership {
         state.planned_removals.contains(object)
     }
 
-    /// Registers that a plan removes an object which cannot be created again. Returns whether another plan needs it.
+    /// Registers that a resource's plan removes an object which cannot be created again. Returns `true` on a conflict:
+    /// another resource needs the object, as registered with [`Self::plan_need`].
     pub(crate) fn plan_removal(&self, object: &str) -> bool {
         let mut state = self.lock_state();
         if state.is_reused {
@@ -177,9 +203,13 @@ impl Ownership {
         }
 
         state.planned_removals.insert(object.to_owned());
+
         // With `create_before_destroy`, Terraform plans the removal again during the apply. The holder is then the
-        // replacement, and it is too late to report a conflict.
-        state.holders.contains_key(object) && !state.has_applied
+        // resource's own replacement, and it is too late to report a conflict.
+        if state.has_applied {
+            return false;
+        }
+        state.holders.contains_key(object)
     }
 
     /// Waits until no other resource changes the object, and keeps the others out until the guard is dropped.
@@ -199,6 +229,7 @@ impl Ownership {
         let mut state = self.lock_state();
         state.has_applied = true;
         for object in after {
+            // Every object gets an entry, which marks it as needed. Only an object that is new to the resource is counted.
             let holder_count = state.needed.entry(object.clone()).or_default();
             if !before.contains(object) {
                 *holder_count += 1;
@@ -218,12 +249,7 @@ impl Ownership {
         // A reused process has counted this resource in `needed` during an earlier apply, so it is subtracted now.
         if state.is_reused {
             for object in objects {
-                match state.needed.get_mut(object) {
-                    Some(holder_count) if *holder_count > 1 => *holder_count -= 1,
-                    _ => {
-                        state.needed.remove(object);
-                    }
-                }
+                state.subtract_need(object);
             }
         }
 
@@ -244,8 +270,10 @@ pub(crate) fn store_kept_objects(private: &mut PrivateState, objects: &ObjectNam
     }
 }
 
-/// The objects that a removal has to keep. Only removals have them: Terraform plans an update again in the process that applies
-/// it, where nothing is known of the other resources.
+/// Reads the objects that [`store_kept_objects`] stored during the plan.
+///
+/// Only the removal of a resource has such a list. An update cannot have one, because Terraform plans an update again in
+/// the process that applies it, and that process does not know the other holders.
 pub(crate) fn kept_objects(private: &PrivateState) -> ObjectNames {
     private.get(KEPT_OBJECTS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }

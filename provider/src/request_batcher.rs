@@ -19,7 +19,7 @@ pub(crate) trait BatchItem: Send + 'static {
         None
     }
 
-    /// The share of a request's limit that the item takes.
+    /// How much the item counts towards the size limit of a request, such as the number of partitions of a new topic.
     fn weight(&self) -> usize {
         1
     }
@@ -31,6 +31,7 @@ impl BatchItem for String {}
 /// The result of each item of a request, in the order of the items. The outer result fails when the whole request did.
 pub(crate) type BatchResults<A> = Result<Vec<Result<A>>>;
 
+/// A function that sends one request with these items.
 type SendBatch<I, A> = dyn Fn(Vec<I>) -> Pin<Box<dyn Future<Output = BatchResults<A>> + Send>> + Send + Sync;
 
 /// Batches the calls of one kind of request. Each call sends an item `I` and gets an answer `A`.
@@ -40,7 +41,7 @@ pub(crate) struct RequestBatcher<I, A> {
 
 struct BatcherState<I, A> {
     send: Box<SendBatch<I, A>>,
-    /// The greatest weight of a request. An item that is heavier by itself is sent alone.
+    /// The limit for the sum of the weights of a request's items. An item that exceeds it by itself is sent alone.
     limit: usize,
     queue: Mutex<CallQueue<I, A>>,
 }
@@ -53,6 +54,7 @@ struct CallQueue<I, A> {
 
 struct QueuedCall<I, A> {
     item: I,
+    /// Delivers the item's result to the waiting caller.
     result: oneshot::Sender<Result<A>>,
 }
 
@@ -70,17 +72,20 @@ impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
 
     /// Sends one item and waits for its result. It is sent even if this call is cancelled: others may share the request.
     pub(crate) async fn call(&self, item: I) -> Result<A> {
-        let (sender, result) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let was_sending = {
             let mut queue = self.state.lock_queue();
             queue.calls.push_back(QueuedCall { item, result: sender });
-            std::mem::replace(&mut queue.is_sending, true)
+            let was_sending = queue.is_sending;
+            queue.is_sending = true;
+            was_sending
         };
         if !was_sending {
-            spawn(Box::pin(Arc::clone(&self.state).send_queued_calls()));
+            let sending_task = Arc::clone(&self.state).send_queued_calls();
+            spawn(Box::pin(sending_task));
         }
 
-        result.await.unwrap_or_else(|_| Err(interrupted_error()))
+        receiver.await.unwrap_or_else(|_| Err(interrupted_error()))
     }
 }
 
@@ -97,9 +102,11 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         while let Some(batch) = self.take_batch() {
             let (items, callers) = batch.into_iter().map(|call| (call.item, call.result)).unzip();
             let request = (self.send)(items);
-            // Each request runs in its own task: a panic drops the senders of one request, which fails its calls, and the
-            // queue continues.
-            let _ = spawn(Box::pin(async move { deliver_results(request.await, callers) })).await;
+
+            // Each request runs in its own task, so that this loop survives a panic in it. The panic drops the senders in
+            // `callers`, which fails their calls, so the task's own result can be ignored.
+            let request_task = spawn(Box::pin(async move { deliver_results(request.await, callers) }));
+            let _ = request_task.await;
         }
     }
 
@@ -107,13 +114,20 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
     /// and returns `None`.
     fn take_batch(&self) -> Option<Vec<QueuedCall<I, A>>> {
         let mut queue = self.lock_queue();
+        if queue.calls.is_empty() {
+            // The sending task ends now. The flag changes under the queue's lock, so the next call starts a new task.
+            queue.is_sending = false;
+            return None;
+        }
+
         let mut batch = Vec::new();
+        let mut batch_weight = 0;
+        let mut batch_keys = HashSet::new();
         let mut postponed_calls = VecDeque::new();
-        let mut weight = 0;
-        let mut keys = HashSet::new();
 
         while let Some(call) = queue.calls.pop_front() {
-            let new_weight = weight + call.item.weight();
+            // The first call is always taken, even if it exceeds the limit.
+            let new_weight = batch_weight + call.item.weight();
             if !batch.is_empty() && new_weight > self.limit {
                 postponed_calls.push_back(call);
                 break;
@@ -121,14 +135,14 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
 
             // A second change of the same object waits for a later request.
             if let Some(key) = call.item.key() {
-                let is_new_key = keys.insert(key.to_owned());
+                let is_new_key = batch_keys.insert(key.to_owned());
                 if !is_new_key {
                     postponed_calls.push_back(call);
                     continue;
                 }
             }
 
-            weight = new_weight;
+            batch_weight = new_weight;
             batch.push(call);
         }
 
@@ -136,9 +150,7 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         postponed_calls.append(&mut queue.calls);
         queue.calls = postponed_calls;
 
-        // An empty batch ends the sending task. The flag changes under the queue's lock, so the next call starts a new task.
-        queue.is_sending = !batch.is_empty();
-        if batch.is_empty() { None } else { Some(batch) }
+        Some(batch)
     }
 }
 
@@ -159,7 +171,7 @@ fn deliver_results<A>(results: BatchResults<A>, callers: Vec<oneshot::Sender<Res
     }
 }
 
-/// Only a request that panicked, or a runtime that ends, leaves a call without a result.
+/// The error of a call that got no result, because its request panicked or the runtime is shutting down.
 fn interrupted_error() -> Error {
     Error::Failed {
         what: "sending a request to the cluster".to_owned(),

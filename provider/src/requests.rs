@@ -17,11 +17,11 @@ use crate::cluster::TopicInfo;
 use crate::cluster_cache::ClusterCache;
 use crate::request_batcher::{BatchItem, BatchResults, RequestBatcher};
 
-/// The most names in a request that looks up or deletes. That is a second's work for any cluster.
+/// The most names in a request that looks up or deletes objects. A cluster handles that many in about a second.
 const MAX_NAMES: usize = 500;
 /// The most topics in a request for configs. The response then has some hundred kilobytes.
 const MAX_CONFIG_TOPICS: usize = 100;
-/// The most partitions that a request creates. A broker must create the files of all before the request times out.
+/// The most partitions that a request creates. A broker must create all their files before the request times out.
 const MAX_NEW_PARTITIONS: usize = 2_000;
 /// The most ACLs in a request. Lockgate accepts up to a thousand filters.
 const MAX_ACLS: usize = 500;
@@ -38,8 +38,8 @@ pub(crate) struct BatchedRequests {
     pub(crate) create_partitions: RequestBatcher<NewPartitions, ()>,
     pub(crate) validate_configs: RequestBatcher<Alteration, ()>,
     pub(crate) alter_configs: RequestBatcher<Alteration, ()>,
-    pub(crate) create_acls: RequestBatcher<AclOperations, Vec<Result<()>>>,
-    pub(crate) delete_acls: RequestBatcher<AclOperations, Vec<Result<()>>>,
+    pub(crate) create_acls: RequestBatcher<AclOperations, OperationResults>,
+    pub(crate) delete_acls: RequestBatcher<AclOperations, OperationResults>,
     pub(crate) describe_users: RequestBatcher<String, Vec<ScramCredential>>,
     pub(crate) create_users: RequestBatcher<UserCreation, ()>,
     pub(crate) alter_users: RequestBatcher<UserAlteration, ()>,
@@ -54,16 +54,22 @@ pub(crate) struct AclOperations {
     pub(crate) operations: Vec<AclOperation>,
 }
 
+/// One result for each operation of an [`AclOperations`], in the same order.
+type OperationResults = Vec<Result<()>>;
+
 /// Credentials of one user that must not exist yet.
 pub(crate) struct UserCreation {
     pub(crate) user: String,
+    /// The credentials to create.
     pub(crate) set: Vec<ScramUpsert>,
 }
 
 /// Changes of one user's credentials.
 pub(crate) struct UserAlteration {
     pub(crate) user: String,
+    /// The credentials to create or replace.
     pub(crate) set: Vec<ScramUpsert>,
+    /// The mechanisms whose credentials are deleted.
     pub(crate) delete: Vec<ScramMechanism>,
 }
 
@@ -78,6 +84,7 @@ impl BatchItem for NewTopic {
         Some(&self.name)
     }
 
+    /// The number of partitions. A topic that leaves the number to the broker counts as one.
     fn weight(&self) -> usize {
         match self.partitions {
             Some(count) if count > 0 => count as usize,
@@ -149,6 +156,7 @@ impl BatchedRequests {
     }
 }
 
+/// A batcher for requests that change nothing in the cluster.
 fn read_batcher<I, A, Fut>(client: &Admin, limit: usize, send: fn(Admin, Vec<I>) -> Fut) -> RequestBatcher<I, A>
 where
     I: BatchItem,
@@ -159,7 +167,8 @@ where
     RequestBatcher::new(limit, move |items| send(client.clone(), items))
 }
 
-/// Each request invalidates a part of the cache, also when it fails: the change may still have been made.
+/// A batcher for requests that change the cluster. It calls `invalidate` after each request, even after a failed one,
+/// because the change may still have been made.
 fn change_batcher<I, A, Fut>(
     client: &Admin,
     cache: &Arc<ClusterCache>,
@@ -194,11 +203,12 @@ pub(crate) fn missing_answer(request: &str, subject: &str) -> Error {
     }
 }
 
+/// Returns the results of an ACL request, or an error unless there is one for each ACL.
 fn check_result_count<T>(results: Vec<T>, expected: usize, request: &str) -> Result<Vec<T>> {
     if results.len() == expected { Ok(results) } else { Err(missing_answer(request, "some of the ACLs")) }
 }
 
-/// The results by name, in the order of `names`.
+/// Looks up the result for each of `names`, in their order. A name without a result gets an error that names `request`.
 fn results_in_order<'a, T: Clone>(
     names: impl IntoIterator<Item = &'a str>,
     results: &BTreeMap<String, Result<T>>,
@@ -218,10 +228,10 @@ fn as_strs(names: &[String]) -> Vec<&str> {
 }
 
 async fn describe_topics(client: Admin, names: Vec<String>) -> BatchResults<Option<TopicInfo>> {
-    let described = client.describe_topics(&as_strs(&names)).await?;
+    let response = client.describe_topics(&as_strs(&names)).await?;
 
     let mut results = BTreeMap::new();
-    for (name, result) in described {
+    for (name, result) in response {
         let info = match result {
             Ok(topic) => Ok(Some(TopicInfo::from(topic))),
             Err(error) if error.is_not_found() => Ok(None),
@@ -262,23 +272,23 @@ fn topic_names(topics: &[NewTopic]) -> impl Iterator<Item = &str> {
 }
 
 async fn validate_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<()> {
-    let validate_only = true;
-    let results = client.create_topics(&topics, validate_only).await?;
-    let results = results.into_iter().map(|(name, result)| (name, result.map(drop))).collect();
+    let response = client.create_topics(&topics, /* validate_only */ true).await?;
+    let results = response.into_iter().map(|(name, result)| (name, result.map(|_| ()))).collect();
     Ok(results_in_order(topic_names(&topics), &results, "CreateTopics"))
 }
 
-/// Creates topics and describes them.
+/// Creates topics and describes them. A topic's result is `Ok(None)` if it was created but could not be described.
 async fn create_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<Option<TopicInfo>> {
-    let validate_only = false;
-    let created = client.create_topics(&topics, validate_only).await?;
-    let names: Vec<_> = created.iter().filter(|(_, result)| result.is_ok()).map(|(name, _)| name.as_str()).collect();
+    let creation_results = client.create_topics(&topics, /* validate_only */ false).await?;
+
+    let created_names: Vec<_> =
+        creation_results.iter().filter(|(_, result)| result.is_ok()).map(|(name, _)| name.as_str()).collect();
     // An error of this request is ignored, because the topics have been created all the same.
-    let mut described = client.describe_topics(&names).await.unwrap_or_default();
+    let mut descriptions = client.describe_topics(&created_names).await.unwrap_or_default();
 
     let mut results = BTreeMap::new();
-    for (name, result) in created {
-        let info = described.remove(&name).and_then(Result::ok).map(TopicInfo::from);
+    for (name, result) in creation_results {
+        let info = descriptions.remove(&name).and_then(Result::ok).map(TopicInfo::from);
         results.insert(name, result.map(|_| info));
     }
     Ok(results_in_order(topic_names(&topics), &results, "CreateTopics"))
@@ -291,41 +301,49 @@ async fn delete_topics(client: Admin, topics: Vec<TopicDeletion>) -> BatchResult
 }
 
 async fn create_partitions(client: Admin, topics: Vec<NewPartitions>) -> BatchResults<()> {
-    let validate_only = false;
-    let results = client.create_partitions(&topics, validate_only).await?;
-    Ok(results_in_order(topics.iter().map(|new| new.topic.as_str()), &results, "CreatePartitions"))
+    let results = client.create_partitions(&topics, /* validate_only */ false).await?;
+    let names = topics.iter().map(|partitions| partitions.topic.as_str());
+    Ok(results_in_order(names, &results, "CreatePartitions"))
 }
 
 async fn validate_configs(client: Admin, alterations: Vec<Alteration>) -> BatchResults<()> {
-    let validate_only = true;
-    alter_configs(client, alterations, validate_only).await
+    alter_configs(client, alterations, AlterMode::ValidateOnly).await
 }
 
 async fn apply_configs(client: Admin, alterations: Vec<Alteration>) -> BatchResults<()> {
-    let validate_only = false;
-    alter_configs(client, alterations, validate_only).await
+    alter_configs(client, alterations, AlterMode::Apply).await
 }
 
-async fn alter_configs(client: Admin, alterations: Vec<Alteration>, validate_only: bool) -> BatchResults<()> {
+#[derive(PartialEq)]
+enum AlterMode {
+    ValidateOnly,
+    Apply,
+}
+
+async fn alter_configs(client: Admin, alterations: Vec<Alteration>, mode: AlterMode) -> BatchResults<()> {
+    let validate_only = mode == AlterMode::ValidateOnly;
     let results = results_by_topic(client.alter_configs(&alterations, validate_only).await?);
+    // Only alterations of topics are batched, and the key of each is its topic's name.
     let names = alterations.iter().filter_map(BatchItem::key);
     Ok(results_in_order(names, &results, "IncrementalAlterConfigs"))
 }
 
-async fn create_acls(client: Admin, changes: Vec<AclOperations>) -> BatchResults<Vec<Result<()>>> {
+async fn create_acls(client: Admin, changes: Vec<AclOperations>) -> BatchResults<OperationResults> {
     let acls: Vec<_> = changes.iter().flat_map(AclOperations::acls).collect();
     let results = check_result_count(client.create_acls(&acls).await?, acls.len(), "CreateAcls")?;
     Ok(split_acl_results(&changes, results))
 }
 
-async fn delete_acls(client: Admin, changes: Vec<AclOperations>) -> BatchResults<Vec<Result<()>>> {
+async fn delete_acls(client: Admin, changes: Vec<AclOperations>) -> BatchResults<OperationResults> {
     let filters: Vec<_> = changes.iter().flat_map(AclOperations::acls).map(|acl| AclFilter::exactly(&acl)).collect();
-    let results = check_result_count(client.delete_acls(&filters).await?, filters.len(), "DeleteAcls")?;
-    Ok(split_acl_results(&changes, results.into_iter().map(|result| result.map(drop)).collect()))
+    let response = check_result_count(client.delete_acls(&filters).await?, filters.len(), "DeleteAcls")?;
+    let results = response.into_iter().map(|result| result.map(|_deleted_acls| ())).collect();
+    Ok(split_acl_results(&changes, results))
 }
 
-/// Gives each scope the results of its own operations.
-fn split_acl_results(changes: &[AclOperations], results: Vec<Result<()>>) -> Vec<Result<Vec<Result<()>>>> {
+/// Splits the results of all ACLs of a request into one list for each of `changes`. A change never fails as a whole;
+/// only its operations do.
+fn split_acl_results(changes: &[AclOperations], results: Vec<Result<()>>) -> Vec<Result<OperationResults>> {
     let mut results = results.into_iter();
     let mut by_scope = Vec::new();
     for change in changes {
@@ -335,9 +353,10 @@ fn split_acl_results(changes: &[AclOperations], results: Vec<Result<()>>) -> Vec
     by_scope
 }
 
+/// Reads the credentials of users. A user that does not exist gets an empty list.
 async fn describe_users(client: Admin, names: Vec<String>) -> BatchResults<Vec<ScramCredential>> {
-    let described = client.describe_users(Some(&as_strs(&names))).await?;
-    let results = described.into_iter().map(|(name, result)| match result {
+    let response = client.describe_users(Some(&as_strs(&names))).await?;
+    let results = response.into_iter().map(|(name, result)| match result {
         Err(error) if error.is_not_found() => (name, Ok(Vec::new())),
         result => (name, result),
     });
@@ -345,8 +364,10 @@ async fn describe_users(client: Admin, names: Vec<String>) -> BatchResults<Vec<S
 }
 
 async fn create_users(client: Admin, creations: Vec<UserCreation>) -> BatchResults<()> {
-    let results = client.create_users(creations.iter().flat_map(|creation| creation.set.clone()).collect()).await?;
-    Ok(results_in_order(creations.iter().map(|creation| creation.user.as_str()), &results, "AlterUserScramCredentials"))
+    let upserts = creations.iter().flat_map(|creation| creation.set.clone()).collect();
+    let results = client.create_users(upserts).await?;
+    let users = creations.iter().map(|creation| creation.user.as_str());
+    Ok(results_in_order(users, &results, "AlterUserScramCredentials"))
 }
 
 async fn alter_users(client: Admin, alterations: Vec<UserAlteration>) -> BatchResults<()> {
@@ -359,5 +380,6 @@ async fn alter_users(client: Admin, alterations: Vec<UserAlteration>) -> BatchRe
     }
 
     let results = client.alter_users(upserts, &deletions).await?;
-    Ok(results_in_order(alterations.iter().map(|change| change.user.as_str()), &results, "AlterUserScramCredentials"))
+    let users = alterations.iter().map(|alteration| alteration.user.as_str());
+    Ok(results_in_order(users, &results, "AlterUserScramCredentials"))
 }

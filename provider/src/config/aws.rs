@@ -46,13 +46,15 @@ impl AwsConfig {
     pub(super) fn errors(&self) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
         if let Some(arn) = non_empty(&self.role_arn) {
-            if !arn.starts_with("arn:") || !arn.contains(":role/") {
+            let is_role_arn = arn.starts_with("arn:") && arn.contains(":role/");
+            if !is_role_arn {
                 errors.push(invalid(
                     "role_arn",
                     "It must be the ARN of a role, such as arn:aws:iam::123456789012:role/deploy.",
                 ));
             }
         } else if !matches!(self.role_arn, Field::Unknown) {
+            // No role is set, so the attributes that describe how to assume one must not be set either.
             for (name, field) in [("external_id", &self.external_id), ("session_name", &self.session_name)] {
                 if non_empty(field).is_some() {
                     errors.push(invalid(name, "It needs aws.role_arn."));
@@ -68,7 +70,8 @@ fn invalid(name: &str, problem: &str) -> Diagnostic {
     Diagnostic::error(format!("Invalid {path}"), problem).at(path)
 }
 
-/// An empty text counts as not set, as for the provider `aws`, so that both can take the same variable.
+/// The field's text, if it is known and not empty. Terraform's `aws` provider also treats an empty text as not set, so
+/// both providers can be given the same variable.
 fn non_empty(field: &Field<String>) -> Option<String> {
     field.known().filter(|text| !text.is_empty()).cloned()
 }

@@ -62,6 +62,17 @@ pub(crate) fn connect_setup(config: &ProviderConfig, env: impl Fn(&str) -> Optio
     }
 
     let block = config.connect.known().cloned().unwrap_or_default();
+    let settings = connect_settings(&block, &env)?;
+
+    // The cluster's settings include the SSH tunnel, through which Kafka Connect is reached too.
+    let env_settings = Settings::from_env(&env).map_err(|error| error.to_string())?;
+    let cluster_settings = block_settings(config).or(env_settings).map_err(|error| error.to_string())?;
+    let client = ConnectClient::new(settings, &cluster_settings).map_err(|error| error.to_string())?;
+    Ok(Some(client))
+}
+
+/// Combines the attribute `connect` with the `LOCKGATE_CONNECT_` environment variables.
+fn connect_settings(block: &ConnectConfig, env: &impl Fn(&str) -> Option<String>) -> Result<ConnectSettings, String> {
     let field_or_env = |field: &Field<String>, variable| match field.known() {
         Some(value) => Some(value.clone()),
         None => env(variable).filter(|value| !value.is_empty()),
@@ -81,16 +92,12 @@ pub(crate) fn connect_setup(config: &ProviderConfig, env: impl Fn(&str) -> Optio
             list.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect()
         }
     };
-    let settings = ConnectSettings {
+
+    Ok(ConnectSettings {
         urls,
         login: field_or_env(&block.username, "LOCKGATE_CONNECT_USERNAME").map(|user| (user, password.into())),
         ca_pem: field_or_env(&block.ca_pem, "LOCKGATE_CONNECT_CA_PEM"),
         client: certificate.zip(key.map(Into::into)),
         allow_plain_http: block.allow_plain_http.is_true(),
-    };
-
-    let from_env = Settings::from_env(&env).map_err(|error| error.to_string())?;
-    let cluster = block_settings(config).or(from_env).map_err(|error| error.to_string())?;
-    let client = ConnectClient::new(settings, &cluster).map_err(|error| error.to_string())?;
-    Ok(Some(client))
+    })
 }

@@ -205,7 +205,7 @@ pub(crate) enum ProviderSettings {
     Known(Box<Settings>, ConnectionTimeouts),
 }
 
-/// Checks what can be checked without the environment.
+/// Checks the provider block by itself, without the environment variables.
 pub(crate) fn validate(config: &ProviderConfig) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
     if let Some(timeouts) = config.timeouts.known() {
@@ -278,12 +278,12 @@ pub(crate) fn settings(
         return Ok(ProviderSettings::WithoutCluster(timeouts));
     }
 
-    let settings = Settings {
+    let client_settings = Settings {
         admin_user: AdminUser::Terraform,
         connect_timeout: Some(timeouts.connect.min(SERVER_TIMEOUT)),
         ..settings
     };
-    Ok(ProviderSettings::Known(Box::new(settings), timeouts))
+    Ok(ProviderSettings::Known(Box::new(client_settings), timeouts))
 }
 
 /// Converts the provider block to the client's settings, and leaves out unknown values.
@@ -358,21 +358,30 @@ fn timeouts(config: &ProviderConfig, env: &impl Fn(&str) -> Option<String>) -> R
         Field::Known(block) => block.clone(),
     };
 
-    let timeout = |name: &str, field: Field<String>, variable: &str, default: Duration| match field {
-        Field::Known(text) => parse_timeout(name, &text),
-        Field::Unknown => Ok(default),
-        Field::Null => match env(variable) {
-            Some(text) if !text.is_empty() => parse_timeout(name, &text),
-            _ => Ok(default),
-        },
-    };
-
-    let default = ConnectionTimeouts::default();
+    let defaults = ConnectionTimeouts::default();
+    let connect = configured_timeout("connect", block.connect, "LOCKGATE_TIMEOUT_CONNECT", env)?;
+    let ready = configured_timeout("ready", block.ready, "LOCKGATE_TIMEOUT_READY", env)?;
     Ok(ConnectionTimeouts {
-        connect: timeout("connect", block.connect, "LOCKGATE_TIMEOUT_CONNECT", default.connect)?,
-        ready: timeout("ready", block.ready, "LOCKGATE_TIMEOUT_READY", default.ready)?,
-        ..default
+        connect: connect.unwrap_or(defaults.connect),
+        ready: ready.unwrap_or(defaults.ready),
+        ..defaults
     })
+}
+
+/// Parses one timeout from its field, or from the environment variable if the field is null. Returns `None` if the field
+/// is unknown, or if neither is set.
+fn configured_timeout(
+    name: &str,
+    field: Field<String>,
+    variable: &str,
+    env: &impl Fn(&str) -> Option<String>,
+) -> Result<Option<Duration>, Diagnostic> {
+    let text = match field {
+        Field::Known(text) => Some(text),
+        Field::Unknown => None,
+        Field::Null => env(variable).filter(|text| !text.is_empty()),
+    };
+    text.map(|text| parse_timeout(name, &text)).transpose()
 }
 
 /// Parses an attribute of `timeouts`.
@@ -387,7 +396,8 @@ fn parse_timeout(name: &str, text: &str) -> Result<Duration, Diagnostic> {
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let invalid = || format!("{text:?} is not a valid duration; write it as 500ms, 30s, 10m or 1h.");
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit_ms = match &text[digits.len()..] {
+    let unit = &text[digits.len()..];
+    let unit_ms = match unit {
         "ms" => 1,
         "s" => 1000,
         "m" => 60_000,

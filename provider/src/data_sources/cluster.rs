@@ -75,9 +75,12 @@ impl Query for ClusterQuery {
         _config: ClusterModel,
     ) -> lockgate_client::Result<Option<ClusterModel>> {
         let cluster = connection.admin.describe_cluster().await?;
+        // Kafka reports a negative id if there is no controller.
+        let controller_id = if cluster.controller_id >= 0 { cluster.controller_id.into() } else { Field::Null };
+
         Ok(Some(ClusterModel {
             id: cluster.cluster_id.into(),
-            controller_id: if cluster.controller_id >= 0 { cluster.controller_id.into() } else { Field::Null },
+            controller_id,
             brokers: cluster.brokers.into_iter().map(BrokerModel::from).collect(),
             bootstrap_servers: connection.bootstrap_servers.iter().cloned().map(Field::from).collect(),
             ca_pem: connection.ca_pem.clone().into(),

@@ -42,7 +42,7 @@ pub(crate) trait Query: Send + Sync + 'static {
         Diagnostics::new()
     }
 
-    /// Names what is read, for messages, such as `the topic "orders"`.
+    /// Names the object that the query reads, for messages. An example is `the topic "orders"`.
     fn subject(config: &Self::Model) -> String;
 
     /// The configuration with its computed attributes, or `None` when the broker says that the object does not exist.
@@ -85,6 +85,7 @@ impl<Q: Query> DataSource for QueryDataSource<Q> {
     }
 }
 
+/// Returns the connection with which to read `subject`. Fails if the cluster is unreachable or not known yet.
 pub(crate) async fn connection_for_query(session: &Session, subject: &str) -> Result<ClusterConnection, Diagnostic> {
     match session.plan_connection().await {
         PlanConnection::Ready(connection) => Ok(connection),

@@ -45,13 +45,16 @@ impl Query for QuotasQuery {
 
         let parts = PARTS.map(|(name, description)| Attribute::computed(name, Type::String, description));
         let rates = rate_descriptions().map(|(name, description)| Attribute::computed(name, Type::Number, description));
-        let quota = parts.into_iter().chain(rates).collect();
-        let found =
-            Attribute::computed_list("quotas", quota, "The quotas, sorted by entity. Rates that are not set are null.");
+        let quota_attributes = parts.into_iter().chain(rates).collect();
+        let quotas = Attribute::computed_list(
+            "quotas",
+            quota_attributes,
+            "The quotas, sorted by entity. Rates that are not set are null.",
+        );
 
         Schema::new(
             "The quotas that match a filter. Attributes that are not set match any value.",
-            filter.into_iter().chain([exact, found]).collect(),
+            filter.into_iter().chain([exact, quotas]).collect(),
         )
     }
 

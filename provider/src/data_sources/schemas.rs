@@ -58,16 +58,16 @@ impl Query for SchemaQuery {
     async fn read(connection: &ClusterConnection, config: SchemaDataModel) -> Result<Option<SchemaDataModel>> {
         let registry = connection.admin.schema_registry()?;
         let subject = config.subject.text();
-        let Some(found) = optional(registry.version(subject, version_number(&config.version)).await)? else {
-            return Ok(None);
-        };
+        let response = registry.version(subject, version_number(&config.version)).await;
+        let Some(subject_version) = optional(response)? else { return Ok(None) };
+        let definition = subject_version.definition;
 
         Ok(Some(SchemaDataModel {
-            version: found.version.into(),
-            schema_id: found.id.into(),
-            r#type: found.definition.schema_type.name().into(),
-            schema: found.definition.schema.into(),
-            references: reference_models(found.definition.references).into(),
+            version: subject_version.version.into(),
+            schema_id: subject_version.id.into(),
+            r#type: definition.schema_type.name().into(),
+            schema: definition.schema.into(),
+            references: reference_models(definition.references).into(),
             compatibility: registry.compatibility(subject).await?.map(|level| level.name()).into(),
             ..config
         }))
@@ -103,8 +103,7 @@ impl Query for SubjectsQuery {
     }
 
     async fn read(connection: &ClusterConnection, config: SubjectsModel) -> Result<Option<SubjectsModel>> {
-        let include_deleted = false;
-        let subjects = connection.admin.schema_registry()?.subjects(include_deleted).await?;
+        let subjects = connection.admin.schema_registry()?.subjects(/* include_deleted */ false).await?;
         let names =
             subjects.into_iter().filter(|name| name.starts_with(config.prefix.text())).map(Field::Known).collect();
         Ok(Some(SubjectsModel { names, ..config }))

@@ -58,11 +58,16 @@ impl Query for TopicQuery {
         connection: &ClusterConnection,
         config: TopicDataModel,
     ) -> lockgate_client::Result<Option<TopicDataModel>> {
-        let described = describe_topic_with_configs(&*connection.admin, config.name.text()).await?;
-        let Some((info, entries)) = described else { return Ok(None) };
+        let topic = describe_topic_with_configs(&*connection.admin, config.name.text()).await?;
+        let Some((info, entries)) = topic else { return Ok(None) };
 
         let own_configs = topic_configs(&entries);
-        let effective_configs = entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?.into())));
+        let mut effective_configs = BTreeMap::new();
+        for entry in entries {
+            if let Some(value) = entry.value {
+                effective_configs.insert(entry.name, value.into());
+            }
+        }
 
         Ok(Some(TopicDataModel {
             id: config.name.clone(),
@@ -71,7 +76,7 @@ impl Query for TopicQuery {
             partitions: info.partitions.into(),
             replication_factor: info.replication_factor.into(),
             config: if own_configs.is_null() { Field::Known(BTreeMap::new()) } else { own_configs },
-            effective_config: Field::Known(effective_configs.collect()),
+            effective_config: Field::Known(effective_configs),
             ..config
         }))
     }

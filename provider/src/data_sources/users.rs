@@ -60,14 +60,17 @@ impl Query for UsersQuery {
     }
 
     async fn read(connection: &ClusterConnection, _config: UsersModel) -> lockgate_client::Result<Option<UsersModel>> {
-        let users = connection.admin.list_users().await?;
-        let usernames = users.keys().cloned().map(Field::from).collect();
-        let users = users.into_iter().map(|(username, mut credentials)| {
-            credentials.sort_by_key(|credential| credential.mechanism);
-            let credentials = credentials.into_iter().map(CredentialModel::from).collect();
-            FoundUser { username: username.into(), credentials }
-        });
+        let credentials_by_user = connection.admin.list_users().await?;
+        let usernames = credentials_by_user.keys().cloned().map(Field::from).collect();
+        let users = credentials_by_user.into_iter().map(|(name, credentials)| FoundUser::new(name, credentials));
         Ok(Some(UsersModel { usernames, users: users.collect() }))
+    }
+}
+
+impl FoundUser {
+    fn new(username: String, mut credentials: Vec<ScramCredential>) -> Self {
+        credentials.sort_by_key(|credential| credential.mechanism);
+        Self { username: username.into(), credentials: credentials.into_iter().map(CredentialModel::from).collect() }
     }
 }
 

@@ -1,7 +1,7 @@
 //! `lockgate_acl`: the ACLs of one principal on one resource pattern, one for each operation that the resource lists.
 //!
-//! A resource owns only the operations that it lists. It does not show, change or delete other ones of the same pattern. The ACL
-//! of an operation that several resources list is deleted with the last of them.
+//! A resource owns only the operations that it lists. It does not show, change or delete other operations on the same pattern.
+//! If several resources list an operation, its ACL is deleted only when the last of these resources stops listing it.
 //!
 //! A *scope* is all parts of an ACL except its operation. Each ACL is an *object* of [`crate::ownership`], which tracks the
 //! resources that list it.
@@ -37,6 +37,19 @@ model! {
         operations: Field<StringSet>,
         permission: Field<String>,
     }
+}
+
+/// An [`AclModel`] in the client's types.
+struct ParsedAcls {
+    scope: AclScope,
+    operations: BTreeSet<AclOperation>,
+}
+
+/// The result of creating and deleting a resource's ACLs, which may have succeeded only in part.
+struct ChangeResult {
+    /// The operations that the resource has afterwards.
+    own_operations: BTreeSet<AclOperation>,
+    failures: AclFailures,
 }
 
 pub(crate) struct AclResource {
@@ -133,6 +146,7 @@ impl Resource for AclResource {
         diagnostics
     }
 
+    /// Terraform passes each stored state through here, so this is where a resource registers as a holder of its ACLs.
     fn upgrade(&self, state: AclModel) -> AclModel {
         self.without_removed_operations(state)
     }
@@ -155,7 +169,7 @@ impl Resource for AclResource {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
-        let (scope, state_operations) = match state.parse() {
+        let ParsedAcls { scope, operations: state_operations } = match state.parse() {
             Ok(parsed) => parsed,
             Err(error) => return ResourceOutcome::new(Some(state), private).with(error),
         };
@@ -178,7 +192,7 @@ impl Resource for AclResource {
     }
 
     async fn create(&self, planned: AclModel, _config: AclModel) -> ResourceOutcome<AclModel> {
-        self.change(None, Some(planned), PrivateState::default()).await
+        self.change(&AclChange::Create { planned }, PrivateState::default()).await
     }
 
     async fn update(
@@ -188,11 +202,11 @@ impl Resource for AclResource {
         _config: AclModel,
         private: PrivateState,
     ) -> ResourceOutcome<AclModel> {
-        self.change(Some(prior), Some(planned), private).await
+        self.change(&AclChange::Update { prior, planned }, private).await
     }
 
     async fn delete(&self, prior: AclModel, private: PrivateState) -> ResourceOutcome<AclModel> {
-        self.change(Some(prior), None, private).await
+        self.change(&AclChange::Delete { prior }, private).await
     }
 
     async fn import(&self, id: &str) -> Result<AclModel, Diagnostic> {
@@ -209,6 +223,52 @@ impl Resource for AclResource {
     }
 }
 
+/// The change that an apply makes to one resource.
+enum AclChange {
+    Create { planned: AclModel },
+    Update { prior: AclModel, planned: AclModel },
+    Delete { prior: AclModel },
+}
+
+impl AclChange {
+    fn verb(&self) -> &'static str {
+        match self {
+            Self::Create { .. } => "create",
+            Self::Update { .. } => "update",
+            Self::Delete { .. } => "delete",
+        }
+    }
+
+    fn kind(&self) -> ChangeKind {
+        match self {
+            Self::Create { .. } | Self::Update { .. } => ChangeKind::CreateOrUpdate,
+            Self::Delete { .. } => ChangeKind::Delete,
+        }
+    }
+
+    fn prior(&self) -> Option<&AclModel> {
+        match self {
+            Self::Create { .. } => None,
+            Self::Update { prior, .. } | Self::Delete { prior } => Some(prior),
+        }
+    }
+
+    fn planned(&self) -> Option<&AclModel> {
+        match self {
+            Self::Create { planned } | Self::Update { planned, .. } => Some(planned),
+            Self::Delete { .. } => None,
+        }
+    }
+
+    /// The planned state, or the prior state if the resource is deleted.
+    fn newest_state(&self) -> &AclModel {
+        match self {
+            Self::Create { planned } | Self::Update { planned, .. } => planned,
+            Self::Delete { prior } => prior,
+        }
+    }
+}
+
 impl AclResource {
     /// Registers the resource as a holder of its ACLs. Returns its state without the operations whose ACLs another resource
     /// already plans to delete, so that Terraform plans to create them again.
@@ -218,48 +278,41 @@ impl AclResource {
             return state;
         }
 
-        let Ok((scope, mut operations)) = state.parse() else { return state };
+        let Ok(ParsedAcls { scope, mut operations }) = state.parse() else { return state };
         operations.retain(|operation| !removed_acls.contains(&object_name(&scope, *operation)));
         state.with_operations(&operations)
     }
 
-    /// Creates (`prior` is `None`), updates, or deletes (`planned` is `None`) the resource's ACLs. After a partial failure,
-    /// the returned state lists the ACLs that really exist.
-    async fn change(
-        &self,
-        prior: Option<AclModel>,
-        planned: Option<AclModel>,
-        private: PrivateState,
-    ) -> ResourceOutcome<AclModel> {
-        let (verb, change) = match (&prior, &planned) {
-            (None, _) => ("create", ChangeKind::CreateOrUpdate),
-            (Some(_), None) => ("delete", ChangeKind::Delete),
-            (Some(_), Some(_)) => ("update", ChangeKind::CreateOrUpdate),
-        };
-        let Some(acl) = planned.clone().or_else(|| prior.clone()) else { return ResourceOutcome::deleted() };
+    /// Applies a change to the resource's ACLs. After a partial failure, the returned state lists the ACLs that really exist.
+    async fn change(&self, change: &AclChange, private: PrivateState) -> ResourceOutcome<AclModel> {
+        let acl = change.newest_state().clone();
         let scope = match acl.parse() {
-            Ok((scope, _)) => scope,
-            Err(error) => return ResourceOutcome::new(prior, private).with(error),
+            Ok(parsed) => parsed.scope,
+            Err(error) => return ResourceOutcome::new(change.prior().cloned(), private).with(error),
         };
 
-        let what = format!("{verb} {}", describe_scope(&scope));
-        let connection = match connection_for_change(&self.session, change, &what, &private).await {
+        let what = format!("{} {}", change.verb(), describe_scope(&scope));
+        let connection = match connection_for_change(&self.session, change.kind(), &what, &private).await {
             Ok(connection) => connection,
-            Err(error) => return ResourceOutcome::new(prior, private).with(error),
+            Err(error) => return ResourceOutcome::new(change.prior().cloned(), private).with(error),
         };
 
-        let acls_to_keep = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
-        let prior_operations = listed_operations(prior.as_ref());
-        let planned_operations = listed_operations(planned.as_ref());
-        let (own_operations, failures) =
+        // Only the plan of a deletion can pass on which ACLs other resources still list.
+        let acls_to_keep = match change {
+            AclChange::Delete { .. } => kept_objects(&private),
+            AclChange::Create { .. } | AclChange::Update { .. } => ObjectNames::new(),
+        };
+        let prior_operations = listed_operations(change.prior());
+        let planned_operations = listed_operations(change.planned());
+        let ChangeResult { own_operations, failures } =
             self.change_operations(&connection, &scope, &prior_operations, &planned_operations, &acls_to_keep).await;
 
         let state = if own_operations.is_empty() { None } else { Some(acl.with_operations(&own_operations)) };
         ResourceOutcome::new(state, private_state(&connection, private)).with(failures.into_error(&what))
     }
 
-    /// Creates the new ACLs and then deletes the old ones, so that no client loses a right in between. Returns the operations
-    /// that the resource has afterwards, and the failures. `acls_to_keep` are not deleted, because other resources list them.
+    /// Creates the new ACLs and then deletes the old ones, so that no client loses a right in between. If a creation fails,
+    /// nothing is deleted. `acls_to_keep` are never deleted, because other resources list them.
     async fn change_operations(
         &self,
         connection: &ClusterConnection,
@@ -267,11 +320,10 @@ impl AclResource {
         prior_operations: &BTreeSet<AclOperation>,
         planned_operations: &BTreeSet<AclOperation>,
         acls_to_keep: &ObjectNames,
-    ) -> (BTreeSet<AclOperation>, AclFailures) {
+    ) -> ChangeResult {
         let ownership = self.session.ownership();
         let acl_name = |operation: &AclOperation| object_name(scope, *operation);
-        // The name of the operation `All` serves as the lock for the whole scope.
-        let _guard = ownership.lock_object(acl_name(&AclOperation::All)).await;
+        let _guard = ownership.lock_object(scope_lock_name(scope)).await;
 
         // Start from the prior operations. Leave out those that another resource may have deleted in this apply, so that they are
         // created again.
@@ -289,7 +341,7 @@ impl AclResource {
             own_operations.extend(created_operations);
         }
         if !failures.groups.is_empty() {
-            return (own_operations, failures);
+            return ChangeResult { own_operations, failures };
         }
 
         // An ACL that another resource needs is removed from this resource's state, but not from the cluster.
@@ -303,12 +355,12 @@ impl AclResource {
             let deleted_operations = failures.take_successes(&operations_to_delete, results);
             own_operations.retain(|operation| !deleted_operations.contains(operation));
         }
-        (own_operations, failures)
+        ChangeResult { own_operations, failures }
     }
 }
 
 impl AclModel {
-    /// The state with these operations. Those that it has already keep their spelling.
+    /// Replaces the state's operations. An operation that the state lists already keeps the user's spelling, such as `READ`.
     fn with_operations(self, operations: &BTreeSet<AclOperation>) -> Self {
         let mut names = Vec::new();
         let mut new_operations = operations.clone();
@@ -331,7 +383,7 @@ impl AclModel {
     }
 
     /// The scope and operations of a state or plan.
-    fn parse(&self) -> Result<(AclScope, BTreeSet<AclOperation>), Diagnostic> {
+    fn parse(&self) -> Result<ParsedAcls, Diagnostic> {
         let invalid = |reason: String| Diagnostic::error("The state of an ACL cannot be read", reason);
         let scope = AclScope {
             principal: self.principal.text().to_owned(),
@@ -346,30 +398,30 @@ impl AclModel {
         for name in self.operations.known_elements() {
             operations.insert(name.parse::<AclOperation>().map_err(invalid)?);
         }
-        Ok((scope, operations))
+        Ok(ParsedAcls { scope, operations })
     }
 
-    /// The names of the ACLs of a state or plan; none while its identity is unknown.
+    /// The object names of the ACLs of a state or plan. There are none while a part of the scope is unknown.
     fn object_names(&self) -> ObjectNames {
-        let is_known = [&self.principal, &self.host, &self.resource_name].iter().all(|field| field.known().is_some());
-        match self.parse() {
-            Ok((scope, operations)) if is_known => {
-                operations.into_iter().map(|operation| object_name(&scope, operation)).collect()
-            }
-            _ => ObjectNames::new(),
+        // `parse` fails for an unknown enum, but would read these unknown texts as empty ones.
+        let free_texts = [&self.principal, &self.host, &self.resource_name];
+        if free_texts.iter().any(|field| field.known().is_none()) {
+            return ObjectNames::new();
         }
+
+        let Ok(ParsedAcls { scope, operations }) = self.parse() else { return ObjectNames::new() };
+        operations.into_iter().map(|operation| object_name(&scope, operation)).collect()
     }
 }
 
-/// The operations that a state lists. One that is missing or cannot be parsed has none.
+/// The operations that a state lists. The set is empty if there is no state, or if the state cannot be parsed.
 fn listed_operations(state: Option<&AclModel>) -> BTreeSet<AclOperation> {
-    match state.map(AclModel::parse) {
-        Some(Ok((_, operations))) => operations,
-        _ => BTreeSet::new(),
-    }
+    let Some(state) = state else { return BTreeSet::new() };
+    state.parse().map(|parsed| parsed.operations).unwrap_or_default()
 }
 
-/// Plans no change for a value that is only spelled differently, as `TOPIC` is after an import.
+/// Removes changes of mere spelling from the plan. For example, an import stores `Topic` where the configuration may say
+/// `TOPIC`, and that must not replace the resource.
 fn keep_prior_spelling(plan: &mut ResourcePlan<AclModel>) {
     let ResourcePlan { prior: Some(prior), state, requires_replace, .. } = plan else { return };
 
@@ -426,6 +478,11 @@ fn object_name(scope: &AclScope, operation: AclOperation) -> String {
     format!("acl {}", scope.import_id(&BTreeSet::from([operation])))
 }
 
+/// The name of the lock for all ACLs of a scope. Any name that is unique to the scope would do.
+fn scope_lock_name(scope: &AclScope) -> String {
+    object_name(scope, AclOperation::All)
+}
+
 fn operation_names(operations: &BTreeSet<AclOperation>) -> Field<StringSet> {
     operations.iter().map(|operation| operation.name()).collect()
 }
@@ -443,7 +500,8 @@ struct FailureGroup {
 }
 
 impl AclFailures {
-    /// Notes the errors of a request, and returns the operations that succeeded.
+    /// Adds the failures of a request to `self`, and returns the operations that succeeded. `results` is either the error of
+    /// the whole request, or one result for each of `operations`.
     fn take_successes(
         &mut self,
         operations: &[AclOperation],
@@ -457,18 +515,21 @@ impl AclFailures {
             }
         };
 
-        let mut succeeded = Vec::new();
+        let mut successes = Vec::new();
         for (operation, result) in operations.iter().zip(results) {
-            let Err(error) = result else {
-                succeeded.push(*operation);
-                continue;
-            };
-            match self.groups.iter_mut().find(|group| group.error == error) {
-                Some(group) => group.operations.push(*operation),
-                None => self.groups.push(FailureGroup { operations: vec![*operation], error }),
+            match result {
+                Ok(()) => successes.push(*operation),
+                Err(error) => self.add(*operation, error),
             }
         }
-        succeeded
+        successes
+    }
+
+    fn add(&mut self, operation: AclOperation, error: Error) {
+        match self.groups.iter_mut().find(|group| group.error == error) {
+            Some(group) => group.operations.push(operation),
+            None => self.groups.push(FailureGroup { operations: vec![operation], error }),
+        }
     }
 
     fn into_error(self, what: &str) -> Option<Diagnostic> {
@@ -519,6 +580,7 @@ pub(crate) fn operation_error(attribute: &str, found: &str) -> Option<Diagnostic
     check_enum(attribute, found, AclOperation::ALL, AclOperation::name)
 }
 
+/// Returns an error that lists `all` values if the text `found` is not a value of the enum `T`.
 fn check_enum<T: Copy + FromStr>(
     attribute: &str,
     found: &str,
@@ -579,7 +641,7 @@ mod tests {
     }
 
     fn scope() -> AclScope {
-        acl(&["Read"]).parse().expect("a valid state").0
+        acl(&["Read"]).parse().expect("a valid state").scope
     }
 
     async fn acl_resource(cluster: &FakeCluster) -> AclResource {

@@ -11,11 +11,14 @@ use percent_encoding::percent_decode_str;
 
 const FORM: &str = "principal|host|operation[,operation]|permission|resource type|resource name|pattern type";
 
+/// The principal and the host take at least one position each, and come before the operations.
+const FIRST_OPERATIONS_POSITION: usize = 2;
+
 /// Parses an id. The error is a message for the user.
 pub(crate) fn parse(id: &str) -> Result<(AclScope, BTreeSet<AclOperation>), String> {
     let parts: Vec<&str> = id.split('|').collect();
-    // The operations may be at any position after the principal and the host.
-    let readings: Vec<_> = (2..parts.len()).filter_map(|position| parse_at(&parts, position)).collect();
+    let possible_positions = FIRST_OPERATIONS_POSITION..parts.len();
+    let readings: Vec<_> = possible_positions.filter_map(|position| parse_at(&parts, position)).collect();
 
     match readings.as_slice() {
         [reading] => Ok(reading.clone()),
@@ -30,7 +33,8 @@ pub(crate) fn parse(id: &str) -> Result<(AclScope, BTreeSet<AclOperation>), Stri
     }
 }
 
-/// The ACLs of an id whose operations are at this position, or `None` when the other parts do not match.
+/// Parses an id on the assumption that `parts[position]` has the operations. Returns `None` if a part is then missing or
+/// invalid. The principal and the resource name may each span several of `parts`.
 fn parse_at(parts: &[&str], position: usize) -> Option<(AclScope, BTreeSet<AclOperation>)> {
     let [principal @ .., host] = &parts[..position] else { return None };
     let [operations, permission, resource_type, name @ .., pattern_type] = &parts[position..] else { return None };
@@ -60,7 +64,7 @@ pub(crate) fn encode(text: &str) -> String {
 fn decode(pieces: &[&str]) -> String {
     match pieces {
         [one] => percent_decode_str(one).decode_utf8_lossy().into_owned(),
-        // A part with a bare | comes from the other provider, which encodes nothing.
+        // A part with a bare | comes from Mongey's provider, which encodes nothing.
         several => several.join("|"),
     }
 }

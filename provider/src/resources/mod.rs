@@ -53,13 +53,17 @@ const CLUSTER_ID: &str = "cluster_id";
 
 /// A resource is in another cluster than the one that the provider is connected to.
 struct ClusterMismatch {
+    /// The id of the resource's cluster, from its private state.
     expected: String,
+    /// The id of the cluster that the provider is connected to.
     actual: String,
+    /// The bootstrap servers of that connection, separated by commas.
     servers: String,
 }
 
 impl ClusterMismatch {
-    /// Returns the error only the first time: it is the same for all resources of that cluster, and fails the whole plan.
+    /// Returns the error only for the first resource of the expected cluster. One error fails the whole plan, and the other
+    /// resources would only repeat it.
     fn error_once(&self, session: &Session) -> Option<Diagnostic> {
         let Self { expected, actual, servers } = self;
         if !session.is_first_report(expected) {
@@ -76,7 +80,7 @@ impl ClusterMismatch {
         Some(Diagnostic::error("The provider is connected to another cluster", detail))
     }
 
-    /// The error for a change: the first time in full, then short.
+    /// The error for a change that cannot be applied. The first one has the full explanation, and later ones refer to it.
     fn change_error(&self, session: &Session, what: &str) -> Diagnostic {
         self.error_once(session).unwrap_or_else(|| {
             let detail = "The provider is connected to another cluster; see the other error for details.";
@@ -85,8 +89,8 @@ impl ClusterMismatch {
     }
 }
 
-/// Checks that the provider is connected to the cluster of the resource. In another cluster the same name is another object,
-/// and a missing one was not deleted.
+/// Checks that the provider is connected to the cluster of the resource. In another cluster, the resource would change an
+/// unrelated object of the same name, or wrongly conclude that its object was deleted.
 fn check_cluster(connection: &ClusterConnection, private: &PrivateState) -> Result<(), ClusterMismatch> {
     let actual = &connection.cluster.cluster_id;
     match private.get(CLUSTER_ID) {
@@ -99,7 +103,7 @@ fn check_cluster(connection: &ClusterConnection, private: &PrivateState) -> Resu
     }
 }
 
-/// The warning for a planned change of a cluster that does not answer: the apply will wait for it.
+/// Warns, once for all resources, if a change is planned while the cluster is unreachable. The apply will wait for the cluster.
 async fn unreachable_warning<M: PartialEq>(session: &Session, plan: &ResourcePlan<M>) -> Diagnostics {
     if plan.has_changes() { session.unreachable_warning_once().await.into() } else { Diagnostics::new() }
 }
@@ -127,15 +131,21 @@ fn plan_objects<M: PartialEq>(
     let ownership = session.ownership();
     let shared_objects = ownership.plan_change(&prior_objects, &planned_objects);
     if plan.is_create() {
-        // A creation gives up nothing. If it is part of a replacement, the objects to keep have been stored already.
+        // A creation gives up no objects. Terraform plans a replacement first as an update and then as a creation, so in
+        // that case the first call has already stored the objects to keep.
         return;
     }
 
     // This update gives up `shared_objects`, but other resources hold them, so the apply must not delete them. The apply learns
     // that from the plan's private state, which Terraform passes only to a removal. So the update becomes a replacement.
-    if !shared_objects.is_empty() && plan.requires_replace.is_empty() && ownership.is_planning() {
-        let changed = changes.iter().filter(|(_, is_changed)| *is_changed);
-        plan.requires_replace = changed.map(|(name, _)| AttributePath::root(name)).collect();
+    let gives_up_shared_objects = !shared_objects.is_empty();
+    let is_update_in_place = plan.requires_replace.is_empty();
+    if gives_up_shared_objects && is_update_in_place && ownership.is_planning() {
+        for &(attribute, is_changed) in changes {
+            if is_changed {
+                plan.requires_replace.push(AttributePath::root(attribute));
+            }
+        }
     }
 
     // A replacement must also keep the objects that the resource has both before and after it.
@@ -143,8 +153,10 @@ fn plan_objects<M: PartialEq>(
     store_kept_objects(private, &objects_to_keep);
 }
 
-/// Notes that a refresh has begun, and returns the connection for it. Without a connection to the resource's cluster, the
-/// error is the outcome that the read should return, with the state unchanged.
+/// Notes that a refresh has begun, and returns the connection for it.
+///
+/// If the provider is not connected to the resource's cluster, `Err` has the complete outcome for `read` to return: the
+/// unchanged state, and a diagnostic unless another resource has reported the same problem.
 async fn connection_for_read<M: Clone>(
     session: &Session,
     state: &M,
@@ -152,6 +164,7 @@ async fn connection_for_read<M: Clone>(
 ) -> Result<ClusterConnection, Box<ResourceOutcome<M>>> {
     let starts_new_run = session.ownership().set_refreshed();
     if starts_new_run {
+        // This process is reused for another plan, so the earlier run's notes about the loss of records no longer apply.
         session.records.reset();
     }
 
@@ -166,7 +179,8 @@ async fn connection_for_read<M: Clone>(
     Err(Box::new(ResourceOutcome::new(Some(state.clone()), private.clone()).with(diagnostic)))
 }
 
-/// The connection for a change, or the error without one.
+/// Returns the connection with which to apply a change. Fails if there is none, or if it leads to another cluster than the
+/// resource's.
 async fn connection_for_change(
     session: &Session,
     change: ChangeKind,
@@ -191,7 +205,8 @@ fn request_error(what: &str, error: &Error) -> Diagnostic {
     diagnostic.at(AttributePath::root(attribute))
 }
 
-/// Only an apply warns of dead letters: a plan does not know which topics and groups the same run changes.
+/// Combines the warnings about share groups that can no longer store their dead letters. Only an apply calls this, because
+/// the plan of one resource does not know which other topics and groups the same run changes.
 fn dead_letter_warning(warnings: Vec<String>) -> Option<Diagnostic> {
     if warnings.is_empty() {
         return None;
@@ -199,7 +214,8 @@ fn dead_letter_warning(warnings: Vec<String>) -> Option<Diagnostic> {
     Some(Diagnostic::warning("Dead letters may not be stored", warnings.join("\n")))
 }
 
-/// The warning for values that a resource has overwritten, if there are any.
+/// The warning for existing values that a resource has overwritten, if there are any. Here `what` is the kind of value, such
+/// as `config of …`, and each entry of `replaced` is a phrase such as `KEY was VALUE`.
 fn replaced_warning(what: &str, replaced: &[String]) -> Option<Diagnostic> {
     if replaced.is_empty() {
         return None;
@@ -213,7 +229,8 @@ fn replaced_warning(what: &str, replaced: &[String]) -> Option<Diagnostic> {
     Some(Diagnostic::warning(format!("An existing {what} was replaced"), detail))
 }
 
-/// The error for a failed read; none when another read has reported the same cause, which fails the whole operation.
+/// The error for a failed read of the object `what`. Returns `None` if another read has reported the same cause, since that
+/// error already fails the plan.
 fn read_error(what: &str, error: &ReadError) -> Option<Diagnostic> {
     match error {
         ReadError::Object(error) if error.is_denied() => {

@@ -1,12 +1,14 @@
 //! `lockgate_cluster_config` and `lockgate_group_config`.
 //!
-//! The *owner* of a config is what the config applies to: all brokers, or one group.
+//! A config applies either to all brokers or to one group. These brokers, or that group, are the config's *owner*.
 //!
 //! A resource manages only the keys that it sets. A key that several resources set is reset when the last of them stops
 //! setting it. For that, each key is an *object* of [`crate::ownership`].
 //!
 //! A change such as a shorter retention deletes records. The plan warns of that *loss*, and the apply refuses a loss
 //! of which the plan has not warned. See [`super::record_loss`].
+//! The plan tells the apply of its warning by a *loss mark*: it makes the attribute `record_loss` unknown. A deletion has
+//! no planned attributes, so its mark is the key [`NAMED_LOSS`] in the private state.
 
 mod model;
 #[cfg(test)]
@@ -14,8 +16,8 @@ mod tests;
 
 use std::marker::PhantomData;
 
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
-use lockgate_client::{Error, ErrorCode};
+use lockgate_client::ErrorCode;
+use lockgate_client::admin::{Alteration, ConfigChange, ConfigEntry, ConfigResource};
 use lockgate_tfplugin::{
     AttributePath, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
     TypedValue,
@@ -34,8 +36,7 @@ use super::{
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
-/// The key in the private state which says that the plan has warned of a loss of records. A removal needs it, because
-/// it has no planned attribute `record_loss`.
+/// The key in the private state which says that the plan has warned of a loss of records.
 const NAMED_LOSS: &str = "named_loss";
 
 pub(crate) type ClusterConfigResource = ConfigsResource<ClusterConfigModel>;
@@ -62,6 +63,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
         config.owner_error().into()
     }
 
+    /// Terraform passes each stored state through here, so this is where a resource registers as a holder of its keys.
     fn upgrade(&self, state: M) -> M {
         self.without_removed_keys(state)
     }
@@ -105,32 +107,43 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
             }
         };
 
-        let state = match state.config().clone() {
-            // Only an import has a null `config`. It takes all keys that are set, and finds no resource if there are none.
-            Field::Null => match configs_from(&entries, M::SOURCE) {
-                Field::Null => None,
-                config => Some(self.without_removed_keys(state.with_config(config))),
-            },
-            config => Some(state.with_config(refreshed_config(config, &entries, M::SOURCE))),
+        let new_state = if state.config().is_null() {
+            // Only an import has a null `config`.
+            self.imported_state(state, &entries)
+        } else {
+            let config = refreshed_config(state.config().clone(), &entries, M::SOURCE);
+            Some(state.with_config(config))
         };
-        ResourceOutcome::new(state, private_state(&connection, private))
+        ResourceOutcome::new(new_state, private_state(&connection, private))
     }
 
     async fn create(&self, planned: M, _config: M) -> ResourceOutcome<M> {
-        self.change(None, Some(planned), PrivateState::default()).await
+        self.set_keys(None, planned, PrivateState::default()).await
     }
 
     async fn update(&self, prior: M, planned: M, _config: M, private: PrivateState) -> ResourceOutcome<M> {
-        self.change(Some(prior), Some(planned), private).await
+        self.set_keys(Some(prior), planned, private).await
     }
 
     async fn delete(&self, prior: M, private: PrivateState) -> ResourceOutcome<M> {
-        self.change(Some(prior), None, private).await
+        self.reset_keys(prior, private).await
     }
 
     async fn import(&self, id: &str) -> Result<M, Diagnostic> {
         M::from_id(id).map_err(Diagnostic::invalid_import_id)
     }
+}
+
+/// The change that an apply makes to one resource.
+struct AppliedChange<M> {
+    /// The state before the change. `None` if the resource is created.
+    prior: Option<M>,
+    /// The state after the change. `None` if the resource is deleted.
+    planned: Option<M>,
+    kind: ChangeKind,
+    /// Names the change in error messages.
+    verb: &'static str,
+    plan_warned_of_loss: bool,
 }
 
 impl<M: ConfigModel> ConfigsResource<M> {
@@ -145,17 +158,32 @@ impl<M: ConfigModel> ConfigsResource<M> {
         without_keys(state, &removed_keys)
     }
 
-    /// Registers a change for the resources that are planned later, and warns of the records that it deletes.
+    /// Completes the state of an import with all keys that are set for its owner. Returns `None` if no key is set: there is
+    /// then no resource to import.
+    fn imported_state(&self, state: M, entries: &[ConfigEntry]) -> Option<M> {
+        let config = configs_from(entries, M::SOURCE);
+        if config.is_null() {
+            return None;
+        }
+        Some(self.without_removed_keys(state.with_config(config)))
+    }
+
+    /// Finds out whether a change deletes records, and if so returns a warning and sets [`NAMED_LOSS`] in `private`.
+    ///
+    /// It also registers the change in [`super::refusals`], since the new configs may decide whether the cluster accepts
+    /// resources that are planned later.
     async fn plan_change(&self, prior: Option<&M>, planned: &M, private: &mut PrivateState) -> LossPlan {
         let Some(resource) = planned.owner() else { return LossPlan::default() };
-        self.session.refusals.plan_change(match &resource {
+        let cause = match &resource {
             ConfigResource::Group(group) => Cause::GroupConfig(group),
             _ => Cause::Defaults,
-        });
+        };
+        self.session.refusals.plan_change(cause);
 
         let connection = self.session.plan_connection().await;
         if prior.is_none() && connection.client().is_none() {
-            // The same apply may create the cluster, so there is no warning. If the cluster does have records to lose, the apply fails.
+            // The resource is new and there is no connection, perhaps because the same apply creates the cluster. The plan
+            // does not warn then. If the cluster does have records to lose, the apply refuses the change.
             return LossPlan::default();
         }
 
@@ -176,6 +204,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
         loss
     }
 
+    /// Lets the cluster validate the planned configs, if they are known and the cluster can be reached.
     async fn validate_with_broker(&self, plan: &ResourcePlan<M>, private: &PrivateState) -> Diagnostics {
         let PlanConnection::Ready(connection) = self.session.plan_connection().await else {
             return unreachable_warning(&self.session, plan).await;
@@ -189,47 +218,74 @@ impl<M: ConfigModel> ConfigsResource<M> {
             return Diagnostics::new();
         }
 
+        // If the owner changes, the prior keys are those of another group, so all planned keys are new.
         let prior = plan.prior.as_ref().filter(|prior| prior.owner() == plan.state.owner());
         let changes = config_changes(&config_of(prior), plan.state.config());
+        if changes.is_empty() {
+            return Diagnostics::new();
+        }
+
         let what = format!("plan the configs of {owner}");
         let alteration = Alteration { resource: owner, changes };
-
-        let validate_only = true;
-        match alter(&connection, alteration, validate_only).await {
+        match connection.admin.alter_configs_of(alteration, /* validate_only */ true).await {
+            Ok(()) => Diagnostics::new(),
             // `InvalidRequest` is the answer to a config that can be set only in the brokers' config file.
             Err(error) if is_configuration_error(&error) || error.code() == Some(ErrorCode::InvalidRequest) => {
-                self.session.refusals.review(request_error(&what, &error).at(AttributePath::root("config"))).into()
+                let refusal = request_error(&what, &error).at(AttributePath::root("config"));
+                self.session.refusals.review(refusal).into()
             }
             // Other errors are ignored, because their cause, such as a missing ACL, may be gone by the apply.
-            _ => Diagnostics::new(),
+            Err(_) => Diagnostics::new(),
         }
     }
 
-    /// Creates (`prior` is `None`), updates, or deletes (`planned` is `None`) the resource's keys in one request.
-    async fn change(&self, prior: Option<M>, mut planned: Option<M>, mut private: PrivateState) -> ResourceOutcome<M> {
-        let plan_warned_of_loss = take_loss_mark(planned.as_mut(), &mut private);
+    /// Creates the resource, or updates it if it has a `prior` state.
+    async fn set_keys(&self, prior: Option<M>, mut planned: M, private: PrivateState) -> ResourceOutcome<M> {
+        // The loss mark must not be stored in the state.
+        let loss_mark = planned.replace_record_loss(Field::Null);
+        let change = AppliedChange {
+            prior,
+            planned: Some(planned),
+            kind: ChangeKind::CreateOrUpdate,
+            verb: "set",
+            plan_warned_of_loss: loss_mark.is_unknown(),
+        };
+        self.change(change, private).await
+    }
+
+    /// Deletes the resource.
+    async fn reset_keys(&self, prior: M, private: PrivateState) -> ResourceOutcome<M> {
+        let change = AppliedChange {
+            prior: Some(prior),
+            planned: None,
+            kind: ChangeKind::Delete,
+            verb: "reset",
+            plan_warned_of_loss: private.get(NAMED_LOSS).is_some(),
+        };
+        self.change(change, private).await
+    }
+
+    /// Sets and resets the resource's keys in one request. After a failure, the resource keeps its prior state.
+    async fn change(&self, change: AppliedChange<M>, mut private: PrivateState) -> ResourceOutcome<M> {
+        let AppliedChange { prior, planned, kind, verb, plan_warned_of_loss } = change;
+        // The loss mark is valid for this apply only.
+        private.remove(NAMED_LOSS);
 
         let owner = planned.as_ref().or(prior.as_ref()).and_then(M::owner).expect("an apply has no unknown values");
-        let (verb, kind) =
-            if planned.is_none() { ("reset", ChangeKind::Delete) } else { ("set", ChangeKind::CreateOrUpdate) };
         let what = format!("{verb} the configs of {owner}");
         let connection = match connection_for_change(&self.session, kind, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
 
-        // The name of the empty key serves as the lock for all configs of the owner.
-        let _guard = self.session.ownership().lock_object(object_name(&owner, "")).await;
+        let _guard = self.session.ownership().lock_object(owner_lock_name(&owner)).await;
         let old_config = self.register_applied_keys(prior.as_ref(), planned.as_ref(), &private);
         let new_config = config_of(planned.as_ref());
         let overwrite_warning = Self::overwrite_warning(&connection, &owner, &old_config, &new_config).await;
         let alteration = Alteration { resource: owner, changes: config_changes(&old_config, &new_config) };
 
         // `records.apply` awaits this request only after its check for a loss of records.
-        let validate_only = false;
-        let request = async {
-            alter(&connection, alteration.clone(), validate_only).await.map_err(|error| request_error(&what, &error))
-        };
+        let request = alter(&connection, &alteration, &what);
         match self.session.records.apply(connection.admin.client(), &alteration, plan_warned_of_loss, request).await {
             Ok(()) => {
                 let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
@@ -290,22 +346,14 @@ impl<M: ConfigModel> ConfigsResource<M> {
     }
 }
 
-/// Returns whether the plan has warned of a loss of records, and removes the mark of that, which must not be stored.
-/// The mark is an unknown `record_loss`, or [`NAMED_LOSS`] for a deletion.
-fn take_loss_mark<M: ConfigModel>(planned: Option<&mut M>, private: &mut PrivateState) -> bool {
-    let was_marked = match planned {
-        Some(planned) => planned.replace_record_loss(Field::Null).is_unknown(),
-        None => private.get(NAMED_LOSS).is_some(),
-    };
-    private.remove(NAMED_LOSS);
-    was_marked
-}
-
-async fn alter(connection: &ClusterConnection, alteration: Alteration, validate_only: bool) -> Result<(), Error> {
+/// Sends an alteration, unless it has no changes. `what` completes the error message "Could not …".
+async fn alter(connection: &ClusterConnection, alteration: &Alteration, what: &str) -> Result<(), Diagnostic> {
     if alteration.changes.is_empty() {
         return Ok(());
     }
-    connection.admin.alter_configs_of(alteration, validate_only).await
+
+    let result = connection.admin.alter_configs_of(alteration.clone(), /* validate_only */ false).await;
+    result.map_err(|error| request_error(what, &error))
 }
 
 fn config_of<M: ConfigModel>(state: Option<&M>) -> ConfigField {
@@ -315,6 +363,11 @@ fn config_of<M: ConfigModel>(state: Option<&M>) -> ConfigField {
 /// The name of a key among the objects that resources share.
 fn object_name(owner: &ConfigResource, key: &str) -> String {
     format!("config {owner:?} {key}")
+}
+
+/// The name of the lock for all configs of an owner: its object name without a key.
+fn owner_lock_name(owner: &ConfigResource) -> String {
+    object_name(owner, "")
 }
 
 /// The names of the keys of a state or plan; none while its owner is unknown.

@@ -9,9 +9,10 @@ use crate::resources::{invalid_attribute, record_loss};
 /// The import id of the configs of all brokers.
 const CLUSTER: &str = "cluster";
 
+/// The state of one of the two resources, as their shared implementation uses it.
 pub(crate) trait ConfigModel: TypedValue + Clone + PartialEq + Send + Sync + 'static {
     const TYPE_NAME: &'static str;
-    /// The source of the values that the resource sets.
+    /// The source that the cluster reports for a config which this resource has set.
     const SOURCE: ConfigSource;
 
     fn schema() -> Schema;
@@ -28,7 +29,7 @@ pub(crate) trait ConfigModel: TypedValue + Clone + PartialEq + Send + Sync + 'st
 
     fn with_config(self, config: ConfigField) -> Self;
 
-    /// Sets the attribute `record_loss` if there is one, and returns its former value.
+    /// Sets the attribute `record_loss` and returns its former value. A resource without that attribute returns null.
     fn replace_record_loss(&mut self, _value: Field<bool>) -> Field<bool> {
         Field::Null
     }
@@ -65,6 +66,7 @@ impl ConfigModel for ClusterConfigModel {
     }
 
     fn owner(&self) -> Option<ConfigResource> {
+        // A resource without a broker id stands for all brokers.
         Some(ConfigResource::Broker(None))
     }
 

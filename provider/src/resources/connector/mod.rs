@@ -19,7 +19,8 @@ use super::topic_state::ConfigField;
 use crate::session::Session;
 
 const CLASS: &str = "connector.class";
-/// What the state has in place of a value that is not the configured one.
+/// The placeholder that the state has for a value which differs from the configured one. In a configuration, it means
+/// "keep the value that Connect has".
 const NOT_SHOWN: &str = "(not shown)";
 /// How long a plan waits for a worker.
 const PLAN_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -125,8 +126,8 @@ impl Resource for ConnectorResource {
             }
         };
 
-        // A new connector has no values that `NOT_SHOWN` could keep. This has to fail in the plan, before a replacement
-        // deletes the old connector with the only copy of them.
+        // A new connector has no existing values that `NOT_SHOWN` could keep. The plan has to refuse this, because the apply
+        // of a replacement would first delete the old connector, which has the only copy of those values.
         if plan.is_create()
             && let Some((key, _)) = plan.state.config.entries().iter().find(|(_, value)| *value == NOT_SHOWN)
         {
@@ -163,22 +164,21 @@ impl Resource for ConnectorResource {
     }
 
     async fn create(&self, planned: ConnectorModel, config: ConnectorModel) -> ResourceOutcome<ConnectorModel> {
-        let mut is_created = false;
-        let result = self
-            .change(&config, async |connector| {
-                connector.create(&config).await?;
-                is_created = true;
-                connector.wait(config.paused.is_true()).await
-            })
-            .await;
-        let diagnostic = match result {
+        let connector = match self.create_connector(&config).await {
+            Ok(connector) => connector,
+            Err(problem) => {
+                return ResourceOutcome::new(None, PrivateState::default()).with(error("create", &planned, problem));
+            }
+        };
+
+        let diagnostic = match self.unless_interrupted(connector.wait(config.paused.is_true())).await {
             Ok(warning) => warning,
             Err(problem) => Some(error("create", &planned, problem)),
         };
 
         // A connector that was created is in the state, even if it does not run.
-        let state = if is_created { Some(with_secret_keys(planned, &config)) } else { None };
-        ResourceOutcome::new(state, PrivateState::default()).with(diagnostic)
+        let state = with_secret_keys(planned, &config);
+        ResourceOutcome::new(Some(state), PrivateState::default()).with(diagnostic)
     }
 
     async fn update(
@@ -190,20 +190,14 @@ impl Resource for ConnectorResource {
     ) -> ResourceOutcome<ConnectorModel> {
         // Take all but the write-only values from the plan, because Terraform applies `ignore_changes` only there.
         let config = ConnectorModel { secrets_wo: config.secrets_wo, ..planned.clone() };
-        let result = self
-            .change(&config, async |connector| {
-                connector.update(&mut prior, &config).await?;
-                connector.wait(config.paused.is_true()).await
-            })
-            .await;
-        match result {
+        match self.update_connector(&mut prior, &config).await {
             Ok(warning) => ResourceOutcome::new(Some(with_secret_keys(planned, &config)), private).with(warning),
             Err(problem) => ResourceOutcome::new(Some(prior), private).with(error("update", &planned, problem)),
         }
     }
 
     async fn delete(&self, prior: ConnectorModel, private: PrivateState) -> ResourceOutcome<ConnectorModel> {
-        match self.change(&prior, async |connector| connector.delete().await).await {
+        match self.delete_connector(&prior).await {
             Ok(()) => ResourceOutcome::deleted(),
             Err(problem) => ResourceOutcome::new(Some(prior.clone()), private).with(error("delete", &prior, problem)),
         }
@@ -222,16 +216,40 @@ impl ConnectorResource {
         Self { session }
     }
 
-    /// Runs the requests of an apply, until the user interrupts it.
-    async fn change<T>(
+    /// Creates the connector, without waiting until it runs.
+    async fn create_connector(&self, config: &ConnectorModel) -> Result<Connector, String> {
+        let connector = self.connector_for_apply(config).await?;
+        self.unless_interrupted(connector.create(config)).await?;
+        Ok(connector)
+    }
+
+    /// Updates the connector and waits until it runs or is paused. Returns a warning if it gets no tasks. After a failure,
+    /// `prior` is the state to store.
+    async fn update_connector(
         &self,
+        prior: &mut ConnectorModel,
         config: &ConnectorModel,
-        requests: impl AsyncFnOnce(&mut Connector) -> Result<T, String>,
-    ) -> Result<T, String> {
+    ) -> Result<Option<Diagnostic>, String> {
+        let mut connector = self.connector_for_apply(config).await?;
+        self.unless_interrupted(connector.update(prior, config)).await?;
+        self.unless_interrupted(connector.wait(config.paused.is_true())).await
+    }
+
+    async fn delete_connector(&self, prior: &ConnectorModel) -> Result<(), String> {
+        let connector = self.connector_for_apply(prior).await?;
+        self.unless_interrupted(connector.delete()).await
+    }
+
+    /// Prepares the requests of an apply, which are retried for as long as the provider's `timeouts.ready` allows.
+    async fn connector_for_apply(&self, config: &ConnectorModel) -> Result<Connector, String> {
         let client = self.session.connect()?.ok_or("The provider's configuration is not known.")?;
-        let mut connector = Connector::new(client, config, self.session.ready_timeout().await);
+        Ok(Connector::new(client, config, self.session.ready_timeout().await))
+    }
+
+    /// Awaits `requests`, or cancels them and fails if the user interrupts Terraform.
+    async fn unless_interrupted<T>(&self, requests: impl Future<Output = Result<T, String>>) -> Result<T, String> {
         tokio::select! {
-            result = requests(&mut connector) => result,
+            result = requests => result,
             () = self.session.stopped() => Err("Terraform was interrupted.".to_owned()),
         }
     }
@@ -239,29 +257,31 @@ impl ConnectorResource {
 
 /// Whether Connect has to validate the connector during this plan.
 fn needs_validation(plan: &ResourcePlan<ConnectorModel>) -> bool {
-    let is_left_to_apply = plan.state.validate_during_plan.known() == Some(&false) || !plan.config.is_wholly_known();
+    let is_turned_off = plan.state.validate_during_plan.known() == Some(&false);
+    let has_unknown_values = !plan.config.is_wholly_known();
     // Terraform plans a replacement a second time, as a creation. It is validated then.
     let is_replacement = !plan.requires_replace.is_empty();
-    if is_left_to_apply || is_replacement {
+    if is_turned_off || has_unknown_values || is_replacement {
         return false;
     }
 
-    match &plan.prior {
-        // Any change needs a validation, except that of `paused`.
-        Some(prior) => plan.state != ConnectorModel { paused: plan.state.paused.clone(), ..prior.clone() },
-        None => true,
-    }
+    let Some(prior) = &plan.prior else { return true };
+    // Any change needs a validation, except that of `paused`.
+    let prior_with_planned_pause = ConnectorModel { paused: plan.state.paused.clone(), ..prior.clone() };
+    plan.state != prior_with_planned_pause
 }
 
 pub(crate) async fn connector_names(session: &Session) -> Result<Vec<String>, String> {
     let client = session.connect()?.ok_or("The provider's configuration is not known.")?;
-    let names = client.call("GET", "/connectors", None, PLAN_RETRY_TIMEOUT).await.map_err(|error| error.to_string())?;
-    let mut names: Vec<String> = serde_json::from_value(names.unwrap_or_default())
+    let response =
+        client.call("GET", "/connectors", None, PLAN_RETRY_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let mut names: Vec<String> = serde_json::from_value(response.unwrap_or_default())
         .map_err(|_| "The response is not a list of connectors. Check connect.urls.")?;
     names.sort();
     Ok(names)
 }
 
+/// The message for a key that is set to [`NOT_SHOWN`] although there is no value to keep.
 fn missing_value(key: &str) -> String {
     format!("{key} is {NOT_SHOWN:?}, and Connect shows no value that could be kept. Write it in config or secrets_wo.")
 }

@@ -25,15 +25,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// How long an apply waits for a connector's first task. Some connectors have no tasks until there is work.
 const TASKS_TIMEOUT: Duration = Duration::from_secs(30);
+/// The shortest limit for the wait until a connector runs. It is well above [`TASKS_TIMEOUT`], so that a connector without
+/// tasks gets a warning before the wait fails.
+const MIN_WAIT_TIMEOUT: Duration = TASKS_TIMEOUT.saturating_mul(2);
+/// A value of only `*` or `•` counts as a mask from this length on. A shorter one, such as `*`, may be a real value.
+const MIN_MASK_BYTES: usize = 3;
 
 type Configs = BTreeMap<String, String>;
 
 /// Whether the value is the mask that distributions other than Apache's return for a secret.
 fn is_masked(value: &str) -> bool {
-    value == "[hidden]" || (value.len() > 2 && value.chars().all(|letter| matches!(letter, '*' | '•')))
+    let is_row_of_stars = value.len() >= MIN_MASK_BYTES && value.chars().all(|letter| matches!(letter, '*' | '•'));
+    value == "[hidden]" || is_row_of_stars
 }
 
-/// The connector and its tasks in a status.
+/// The entries of a status response: that of the connector, then that of each task. Each has a `state`.
 fn instances(status: &Value) -> impl Iterator<Item = &Value> {
     std::iter::once(&status["connector"]).chain(elements(&status["tasks"]))
 }
@@ -46,7 +52,8 @@ fn elements(value: &Value) -> &[Value] {
     }
 }
 
-/// The keys whose values an update changes. A masked value cannot be compared, and changes with `secrets_wo_version`.
+/// The keys whose values an update changes. A masked value cannot be compared, so it counts as changed exactly if
+/// `secrets_wo_version` has changed (`has_new_version`).
 fn changed_keys<'a>(wanted: &'a Configs, present: &Configs, has_new_version: bool) -> Vec<&'a str> {
     let mut changed = Vec::new();
     for (key, value) in wanted {
@@ -60,6 +67,38 @@ fn changed_keys<'a>(wanted: &'a Configs, present: &Configs, has_new_version: boo
         }
     }
     changed
+}
+
+/// Warns of a password that is a plain config. A value `${…}` is harmless, since it only refers to one of Connect's config
+/// providers.
+fn plain_password_warning(key: &str, plain_configs: &Configs) -> Option<Diagnostic> {
+    let value = plain_configs.get(key)?;
+    if value.starts_with("${") || value == NOT_SHOWN {
+        return None;
+    }
+
+    let detail = format!("{key} is a password, and config is stored in plan and state. Move it to secrets_wo.");
+    Some(Diagnostic::warning("A secret is in config", detail).at(AttributePath::root("config")))
+}
+
+/// Computes the attribute `config` after a refresh. `present` must not include the keys of the known secrets.
+fn refreshed_plain_configs(state: &ConnectorModel, present: Configs) -> BTreeMap<String, Field<String>> {
+    // Drop the keys that Connect no longer has. A null value is never sent to Connect, so its key stays.
+    let mut config = state.config.known().cloned().unwrap_or_default();
+    config.retain(|key, value| value.is_null() || present.contains_key(key));
+
+    // A value that was set outside Terraform may be a secret, so the state gets a placeholder for it.
+    for (key, present_value) in present {
+        let is_expected = match config.get(&key).and_then(Field::as_str) {
+            // A masked value cannot be compared, and is taken to be unchanged.
+            Some(state_value) => state_value == present_value || is_masked(&present_value),
+            None => false,
+        };
+        if !is_expected {
+            config.insert(key, NOT_SHOWN.into());
+        }
+    }
+    config
 }
 
 /// The result of reading a connector.
@@ -85,7 +124,8 @@ impl Connector {
     }
 
     fn redact(&self, text: &str) -> String {
-        // Connect trims values. The longest secret is replaced first, because it may contain a shorter one.
+        // Connect trims values, so its messages quote the trimmed secret. The longest secret is replaced first, because it
+        // may contain a shorter one.
         let mut secrets: Vec<_> =
             self.secrets.iter().map(|secret| secret.trim()).filter(|secret| !secret.is_empty()).collect();
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
@@ -136,7 +176,8 @@ impl Connector {
         wanted
     }
 
-    /// Adds to `secrets` each present value that is not a plain config, since a stack trace may quote it even after an update.
+    /// Treats each present value that is not a plain config as a secret to redact. It may be an old password, which a stack
+    /// trace can quote even after the update.
     fn remember_possible_secrets(&mut self, prior: &ConnectorModel, config: &ConnectorModel, present: &Configs) {
         let prior_plain = prior.config.entries();
         let plain = config.config.entries();
@@ -161,12 +202,13 @@ impl Connector {
         // An ephemeral secret may differ in each run, so secrets keep their present values until the version changes.
         if prior.secrets_wo_version == config.secrets_wo_version {
             for key in prior.secret_keys.known_elements() {
-                if !plain.contains_key(key)
-                    && let Some(secret) = wanted.get_mut(key)
-                    && let Some(value) = present.get(key)
-                    && !is_masked(value)
+                let has_become_plain = plain.contains_key(key);
+                if !has_become_plain
+                    && let Some(wanted_value) = wanted.get_mut(key)
+                    && let Some(present_value) = present.get(key)
+                    && !is_masked(present_value)
                 {
-                    secret.clone_from(value);
+                    wanted_value.clone_from(present_value);
                 }
             }
         }
@@ -183,34 +225,52 @@ impl Connector {
 
     /// Lets Connect validate the configs that an apply would send. `prior` is `None` for a new connector.
     pub(super) async fn validate(&mut self, prior: Option<&ConnectorModel>, config: &ConnectorModel) -> Diagnostics {
-        let mut wanted = self.wanted(config);
-        let mut changed = Vec::new();
-        if let Some(prior) = prior {
-            let present = match self.configs().await {
-                Ok(present) => present.unwrap_or_default(),
-                Err(problem) => return Diagnostic::warning("The connector was not validated", problem).into(),
-            };
-            self.remember_possible_secrets(prior, config, &present);
-            wanted = match self.wanted_update(prior, config, &present) {
-                Ok(wanted) => wanted,
-                Err(problem) => return invalid_attribute("config", problem).into(),
-            };
-            let has_new_version = prior.secrets_wo_version != config.secrets_wo_version;
-            changed = changed_keys(&wanted, &present, has_new_version);
+        match prior {
+            Some(prior) => self.validate_update(prior, config).await,
+            None => self.validate_creation(config).await,
         }
+    }
 
-        let target = path("connector-plugins", wanted.get(CLASS).map_or("", String::as_str)) + "/config/validate";
-        let result = match self.request("PUT", &target, Some(json!(wanted))).await {
-            Ok(result) => result.unwrap_or_default(),
+    async fn validate_creation(&self, config: &ConnectorModel) -> Diagnostics {
+        match self.request_validation(&self.wanted(config), config).await {
+            // Only an update has changed keys.
+            Ok(result) => self.validation_diagnostics(&result, config, &[]),
+            Err(diagnostic) => diagnostic.into(),
+        }
+    }
+
+    async fn validate_update(&mut self, prior: &ConnectorModel, config: &ConnectorModel) -> Diagnostics {
+        let present = match self.configs().await {
+            Ok(present) => present.unwrap_or_default(),
+            Err(problem) => return Diagnostic::warning("The connector was not validated", problem).into(),
+        };
+        self.remember_possible_secrets(prior, config, &present);
+
+        let wanted = match self.wanted_update(prior, config, &present) {
+            Ok(wanted) => wanted,
+            Err(problem) => return invalid_attribute("config", problem).into(),
+        };
+        let has_new_version = prior.secrets_wo_version != config.secrets_wo_version;
+        let changed_keys = changed_keys(&wanted, &present, has_new_version);
+
+        match self.request_validation(&wanted, config).await {
+            Ok(result) => self.validation_diagnostics(&result, config, &changed_keys),
+            Err(diagnostic) => diagnostic.into(),
+        }
+    }
+
+    /// Sends the wanted configs to the validation of their connector class. Returns Connect's result for each key.
+    async fn request_validation(&self, wanted: &Configs, config: &ConnectorModel) -> Result<Value, Diagnostic> {
+        let class = wanted.get(CLASS).map_or("", String::as_str);
+        let target = path("connector-plugins", class) + "/config/validate";
+        match self.request("PUT", &target, Some(json!(wanted))).await {
+            Ok(result) => Ok(result.unwrap_or_default()),
             Err(failure) if failure.is_invalid_config() => {
-                return error("plan", config, self.describe(&failure)).at(AttributePath::root("config")).into();
+                Err(error("plan", config, self.describe(&failure)).at(AttributePath::root("config")))
             }
             // This is only a warning, because the same apply may create the workers.
-            Err(failure) => {
-                return Diagnostic::warning("The connector was not validated", self.describe(&failure)).into();
-            }
-        };
-        self.validation_diagnostics(&result, config, &changed)
+            Err(failure) => Err(Diagnostic::warning("The connector was not validated", self.describe(&failure))),
+        }
     }
 
     /// Reports the problems that Connect's validation has found, and the passwords that are not in `secrets_wo`.
@@ -228,20 +288,11 @@ impl Connector {
                 problems.push(format!("{key}: {}", self.redact(problem)));
             }
 
-            let is_password = entry["definition"]["type"] == "PASSWORD";
-            if is_password && changed_keys.contains(&key) {
-                changes_secret = true;
-            }
-            // A value `${…}` is no secret, but a reference to one of Connect's config providers.
-            if is_password
-                && let Some(value) = plain.get(key)
-                && !value.starts_with("${")
-                && value != NOT_SHOWN
-            {
-                let detail =
-                    format!("{key} is a password, and config is stored in plan and state. Move it to secrets_wo.");
-                diagnostics
-                    .push(Diagnostic::warning("A secret is in config", detail).at(AttributePath::root("config")));
+            if entry["definition"]["type"] == "PASSWORD" {
+                if changed_keys.contains(&key) {
+                    changes_secret = true;
+                }
+                diagnostics.extend(plain_password_warning(key, &plain));
             }
         }
 
@@ -266,31 +317,19 @@ impl Connector {
             present.remove("name");
         }
 
-        // Secrets must not reach `config`. The state lists only the keys of those that still exist.
-        let mut secret_keys = Vec::new();
+        // Secrets must not reach `config`, so they are taken out. The state lists the keys of those that Connect still has.
+        let mut present_secret_keys = Vec::new();
         for key in state.secret_keys.known_elements() {
             let secret = present.remove(key);
             if secret.is_some() {
-                secret_keys.push(key);
+                present_secret_keys.push(key);
             }
         }
-        let secret_keys = secret_keys.into_iter().collect();
-
-        // A value that was set outside Terraform may be a secret, so the state gets a placeholder for it.
-        let mut config = state.config.known().cloned().unwrap_or_default();
-        config.retain(|key, value| value.is_null() || present.contains_key(key));
-        for (key, value) in present {
-            let is_expected = config
-                .get(&key)
-                .and_then(Field::as_str)
-                .is_some_and(|state_value| state_value == value || is_masked(&value));
-            if !is_expected {
-                config.insert(key, NOT_SHOWN.into());
-            }
-        }
+        let secret_keys = present_secret_keys.into_iter().collect();
+        let config = refreshed_plain_configs(&state, present);
 
         let is_paused = match status["connector"]["state"].as_str() {
-            Some(reported) => matches!(reported, "PAUSED" | "STOPPED"),
+            Some(connector_state) => matches!(connector_state, "PAUSED" | "STOPPED"),
             None => state.paused.is_true(),
         };
         let state = ConnectorModel { config: Field::Known(config), secret_keys, paused: is_paused.into(), ..state };
@@ -323,14 +362,18 @@ impl Connector {
         Err(self.describe(&failure))
     }
 
-    /// Updates the connector, and changes `prior` to the state to store if the update or the wait after it fails.
+    /// Updates the connector, and restarts it or its tasks if they have failed.
+    ///
+    /// The caller stores `prior` as the state if this update or the wait after it fails. For that case, the secrets that may
+    /// have been replaced are removed from `prior.secret_keys`. The next apply then sets them again, even if
+    /// `secrets_wo_version` is unchanged.
     pub(super) async fn update(&mut self, prior: &mut ConnectorModel, config: &ConnectorModel) -> Result<(), String> {
         let present = self.configs().await?.unwrap_or_default();
         self.remember_possible_secrets(prior, config, &present);
         let wanted = self.wanted_update(prior, config, &present)?;
 
-        // The connector is paused before a new config and resumed after it, so that it runs only with the config that is
-        // meant to run.
+        // A pause comes before the new configs, and a resume after them. So a connector that is being paused never runs with
+        // the new configs, and one that is being resumed never runs with the old ones.
         if config.paused.is_true() {
             self.call("PUT", "/pause", None).await?;
         }
@@ -338,11 +381,13 @@ impl Connector {
         if wanted != present {
             let target = path("connectors", &self.name) + "/config";
             let result = self.request("PUT", &target, Some(json!(wanted))).await;
-            // The state forgets the secrets that may have been replaced, so that the next apply sets them with any version.
+
+            // Connect may have stored the configs despite an error, unless it has rejected them as invalid.
             let was_rejected = result.as_ref().is_err_and(ConnectError::is_invalid_config);
             if !was_rejected {
-                let keys = prior.secret_keys.known_elements();
-                prior.secret_keys = keys.filter(|key| wanted.get(*key) == present.get(*key)).collect();
+                let unchanged_keys =
+                    prior.secret_keys.known_elements().filter(|key| wanted.get(*key) == present.get(*key));
+                prior.secret_keys = unchanged_keys.collect();
             }
             result.map_err(|failure| self.describe(&failure))?;
         }
@@ -362,10 +407,11 @@ impl Connector {
 
     /// Waits until the connector and its tasks run or are paused. Returns a warning if it gets no tasks.
     pub(super) async fn wait(&self, is_paused: bool) -> Result<Option<Diagnostic>, String> {
-        let started = Instant::now();
+        let started_at = Instant::now();
+        let timeout = self.retry_timeout.max(MIN_WAIT_TIMEOUT);
         let target_state = if is_paused { "PAUSED" } else { "RUNNING" };
         let mut last_status = Value::Null;
-        let mut unchanged_since = started;
+        let mut unchanged_since = started_at;
 
         loop {
             let status = self.call("GET", "/status", None).await?.unwrap_or_default();
@@ -379,19 +425,20 @@ impl Connector {
                     return Err(self.describe_failed(failed));
                 }
 
-                let all_in_target_state = instances(&last_status).all(|instance| instance["state"] == target_state);
-                let has_tasks = !elements(&last_status["tasks"]).is_empty();
-                if all_in_target_state && (is_paused || has_tasks) {
-                    return Ok(None);
-                }
-                if all_in_target_state && unchanged_since.elapsed() >= TASKS_TIMEOUT {
-                    let summary = format!("Connector {:?} has no tasks", self.name);
-                    return Ok(Some(Diagnostic::warning(summary, "It runs, but has found no work yet.")));
+                if instances(&last_status).all(|instance| instance["state"] == target_state) {
+                    // Only a running connector is expected to get tasks.
+                    let has_tasks = !elements(&last_status["tasks"]).is_empty();
+                    if is_paused || has_tasks {
+                        return Ok(None);
+                    }
+                    if unchanged_since.elapsed() >= TASKS_TIMEOUT {
+                        let summary = format!("Connector {:?} has no tasks", self.name);
+                        return Ok(Some(Diagnostic::warning(summary, "It runs, but has found no work yet.")));
+                    }
                 }
             }
 
-            // The limit leaves room for `TASKS_TIMEOUT`, so that a connector without tasks gets the warning above.
-            if started.elapsed() >= self.retry_timeout.max(TASKS_TIMEOUT * 2) {
+            if started_at.elapsed() >= timeout {
                 let states: Vec<_> =
                     instances(&last_status).map(|instance| instance["state"].as_str().unwrap_or("unknown")).collect();
                 return Err(format!(

@@ -72,7 +72,8 @@ pub(super) fn known_definition(model: &FleetModel, host_keys: &BTreeMap<String, 
     })
 }
 
-/// Collects the fleet's secrets. The write-only ones come from `config`, since a stored state has none of them.
+/// Collects the fleet's secrets. The write-only ones are never in a state or plan, so they come from `config`, the
+/// resource's Terraform configuration. Without `config` they are left out.
 pub(super) fn secrets(model: &FleetModel, config: Option<&FleetModel>) -> FleetSecrets {
     let secret = |field: &Field<String>| field.as_str().map(Secret::from);
     let ssh = model.ssh.known();
@@ -91,19 +92,26 @@ pub(super) fn secrets(model: &FleetModel, config: Option<&FleetModel>) -> FleetS
     }
 }
 
+/// Converts a map of environment variables, without those whose value is null or unknown. Returns `None` if the map
+/// itself is null or unknown.
 fn variables(map: &TextMap) -> Option<BTreeMap<String, Secret>> {
-    let entries = map.known()?.iter();
-    Some(entries.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.into()))).collect())
+    let mut variables = BTreeMap::new();
+    for (name, value) in map.known()? {
+        if let Some(text) = value.as_str() {
+            variables.insert(name.clone(), Secret::from(text));
+        }
+    }
+    Some(variables)
 }
 
-/// Where SSH connects to, as `host:port`. Machines behind a gateway may differ in the port only.
+/// A host's SSH address as `host:port`. The port is included because machines behind one gateway may differ only in it.
 pub(super) fn address_of(name: &str, host: &Field<HostModel>) -> String {
     let address = host.known().and_then(|host| host.address.as_str()).unwrap_or(name);
     let port = address.parse::<SshAddress>().ok().and_then(|address| address.port);
     format!("{}:{}", host_in(address), port.unwrap_or(SSH_PORT))
 }
 
-/// The host that an SSH address names.
+/// The host name or IP address in an SSH address such as `user@host:port`, in lower case.
 pub(super) fn host_in(address: &str) -> String {
     match address.parse::<SshAddress>() {
         Ok(parsed) => parsed.host.to_ascii_lowercase(),
@@ -132,13 +140,17 @@ fn backup_definition(backup: &BackupModel) -> BackupDefinition {
 }
 
 fn ssh_definition(ssh: &SshModel) -> SshDefinition {
-    let new_hosts = NEW_HOSTS.iter().find(|(name, _)| ssh.new_hosts.as_str() == Some(*name));
+    let new_hosts = match NEW_HOSTS.iter().find(|(name, _)| ssh.new_hosts.as_str() == Some(*name)) {
+        Some((_, policy)) => *policy,
+        None => NewHosts::default(),
+    };
+
     SshDefinition {
         user: optional_text(&ssh.user),
         private_key_file: optional_path(&ssh.private_key_file),
         jump_hosts: ssh.jump_hosts.known().map(|hosts| hosts.iter().filter_map(optional_text).collect()),
         known_hosts_file: optional_path(&ssh.known_hosts_file),
-        new_hosts: new_hosts.map(|(_, new_hosts)| *new_hosts).unwrap_or_default(),
+        new_hosts,
     }
 }
 

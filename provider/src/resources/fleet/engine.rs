@@ -1,4 +1,5 @@
-//! The engine, `lockgate_fleet`, behind two traits, so that the resource can be tested against hosts in memory.
+//! Two traits in front of the *engine*: the crate `lockgate_fleet`, which installs and operates brokers over SSH. Tests
+//! replace the engine with hosts in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -25,7 +26,8 @@ pub(super) trait FleetEngine: Send + Sync + 'static {
     /// Reports all problems that can be found without a connection.
     fn validate(&self, definition: &FleetDefinition) -> Result<(), FleetError>;
 
-    /// Finds the `lockgate` on this machine to upload to hosts that must run this version, or says why there is none.
+    /// Finds the `lockgate` program on this machine, which is uploaded to the hosts. Fails with a message for the user if
+    /// there is none, or if the provider cannot upload `version`.
     async fn find_program(&self, version: Option<&str>) -> Result<Program, String>;
 
     async fn open(
@@ -79,6 +81,7 @@ impl FleetEngine for SshEngine {
         let program = if needs_program {
             program::find().await.map_err(|problem| FleetError::Definition(vec![problem]))?.path
         } else {
+            // The program is not uploaded in this case, but `Fleet::new` always takes a path.
             PathBuf::new()
         };
         Ok(Box::new(Fleet::new(definition, secrets, program)?))
@@ -100,7 +103,8 @@ impl OpenFleet for Fleet {
     }
 
     async fn apply(&self) -> Result<(), FleetError> {
-        Self::apply(self, &LoggedProgress::default()).await.map(drop)
+        Self::apply(self, &LoggedProgress::default()).await?;
+        Ok(())
     }
 
     async fn remove(&self, host: &str) -> Result<(), FleetError> {
@@ -128,6 +132,19 @@ struct LoggedProgress {
     printed: Mutex<BTreeSet<String>>,
 }
 
+impl LoggedProgress {
+    /// Prints a line to the terminal, unless it has been printed before.
+    fn print_once(&self, line: &str) {
+        let is_new = match self.printed.lock() {
+            Ok(mut printed_lines) => printed_lines.insert(line.to_owned()),
+            Err(_poisoned) => return,
+        };
+        if is_new {
+            crate::terminal::print(line);
+        }
+    }
+}
+
 impl Progress for LoggedProgress {
     fn report(&self, event: Event) {
         let host = event.host.unwrap_or_default();
@@ -135,14 +152,7 @@ impl Progress for LoggedProgress {
         | Step::WaitingUntilReady { reason }
         | Step::WaitingUntilBalanced { reason } = &event.step
         {
-            let line = format!("lockgate_fleet: waiting for {host}: {reason}");
-            let is_new = match self.printed.lock() {
-                Ok(mut printed_lines) => printed_lines.insert(line.clone()),
-                Err(_) => false,
-            };
-            if is_new {
-                crate::terminal::print(&line);
-            }
+            self.print_once(&format!("lockgate_fleet: waiting for {host}: {reason}"));
         }
 
         match event.step {

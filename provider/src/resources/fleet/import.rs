@@ -11,14 +11,15 @@ use super::definition::{TOPIC_DEFAULTS, host_in, known_definition, setting_value
 use super::engine::Purpose;
 use super::messages::fleet_errors;
 use super::model::{FleetModel, HostModel, TextMap};
-use super::{FleetResource, connection_problems, running_version, text_map};
+use super::{FleetResource, connection_problems, running_versions, text_map};
 
 const FORM: &str = "The id of a fleet is the cluster's URL and the addresses of its hosts, separated by commas: \
                     s3://bucket/prefix,b1=root@10.0.0.1,b2=root@10.0.0.2. Single brokers have no URL.";
 
-/// Makes the first state from an id.
+/// Parses an import id to a state that has only the cluster and the hosts. [`FleetResource::read_imported`] completes it.
 pub(super) fn parse_id(id: &str) -> Result<FleetModel, String> {
     let mut parts: Vec<_> = id.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+    // The cluster's URL is optional. A first part with the scheme `ssh` is the address of a host.
     let has_cluster = parts.first().is_some_and(|first| first.contains("://") && !first.starts_with("ssh://"));
     let cluster = if has_cluster { Some(parts.remove(0)) } else { None };
 
@@ -47,22 +48,22 @@ pub(super) fn parse_id(id: &str) -> Result<FleetModel, String> {
     })
 }
 
-/// Whether a state comes from an import and was not read yet.
+/// Whether a state comes from an import and was not read yet. Every read and apply sets `versions`, and [`parse_id`] does not.
 pub(super) fn is_imported(state: &FleetModel) -> bool {
     state.versions.is_null()
 }
 
 impl FleetResource {
-    /// Completes the state of an import with what the hosts have.
+    /// Completes the state of an import with the settings and versions that are installed on the hosts.
     pub(super) async fn read_imported(&self, state: FleetModel) -> Result<FleetModel, Diagnostics> {
         let errors = |error: FleetError| fleet_errors("import the fleet", &error);
         let definition = known_definition(&state, &BTreeMap::new()).expect("an import has known values only");
         let cluster_in_id = definition.cluster.clone();
         let fleet = self.engine.open(definition, FleetSecrets::default(), Purpose::Operate).await.map_err(errors)?;
 
-        let on_hosts = fleet.read_definition().await.map_err(errors)?;
+        let installed_definition = fleet.read_definition().await.map_err(errors)?;
         if let Some(cluster_in_id) = &cluster_in_id
-            && let Some(actual_cluster) = &on_hosts.cluster
+            && let Some(actual_cluster) = &installed_definition.cluster
             && !is_same_cluster(cluster_in_id, actual_cluster)
         {
             let detail = format!("The brokers of these hosts belong to {actual_cluster}, and not to {cluster_in_id}.");
@@ -75,55 +76,56 @@ impl FleetResource {
             return Err(Diagnostic::error("Could not import the fleet", detail).into());
         }
 
-        let versions = statuses.iter().filter_map(|(host, status)| Some((host.clone(), running_version(status)?)));
-        Ok(FleetModel { versions: text_map(versions), host_keys: text_map([]), ..with_definition(state, on_hosts) })
+        let state = with_definition(state, installed_definition);
+        Ok(FleetModel { versions: running_versions(&statuses), host_keys: text_map([]), ..state })
     }
 }
 
 /// The state with the settings that were read from the hosts.
-fn with_definition(state: FleetModel, found: FleetDefinition) -> FleetModel {
+fn with_definition(state: FleetModel, definition: FleetDefinition) -> FleetModel {
     let mut hosts = state.hosts.known().cloned().unwrap_or_default();
     for (name, host) in &mut hosts {
         if let Field::Known(host) = host
-            && let Some(host_definition) = found.hosts.get(name)
+            && let Some(host_definition) = definition.hosts.get(name)
         {
             host.advertised = host_definition.advertised.clone().into();
             host.zone = host_definition.zone.clone().into();
         }
     }
 
-    let port = |port: Option<u16>| port.map(i64::from).into();
     FleetModel {
-        cluster: found.cluster.into(),
+        cluster: definition.cluster.into(),
         hosts: Field::Known(hosts),
-        port: port(found.port),
-        peer_port: port(found.peer_port),
-        http_port: port(found.http_port),
-        data: found.data.map(|data| data.to_string_lossy().into_owned()).into(),
-        config: config_map(found.config),
+        port: definition.port.map(i64::from).into(),
+        peer_port: definition.peer_port.map(i64::from).into(),
+        http_port: definition.http_port.map(i64::from).into(),
+        data: definition.data.map(|data| data.to_string_lossy().into_owned()).into(),
+        config: config_map(definition.config),
         ..state
     }
 }
 
-/// Converts settings to the form of the attribute `config`.
+/// Flattens settings to the form of the attribute `config`, in which a key of a section is named `section.key`.
 fn config_map(settings: toml::Table) -> TextMap {
     let mut map = BTreeMap::new();
-    for (section, value) in settings {
-        match value {
-            Value::Table(inner) => {
-                for (key, value) in inner {
-                    let text = if section == TOPIC_DEFAULTS { plain_text(&value) } else { setting_text(value) };
-                    map.insert(format!("{section}.{key}"), text.into());
+    for (name, item) in settings {
+        match item {
+            Value::Table(section) => {
+                for (key, value) in section {
+                    // The values of topic defaults are never parsed, so they need no quoting.
+                    let text = if name == TOPIC_DEFAULTS { plain_text(&value) } else { setting_text(value) };
+                    map.insert(format!("{name}.{key}"), text.into());
                 }
             }
             value => {
-                map.insert(section, setting_text(value).into());
+                map.insert(name, setting_text(value).into());
             }
         }
     }
     if map.is_empty() { Field::Null } else { Field::Known(map) }
 }
 
+/// The value as text, without quotes around a string.
 fn plain_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),

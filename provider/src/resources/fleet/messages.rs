@@ -1,4 +1,4 @@
-//! What the user reads: the changes that a plan brings to the hosts, and why something failed.
+//! The errors and warnings of `lockgate_fleet`, including the list of the changes that an apply will make to the hosts.
 
 use lockgate_common::version::DEVELOPMENT_WARNING;
 use lockgate_fleet::{Change, FleetError, FleetPlan, HostPlan, HostProblem, HostState};
@@ -7,11 +7,13 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics};
 use super::model::FleetModel;
 use super::program::Program;
 
-/// The advice for a cluster none of whose machines answers. Without `-target`, the plan fails when it reads the topics.
+/// The advice for a cluster none of whose machines answers. It recommends `-target`, because a full plan would also read
+/// the topics of the unreachable cluster, and fail.
 pub(super) const RECOVERY_ADVICE: &str = "If all machines are lost, the records are still in the bucket: give the fleet new \
      machines, and apply it first with terraform apply -target=lockgate_fleet.NAME.";
 
-/// The errors of an operation. The definition may have several problems.
+/// Converts an error of the engine to diagnostics: one for each problem of an invalid definition, and otherwise a single
+/// one. `what` completes the summary "Could not …".
 pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
     let summary = format!("Could not {what}");
@@ -38,7 +40,7 @@ pub(super) fn interruption_error(what: &str) -> Diagnostic {
     Diagnostic::error(format!("Could not {what}"), detail)
 }
 
-/// The warning about hosts that do not answer.
+/// The warning about hosts that do not answer, out of `total` hosts. `consequence` is its last sentence.
 pub(super) fn unreachable_warning(problems: &[HostProblem], total: usize, consequence: &str) -> Option<Diagnostic> {
     if problems.is_empty() {
         return None;
@@ -52,9 +54,9 @@ pub(super) fn unreachable_warning(problems: &[HostProblem], total: usize, conseq
     Some(Diagnostic::warning(summary, lines.collect::<String>() + consequence))
 }
 
-/// The error for an action that stops the brokers of a protected fleet. A state without the attribute is protected, too.
+/// The error for an action that stops the brokers of a fleet. `None` if the fleet is not protected.
 pub(super) fn deletion_protection_error(prior: &FleetModel, action: &str) -> Option<Diagnostic> {
-    if prior.deletion_protection.known() == Some(&false) {
+    if !prior.is_protected() {
         return None;
     }
 
@@ -77,7 +79,7 @@ pub(super) fn single_broker_error(hosts: &[&str]) -> Diagnostic {
     Diagnostic::error("The fleet is protected from deletion", detail).at(AttributePath::root("hosts"))
 }
 
-/// The error for a plan that gives single brokers of a protected fleet other machines.
+/// The error for a plan that replaces the machines of single brokers in a protected fleet.
 pub(super) fn replaced_machine_error(hosts: &[&str]) -> Diagnostic {
     let detail = format!(
         "{} would get another machine: machine_id changes, or address does and does not lead to the same broker now. Each of these \
@@ -104,7 +106,7 @@ pub(super) fn unknown_machines_warning(hosts: &[&str]) -> Option<Diagnostic> {
 }
 
 /// Lists what an apply does to the hosts, since Terraform itself shows only the attributes.
-pub(super) fn changes_warning(plan: &FleetPlan, removed: &[&str]) -> Option<Diagnostic> {
+pub(super) fn changes_warning(plan: &FleetPlan, removed_hosts: &[&str]) -> Option<Diagnostic> {
     let mut lines = Vec::new();
     for (name, host) in &plan.hosts {
         let changes = host_changes(host);
@@ -112,7 +114,7 @@ pub(super) fn changes_warning(plan: &FleetPlan, removed: &[&str]) -> Option<Diag
             lines.push(format!("{name}: {changes}"));
         }
     }
-    for name in removed {
+    for name in removed_hosts {
         lines.push(format!("{name}: hand over its shards, and stop permanently"));
     }
 
@@ -149,11 +151,12 @@ pub(super) fn unlisted_warning(plan: &FleetPlan) -> Option<Diagnostic> {
 /// The changes of a host in a few words: `version 0.1.0 -> 0.2.0, restart`.
 pub(super) fn host_changes(plan: &HostPlan) -> String {
     if plan.state == HostState::New {
-        let version = plan.changes.iter().find_map(|change| match change {
-            Change::Version { to, .. } => Some(format!("new broker, version {to}")),
-            _ => None,
-        });
-        return version.unwrap_or_else(|| "new broker".to_owned());
+        for change in &plan.changes {
+            if let Change::Version { to, .. } = change {
+                return format!("new broker, version {to}");
+            }
+        }
+        return "new broker".to_owned();
     }
 
     let mut words: Vec<String> = plan.changes.iter().map(change).collect();
@@ -163,6 +166,7 @@ pub(super) fn host_changes(plan: &HostPlan) -> String {
     words.join(", ")
 }
 
+/// Describes one change of a host.
 fn change(change: &Change) -> String {
     let or_unset = |value: &Option<String>| value.clone().unwrap_or_else(|| "(not set)".to_owned());
     match change {

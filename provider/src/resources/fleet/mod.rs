@@ -33,7 +33,7 @@ use self::messages::{
     RECOVERY_ADVICE, deletion_protection_error, fleet_errors, interruption_error, unreachable_warning,
 };
 use self::model::{FleetModel, TextMap};
-use self::rollout::{Rollout, unfinished_state};
+use self::rollout::{FinishedRollout, Rollout, unfinished_state};
 use crate::session::Session;
 
 /// The key in the private state of a fleet whose last apply has failed: the next one has to continue.
@@ -46,6 +46,12 @@ const ADDED: &str = "added";
 pub(crate) struct FleetResource {
     session: Session,
     engine: Arc<dyn FleetEngine>,
+}
+
+/// An open fleet, and the status that it has read from each host.
+struct FleetStatus {
+    fleet: Box<dyn OpenFleet>,
+    statuses: BTreeMap<String, HostStatus>,
 }
 
 #[async_trait]
@@ -74,7 +80,9 @@ impl Resource for FleetResource {
 
     /// Hosts that do not answer stay in the state as they are.
     async fn read(&self, state: FleetModel, mut private: PrivateState) -> ResourceOutcome<FleetModel> {
+        // `plan_hosts` tells a plan from an apply by whether a resource has been refreshed.
         self.session.ownership().set_refreshed();
+
         if import::is_imported(&state) {
             return match self.read_imported(state).await {
                 Ok(state) => ResourceOutcome::new(Some(state), private),
@@ -82,8 +90,8 @@ impl Resource for FleetResource {
             };
         }
 
-        let (fleet, statuses) = match self.read_status(&state).await {
-            Ok(found) => found,
+        let FleetStatus { fleet, statuses } = match self.read_status(&state).await {
+            Ok(fleet_status) => fleet_status,
             Err(error) => {
                 let warning = Diagnostic::warning("The hosts of the fleet were not refreshed", error.to_string());
                 return ResourceOutcome::new(Some(state), private).with(warning);
@@ -95,7 +103,7 @@ impl Resource for FleetResource {
 
         let mut consequence = "The state of their brokers was not refreshed.".to_owned();
         let all_unreachable = problems.len() == statuses.len();
-        if all_unreachable && !state.cluster.is_null() {
+        if all_unreachable && state.is_cluster() {
             consequence = format!("{consequence} {RECOVERY_ADVICE}");
         }
         let warning = unreachable_warning(&problems, statuses.len(), &consequence);
@@ -108,7 +116,9 @@ impl Resource for FleetResource {
     /// Without a state, the next apply continues where this one has stopped.
     async fn create(&self, planned: FleetModel, config: FleetModel) -> ResourceOutcome<FleetModel> {
         match self.roll_out("create the fleet", None, &planned, &config).await {
-            Ok((state, warnings)) => ResourceOutcome::new(Some(state), PrivateState::default()).with(warnings),
+            Ok(FinishedRollout { state, warnings }) => {
+                ResourceOutcome::new(Some(state), PrivateState::default()).with(warnings)
+            }
             Err(errors) => ResourceOutcome::new(None, PrivateState::default()).with(errors),
         }
     }
@@ -126,7 +136,7 @@ impl Resource for FleetResource {
         }
 
         match self.roll_out("update the fleet", Some(&prior), &planned, &config).await {
-            Ok((state, warnings)) => {
+            Ok(FinishedRollout { state, warnings }) => {
                 private.remove(UNFINISHED);
                 private.remove(ADDED);
                 ResourceOutcome::new(Some(state), private).with(warnings)
@@ -161,15 +171,12 @@ impl FleetResource {
         Self { session, engine: Arc::new(SshEngine) }
     }
 
-    /// Connects to the hosts of a stored state.
-    async fn read_status(
-        &self,
-        state: &FleetModel,
-    ) -> Result<(Box<dyn OpenFleet>, BTreeMap<String, HostStatus>), FleetError> {
+    /// Connects to the hosts of a stored state, and reads their status. The status of an unreachable host has a `problem`.
+    async fn read_status(&self, state: &FleetModel) -> Result<FleetStatus, FleetError> {
         let definition = known_definition(state, &state.host_keys.entries()).expect("a state has known values only");
         let fleet = self.engine.open(definition, secrets(state, None), Purpose::Operate).await?;
         let statuses = fleet.status().await?;
-        Ok((fleet, statuses))
+        Ok(FleetStatus { fleet, statuses })
     }
 
     /// Brings the hosts to the planned state. Returns the new state with warnings, or the errors.
@@ -180,7 +187,7 @@ impl FleetResource {
         prior: Option<&FleetModel>,
         planned: &FleetModel,
         config: &FleetModel,
-    ) -> Result<(FleetModel, Diagnostics), Diagnostics> {
+    ) -> Result<FinishedRollout, Diagnostics> {
         let ready = self.session.ready_timeout().await;
         let rollout = Rollout { what, engine: &*self.engine, prior, planned, config, ready };
         self.interruptible(what, rollout.run()).await
@@ -198,24 +205,21 @@ impl FleetResource {
         }
     }
 
-    /// Stops the brokers of all hosts that answer. When none does, the connection may be at fault, so that is an error.
-    /// Returns a warning if only some hosts answer.
+    /// Stops the brokers of all hosts that answer, and returns a warning about the other hosts.
+    ///
+    /// Fails if no host answers, because the provider's own connection may then be at fault while the brokers still run.
     async fn stop_brokers(&self, state: &FleetModel) -> Result<Option<Diagnostic>, Diagnostics> {
         let what = "stop the fleet";
         let errors = |error: FleetError| fleet_errors(what, &error);
-        let (_, statuses) = self.read_status(state).await.map_err(errors)?;
+        let statuses = self.read_status(state).await.map_err(errors)?.statuses;
         let problems = connection_problems(&statuses);
 
-        if problems.len() == statuses.len() {
-            let lines = problems.iter().map(|problem| format!("{}: {}\n", problem.host, problem.message));
-            let mut detail = lines.collect::<String>();
-            if !state.cluster.is_null() {
-                detail.extend([RECOVERY_ADVICE, " "]);
-            }
-            detail.push_str("If the machines no longer exist and you want no new ones, remove the fleet from the state with terraform state rm.");
-            return Err(Diagnostic::error(format!("Could not {what}: all hosts are unreachable"), detail).into());
+        let all_unreachable = problems.len() == statuses.len();
+        if all_unreachable {
+            return Err(all_unreachable_error(what, state, &problems).into());
         }
 
+        // Open the fleet again, with only the hosts that answered.
         let mut definition =
             known_definition(state, &state.host_keys.entries()).expect("a state has known values only");
         definition.hosts.retain(|name, _| problems.iter().all(|problem| problem.host != *name));
@@ -228,6 +232,16 @@ impl FleetResource {
     }
 }
 
+fn all_unreachable_error(what: &str, state: &FleetModel, problems: &[HostProblem]) -> Diagnostic {
+    let lines = problems.iter().map(|problem| format!("{}: {}\n", problem.host, problem.message));
+    let mut detail = lines.collect::<String>();
+    if state.is_cluster() {
+        detail.extend([RECOVERY_ADVICE, " "]);
+    }
+    detail.push_str("If the machines no longer exist and you want no new ones, remove the fleet from the state with terraform state rm.");
+    Diagnostic::error(format!("Could not {what}: all hosts are unreachable"), detail)
+}
+
 /// The hosts under a key of the private state.
 fn listed_hosts<'a>(private: &'a PrivateState, key: &str) -> Vec<&'a str> {
     let names = private.get(key).unwrap_or_default();
@@ -237,8 +251,9 @@ fn listed_hosts<'a>(private: &'a PrivateState, key: &str) -> Vec<&'a str> {
 /// Replaces the list under [`UNREACHABLE`].
 fn store_unreachable_hosts(private: &mut PrivateState, problems: &[HostProblem]) {
     let names: Vec<_> = problems.iter().map(|problem| problem.host.as_str()).collect();
-    private.remove(UNREACHABLE);
-    if !names.is_empty() {
+    if names.is_empty() {
+        private.remove(UNREACHABLE);
+    } else {
         private.set(UNREACHABLE, names.join(","));
     }
 }
@@ -266,22 +281,34 @@ fn connection_problems(statuses: &BTreeMap<String, HostStatus>) -> Vec<HostProbl
     problems
 }
 
-/// The state with the versions and keys of the hosts that answered.
+/// Updates the state with the versions and SSH keys of the hosts that answered. An unreachable host keeps its prior version.
 fn refreshed_state(
     state: FleetModel,
     statuses: &BTreeMap<String, HostStatus>,
-    keys: &BTreeMap<String, String>,
+    shown_keys: &BTreeMap<String, String>,
 ) -> FleetModel {
     let prior_versions = state.versions.entries();
-    let versions = statuses.iter().filter_map(|(host, status)| {
-        let version = match &status.problem {
-            Some(_) => prior_versions.get(host).cloned(),
-            None => running_version(status),
-        };
-        Some((host.clone(), version?))
-    });
-    let versions = text_map(versions);
-    FleetModel { versions, host_keys: rollout::pinned_keys(&state, keys), ..state }
+    let mut versions = Vec::new();
+    for (host, status) in statuses {
+        let is_unreachable = status.problem.is_some();
+        let version = if is_unreachable { prior_versions.get(host).cloned() } else { running_version(status) };
+        if let Some(version) = version {
+            versions.push((host.clone(), version));
+        }
+    }
+
+    FleetModel { versions: text_map(versions), host_keys: rollout::pinned_keys(&state, shown_keys), ..state }
+}
+
+/// The attribute `versions`: the version of each host whose broker runs.
+fn running_versions(statuses: &BTreeMap<String, HostStatus>) -> TextMap {
+    let mut versions = Vec::new();
+    for (host, status) in statuses {
+        if let Some(version) = running_version(status) {
+            versions.push((host.clone(), version));
+        }
+    }
+    text_map(versions)
 }
 
 fn running_version(status: &HostStatus) -> Option<String> {

@@ -33,6 +33,18 @@ model! {
     }
 }
 
+impl FleetModel {
+    /// Whether `deletion_protection` is on. Only an explicit `false` turns it off; a null or unknown value does not.
+    pub(super) fn is_protected(&self) -> bool {
+        self.deletion_protection.known() != Some(&false)
+    }
+
+    /// Whether the brokers form a cluster. Otherwise each host is a single broker, with its records on its own disk.
+    pub(super) fn is_cluster(&self) -> bool {
+        !self.cluster.is_null()
+    }
+}
+
 model! {
     pub(crate) struct HostModel {
         address: Field<String>,

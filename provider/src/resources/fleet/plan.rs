@@ -85,17 +85,27 @@ fn ssh_errors(ssh: &SshModel) -> Diagnostics {
 
 fn backup_error(config: &FleetModel) -> Option<Diagnostic> {
     let backup = config.backup.known()?;
-    let is_invalid = |number: &Number| number.as_i64().is_none_or(|value| value < 1 || value > i64::from(u32::MAX));
-    let detail = if config.backup_environment.is_null() {
-        "backup requires backup_environment: the copy needs its own credentials."
-    } else if backup.copy_seconds.known().is_some_and(is_invalid) || backup.keep.known().is_some_and(is_invalid) {
-        "backup.copy_seconds and backup.keep must be whole numbers from 1."
-    } else if !config.hosts.known()?.contains_key(backup.host.as_str()?) {
-        "backup.host must be a name in hosts."
-    } else {
-        return None;
-    };
-    Some(invalid_attribute("backup", detail))
+    if config.backup_environment.is_null() {
+        let detail = "backup requires backup_environment: the copy needs its own credentials.";
+        return Some(invalid_attribute("backup", detail));
+    }
+    if is_invalid_count(&backup.copy_seconds) || is_invalid_count(&backup.keep) {
+        return Some(invalid_attribute("backup", "backup.copy_seconds and backup.keep must be whole numbers from 1."));
+    }
+    if let Some(hosts) = config.hosts.known()
+        && let Some(backup_host) = backup.host.as_str()
+        && !hosts.contains_key(backup_host)
+    {
+        return Some(invalid_attribute("backup", "backup.host must be a name in hosts."));
+    }
+    None
+}
+
+/// Whether the field is known, and is not a whole number from 1 to `u32::MAX`.
+fn is_invalid_count(field: &Field<Number>) -> bool {
+    let Some(number) = field.known() else { return false };
+    let is_valid = number.as_i64().is_some_and(|count| (1..=i64::from(u32::MAX)).contains(&count));
+    !is_valid
 }
 
 /// Whether the fleet can get the planned cluster URL without a replacement.
@@ -105,11 +115,12 @@ fn backup_error(config: &FleetModel) -> Option<Diagnostic> {
 fn keeps_fleet(prior: &FleetModel, planned: &FleetModel) -> bool {
     let Some(prior_url) = prior.cluster.as_str() else { return false };
     let Some(planned_url) = planned.cluster.as_str() else { return false };
-    let may_create = match planned.config.entries().get("cluster.create") {
-        Some(create) => create != "false",
+    let may_create_cluster = match planned.config.entries().get("cluster.create") {
+        Some(setting) => setting != "false",
+        // By default, the brokers of a fleet with a backup refuse to create an empty cluster.
         None => planned.backup.known().is_none(),
     };
-    is_same_cluster(prior_url, planned_url) || !may_create
+    is_same_cluster(prior_url, planned_url) || !may_create_cluster
 }
 
 /// Checks that every host has a keytab, since a client has to log in at every broker. Keytabs for other names are
@@ -122,6 +133,7 @@ fn keytabs_error(config: &FleetModel) -> Option<Diagnostic> {
 }
 
 /// A definition that can be validated before the apply: the hosts' unknown attributes are treated as not set.
+/// Returns `None` if a whole host, or an attribute of the whole fleet, is unknown.
 fn checkable_definition(config: &FleetModel) -> Option<FleetDefinition> {
     let mut config = config.clone();
     if let Field::Known(hosts) = &mut config.hosts {
@@ -160,8 +172,8 @@ pub(super) fn kept_keys(prior: Option<&FleetModel>, planned: &FleetModel) -> BTr
 /// Whether a host is the same machine as before, as far as the configuration says.
 pub(super) fn is_same_machine(name: &str, prior: Option<&FleetModel>, planned: &FleetModel) -> bool {
     let Some(prior) = prior else { return false };
-    let before = machine(name, prior);
-    before.is_some() && before == machine(name, planned)
+    let Some(prior_machine) = machine(name, prior) else { return false };
+    machine(name, planned) == Some(prior_machine)
 }
 
 /// What identifies the machine behind a host's name.
@@ -181,32 +193,47 @@ fn machine(name: &str, fleet: &FleetModel) -> Option<Machine> {
     Some(Machine { address: address_of(name, host), id: machine_id.clone() })
 }
 
-/// The pinned keys after the apply, or unknown when one is still to be learned.
+/// Whether the fleet pins the SSH keys of new hosts, according to `ssh.new_hosts`.
+enum KeyPinning {
+    On,
+    Off,
+    /// The attribute is known only after apply.
+    Unknown,
+}
+
+fn key_pinning(fleet: &FleetModel) -> KeyPinning {
+    match &fleet.ssh {
+        Field::Unknown => KeyPinning::Unknown,
+        Field::Null => KeyPinning::Off,
+        Field::Known(ssh) => match &ssh.new_hosts {
+            Field::Unknown => KeyPinning::Unknown,
+            Field::Known(policy) if policy == "pin" => KeyPinning::On,
+            Field::Known(_) | Field::Null => KeyPinning::Off,
+        },
+    }
+}
+
+/// Plans the attribute `host_keys`. It is unknown if the apply may have to pin a new key.
 fn planned_keys(prior: Option<&FleetModel>, planned: &FleetModel) -> TextMap {
     let Some(hosts) = planned.hosts.known() else { return Field::Unknown };
-    let new_hosts = match &planned.ssh {
-        Field::Unknown => return Field::Unknown,
-        Field::Null => &Field::Null,
-        Field::Known(ssh) => &ssh.new_hosts,
-    };
-    match new_hosts {
-        Field::Unknown => return Field::Unknown,
-        Field::Known(new_hosts) if new_hosts == "pin" => {}
-        // No keys are pinned.
-        Field::Known(_) | Field::Null => return text_map([]),
+    match key_pinning(planned) {
+        KeyPinning::On => {}
+        KeyPinning::Off => return text_map([]),
+        KeyPinning::Unknown => return Field::Unknown,
     }
 
     let prior_keys = kept_keys(prior, planned);
     let mut keys = BTreeMap::new();
     for (name, host) in hosts {
         let Field::Known(host) = host else { return Field::Unknown };
-        match (&host.host_key, prior_keys.get(name)) {
+        match &host.host_key {
             // A key from the configuration needs no pinning.
-            (Field::Known(_), _) => {}
-            (Field::Null, Some(key)) => {
+            Field::Known(_) => {}
+            Field::Unknown => return Field::Unknown,
+            Field::Null => {
+                let Some(key) = prior_keys.get(name) else { return Field::Unknown };
                 keys.insert(name.clone(), key.clone());
             }
-            (Field::Null, None) | (Field::Unknown, _) => return Field::Unknown,
         }
     }
     text_map(keys)
@@ -235,19 +262,27 @@ fn has_drifted(host: &HostPlan, config: &FleetModel) -> bool {
         return host.restart;
     }
 
-    // A write-only value may differ in every run, so a file that is made from one does not count.
-    host.changes.iter().any(|change| match change {
-        Change::File { path } if path == ENVIRONMENT_FILE => config.environment.is_null(),
-        Change::File { path } if path == METRICS_TOKEN_FILE => config.metrics_token.is_null(),
-        _ => true,
-    })
+    host.changes.iter().any(|change| !comes_from_write_only_value(change, config))
 }
 
-/// Whether an update uploads the program: to a host of the preview, or to a new machine, which may not exist yet.
+/// Whether the change rewrites a file from `environment` or `metrics_token`. These values may differ in every run, so such
+/// a change is not drift.
+fn comes_from_write_only_value(change: &Change, config: &FleetModel) -> bool {
+    let Change::File { path } = change else { return false };
+    match path.as_str() {
+        ENVIRONMENT_FILE => !config.environment.is_null(),
+        METRICS_TOKEN_FILE => !config.metrics_token.is_null(),
+        _ => false,
+    }
+}
+
+/// Whether an update uploads the `lockgate` program. Unless the fleet installs a package, it does so if the preview changes
+/// a host's version, or if there is a new machine that the preview has not covered.
 fn installs_program(preview: &FleetPlan, prior: &FleetModel, planned: &FleetModel) -> bool {
     if !planned.package.is_null() {
         return false;
     }
+    // Hosts that are not known yet may be new machines.
     let Some(hosts) = planned.hosts.known() else { return true };
 
     let changes_version =
@@ -275,17 +310,18 @@ impl FleetResource {
         }
 
         let removed_names = removed_hosts(prior, &plan.state);
-        let has_single_brokers = prior.cluster.is_null();
-        let is_protected = prior.deletion_protection.known() != Some(&false);
-        if has_single_brokers && is_protected && !removed_names.is_empty() {
+        let has_single_brokers = !prior.is_cluster();
+        if has_single_brokers && prior.is_protected() && !removed_names.is_empty() {
             return single_broker_error(&removed_names).into();
         }
+
         let mut diagnostics = Diagnostics::from(self.check_machines(prior, &plan.state, private).await);
         if diagnostics.has_errors() {
             return diagnostics;
         }
 
-        let changes_hosts = affects_hosts(prior, &plan.state) || private.get(UNFINISHED).is_some();
+        let last_apply_failed = private.get(UNFINISHED).is_some();
+        let changes_hosts = affects_hosts(prior, &plan.state) || last_apply_failed;
         if changes_hosts {
             plan.state.host_keys = planned_keys(Some(prior), &plan.state);
             plan.state.versions = Field::Unknown;
@@ -295,7 +331,8 @@ impl FleetResource {
         }
 
         if !self.session.ownership().is_planning() {
-            // Terraform repeats the plan during the apply. The user has seen the warnings, so only `versions` is left to decide.
+            // This is the plan that Terraform repeats during the apply, or a plan without a refresh. It shows no warnings, and
+            // needs the preview only if `versions` is not unknown already.
             if !changes_hosts && self.may_have_drifted(plan, private).await {
                 plan.state.versions = Field::Unknown;
             }
@@ -319,7 +356,7 @@ impl FleetResource {
         diagnostics
     }
 
-    /// Whether a host has drifted, or the preview fails. In the second case, the apply reports the reason.
+    /// Whether a host has drifted. A failed preview counts as drift, so that the apply runs and reports the failure.
     async fn may_have_drifted(&self, plan: &ResourcePlan<FleetModel>, private: &PrivateState) -> bool {
         match self.preview(plan, private).await {
             Ok(preview) => preview.hosts.values().any(|host| has_drifted(host, &plan.config)),
@@ -334,7 +371,8 @@ impl FleetResource {
             diagnostics.push(Diagnostic::warning("Clients may not reach a broker", warning));
         }
 
-        if planned.versions.is_unknown() {
+        let touches_hosts = planned.versions.is_unknown();
+        if touches_hosts {
             diagnostics.extend(changes_warning(preview, &removed_hosts(prior, planned)));
             // A missing program is not reported here: it fails either the preview, or the apply before any change.
             if installs_program(preview, prior, planned)
@@ -359,12 +397,13 @@ impl FleetResource {
         }
     }
 
-    /// What an apply would do to the hosts that are known and answered the last refresh.
+    /// Asks the engine which changes an apply would make. Hosts that have unknown attributes, or that did not answer the last
+    /// refresh, are left out. The preview is empty if no host remains, or if an attribute of the whole fleet is unknown.
     async fn preview(&self, plan: &ResourcePlan<FleetModel>, private: &PrivateState) -> Result<FleetPlan, FleetError> {
         let keys = kept_keys(plan.prior.as_ref(), &plan.state);
         let Some(mut definition) = known_definition(&plan.state, &keys) else { return Ok(FleetPlan::default()) };
-        let unreachable = listed_hosts(private, UNREACHABLE);
-        definition.hosts.retain(|name, _| !unreachable.contains(&name.as_str()));
+        let unreachable_hosts = listed_hosts(private, UNREACHABLE);
+        definition.hosts.retain(|name, _| !unreachable_hosts.contains(&name.as_str()));
         if definition.hosts.is_empty() {
             return Ok(FleetPlan::default());
         }

@@ -10,7 +10,7 @@ use tokio::process::Command;
 const NAME: &str = "lockgate";
 /// The version that the program has to have: provider and broker are released together.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// `lockgate --version` answers at once. Another program of this name may not.
+/// The limit for `lockgate --version`. The real program answers at once, but an unrelated one of this name might hang.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A `lockgate` of the provider's version.
@@ -40,8 +40,8 @@ pub(super) async fn find() -> Result<Program, String> {
     if let Some(folder) = provider_path.as_deref().and_then(Path::parent) {
         folders.push(folder.to_owned());
     }
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    folders.extend(std::env::split_paths(&path));
+    let path_variable = std::env::var_os("PATH").unwrap_or_default();
+    folders.extend(std::env::split_paths(&path_variable));
     find_in(&folders).await
 }
 
@@ -61,23 +61,24 @@ async fn find_in(folders: &[PathBuf]) -> Result<Program, String> {
         }
     }
 
-    let found = if mismatches.is_empty() {
+    let problem = if mismatches.is_empty() {
         "The program lockgate was not found in the provider's folder or in PATH".to_owned()
     } else {
         mismatches.dedup();
         mismatches.join(", ")
     };
     Err(format!(
-        "{found}, and the provider can upload only version {VERSION}. Install that version on this machine, or set package to a \
+        "{problem}, and the provider can upload only version {VERSION}. Install that version on this machine, or set package to a \
          .deb or .rpm."
     ))
 }
 
-/// Asks a program for its version. Returns `None` if it does not answer in time as `lockgate` does.
+/// Runs a program with `--version`. Returns `None` if it cannot be run, times out, or prints no version of Lockgate.
 async fn version(program: &Path) -> Option<ReportedVersion> {
     let mut command = Command::new(program);
     command.arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(VERSION_TIMEOUT, command.output()).await.ok()?.ok()?;
+    let run_result = tokio::time::timeout(VERSION_TIMEOUT, command.output()).await.ok()?;
+    let output = run_result.ok()?;
 
     let text = String::from_utf8(output.stdout).ok()?;
     let parsed = ProgramVersion::parse(&text)?;

@@ -1,4 +1,4 @@
-//! What `deletion_protection` does for single brokers, whose records exist only on their machines: it refuses to replace one.
+//! With `deletion_protection`, a plan must not replace the machine of a single broker, which has the only copy of its records.
 //!
 //! A *host* is an entry of the attribute `hosts`, and its *machine* is the computer behind it. The check first compares each
 //! host's prior and planned attributes. If those show only a new address, it connects to see whether the machine is the same.
@@ -14,12 +14,12 @@ use super::messages::{replaced_machine_error, unknown_machines_warning};
 use super::model::{FleetModel, HostModel};
 use super::{ADDED, FleetResource, listed_hosts};
 
-/// What the configuration says about the machine of a broker.
+/// How a plan changes the machine of a host, as far as the attributes show.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Machine {
     Same,
     Replaced,
-    /// It has another address, and may be the same one.
+    /// The host has a new address, which may or may not lead to the same machine.
     Moved,
     /// The whole host is known only after apply.
     Unknown,
@@ -35,7 +35,7 @@ fn compare(name: &str, prior_host: &Field<HostModel>, hosts: &BTreeMap<String, F
     };
     let Some(planned_host) = planned_host.known() else { return Machine::Unknown };
 
-    // If both sides have a `machine_id`, that decides.
+    // If both the prior and the planned host have a `machine_id`, the ids decide. An unknown id counts as a new one.
     if let Some(prior_id) = prior_host.known().and_then(|host| host.machine_id.known()) {
         match &planned_host.machine_id {
             Field::Known(planned_id) if planned_id == prior_id => return Machine::Same,
@@ -55,6 +55,7 @@ fn compare(name: &str, prior_host: &Field<HostModel>, hosts: &BTreeMap<String, F
     }
 }
 
+/// Finds the host that is known to have this address.
 fn host_at<'a>(address: &str, hosts: &'a BTreeMap<String, Field<HostModel>>) -> Option<&'a Field<HostModel>> {
     for (name, host) in hosts {
         let is_known = host.known().is_some_and(|host| !host.address.is_unknown());
@@ -68,27 +69,29 @@ fn host_at<'a>(address: &str, hosts: &'a BTreeMap<String, Field<HostModel>>) -> 
 impl FleetResource {
     /// Refuses a plan that replaces the machine of a protected single broker, or warns if that is not known yet.
     ///
-    /// Turning the protection off in the same plan is enough. It cannot be required in an earlier apply, because once a
-    /// machine is lost, every plan replaces it.
+    /// The plan is accepted if it also turns the protection off. Requiring an earlier apply for that would leave no way
+    /// out after a machine is lost, because every plan then replaces that machine.
     pub(super) async fn check_machines(
         &self,
         prior: &FleetModel,
         planned: &FleetModel,
         private: &PrivateState,
     ) -> Option<Diagnostic> {
-        let is_unprotected = |fleet: &FleetModel| fleet.deletion_protection.known() == Some(&false);
-        let is_cluster = !prior.cluster.is_null();
-        if is_cluster || is_unprotected(prior) || is_unprotected(planned) {
+        if prior.is_cluster() {
+            return None;
+        }
+        let stays_protected = prior.is_protected() && planned.is_protected();
+        if !stays_protected {
             return None;
         }
 
-        let added_by_failed_update = listed_hosts(private, ADDED);
+        let hosts_added_by_failed_update = listed_hosts(private, ADDED);
         let running_versions = prior.versions.entries();
         let mut replaced_hosts = Vec::new();
         let mut unknown_hosts = Vec::new();
         for (name, prior_host) in prior.hosts.known()? {
             let never_had_broker =
-                added_by_failed_update.contains(&name.as_str()) && !running_versions.contains_key(name);
+                hosts_added_by_failed_update.contains(&name.as_str()) && !running_versions.contains_key(name);
             if never_had_broker {
                 continue;
             }
@@ -123,13 +126,15 @@ impl FleetResource {
         // A connection needs only `hosts` and `ssh` from the plan. Its other attributes may be unknown.
         let moved_fleet = FleetModel { hosts: planned.hosts.clone(), ssh: planned.ssh.clone(), ..prior.clone() };
         let Some(new_key) = self.key_of_broker(name, &moved_fleet).await else { return false };
-        match prior.host_keys.entries().get(name) {
-            Some(pinned_key) => *pinned_key == new_key,
-            None => self.key_of_broker(name, prior).await.is_none_or(|old_key| old_key == new_key),
-        }
+
+        let old_key = match prior.host_keys.entries().get(name) {
+            Some(pinned_key) => Some(pinned_key.clone()),
+            None => self.key_of_broker(name, prior).await,
+        };
+        old_key.is_none_or(|old_key| old_key == new_key)
     }
 
-    /// The key that a host shows, if it answers and has a broker.
+    /// Connects to one host and returns its SSH host key. Returns `None` if the host is unreachable or has no broker.
     async fn key_of_broker(&self, name: &str, fleet: &FleetModel) -> Option<String> {
         let mut definition = known_definition(fleet, &BTreeMap::new())?;
         definition.hosts.retain(|host, _| host == name);

@@ -2,7 +2,7 @@
 //!
 //! 1. Wait until the new machines accept a login.
 //! 2. Let the engine install or update the brokers of the *present* hosts, which are those in the plan.
-//! 3. Stop the brokers of *left machines*, whose addresses were in the fleet before the apply and no longer are.
+//! 3. Stop the brokers of *left machines*: those that have left the fleet, because no planned host has their address.
 //!
 //! A *key* is a machine's public SSH key. A *pinned* key is one that is kept in the state, to be required from then on.
 
@@ -14,27 +14,43 @@ use lockgate_tfplugin::{Diagnostics, Field};
 use tokio::time::Instant;
 
 use super::definition::{address_of, known_definition, secrets};
-use super::engine::{FleetEngine, Purpose};
+use super::engine::{FleetEngine, OpenFleet, Purpose};
 use super::messages::{fleet_errors, unreachable_warning};
-use super::model::{FleetModel, TextMap};
+use super::model::{FleetModel, HostModel, TextMap};
 use super::plan::{is_same_machine, kept_keys};
-use super::{connection_problems, running_version, text_map};
+use super::{connection_problems, running_versions, text_map};
 
-/// A machine that answers later than this has just been started.
+/// A machine that takes at least this long to answer is assumed to have just booted.
 const START_DELAY: Duration = Duration::from_secs(2);
 /// How long such a machine may still refuse logins: some clouds add the users' keys when sshd is already running.
 const LOGIN_DELAY: Duration = Duration::from_secs(30);
+/// The pause between two attempts to log in during [`LOGIN_DELAY`].
+const LOGIN_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Rollout<'a> {
     /// The operation as messages name it, such as `update the fleet`.
     pub(super) what: &'a str,
     pub(super) engine: &'a dyn FleetEngine,
+    /// The state before the apply. `None` for a new fleet.
     pub(super) prior: Option<&'a FleetModel>,
     pub(super) planned: &'a FleetModel,
     /// The configuration, which has the write-only values.
     pub(super) config: &'a FleetModel,
     /// How long to wait for a new machine.
     pub(super) ready: Duration,
+}
+
+/// The result of a successful rollout.
+pub(super) struct FinishedRollout {
+    /// The planned state, completed with its computed attributes.
+    pub(super) state: FleetModel,
+    pub(super) warnings: Diagnostics,
+}
+
+/// The statuses and keys that the present hosts have shown after step 2, by host name.
+struct PresentHosts {
+    statuses: BTreeMap<String, HostStatus>,
+    keys: BTreeMap<String, String>,
 }
 
 /// The machines that an apply takes out of the fleet.
@@ -46,8 +62,7 @@ struct LeftMachines {
 }
 
 impl Rollout<'_> {
-    /// Returns the state of the fleet with its computed attributes, and warnings.
-    pub(super) async fn run(&self) -> Result<(FleetModel, Diagnostics), Diagnostics> {
+    pub(super) async fn run(&self) -> Result<FinishedRollout, Diagnostics> {
         let errors = |error: FleetError| fleet_errors(self.what, &error);
         let mut definition = definition(self.planned, &kept_keys(self.prior, self.planned));
         let secrets = secrets(self.planned, Some(self.config));
@@ -57,15 +72,16 @@ impl Rollout<'_> {
         fleet.apply().await.map_err(errors)?;
 
         let statuses = fleet.status().await.map_err(errors)?;
-        let keys = fleet.host_keys();
-        let warnings = self.stop_left_machines(&statuses, &keys).await.map_err(errors)?;
+        let present_hosts = PresentHosts { statuses, keys: fleet.host_keys() };
+        let warnings = self.stop_left_machines(&present_hosts).await.map_err(errors)?;
 
-        let versions = statuses.iter().filter_map(|(host, status)| Some((host.clone(), running_version(status)?)));
+        let versions = running_versions(&present_hosts.statuses);
         let host_keys = match &self.planned.host_keys {
+            // Terraform does not allow an apply to change a value that the plan knew.
             Field::Known(_) => self.planned.host_keys.clone(),
-            _ => pinned_keys(self.planned, &keys),
+            Field::Unknown | Field::Null => pinned_keys(self.planned, &present_hosts.keys),
         };
-        Ok((FleetModel { versions: text_map(versions), host_keys, ..self.planned.clone() }, warnings))
+        Ok(FinishedRollout { state: FleetModel { versions, host_keys, ..self.planned.clone() }, warnings })
     }
 
     /// Waits until the machines that are new in the state accept a login, because the same apply may have created them.
@@ -82,61 +98,62 @@ impl Rollout<'_> {
         }
 
         let fleet = self.engine.open(new_machines, secrets.clone(), Purpose::Operate).await?;
-        let started_at = Instant::now();
-        let mut result = fleet.wait_until_reachable(self.ready).await;
-        let first_wait = started_at.elapsed();
-
-        // If that wait ended neither at once nor by its timeout, a machine has just booted. It gets more time to accept the login.
-        let has_just_booted = (START_DELAY..self.ready).contains(&first_wait);
-        while has_just_booted && result.is_err() && started_at.elapsed() < first_wait + LOGIN_DELAY {
-            tokio::time::sleep(START_DELAY).await;
-            result = fleet.wait_until_reachable(Duration::ZERO).await;
-        }
-        result?;
+        self.wait_for_login(&*fleet).await?;
 
         for (name, key) in fleet.host_keys() {
-            if let Some(host) = definition.hosts.get_mut(&name) {
-                host.host_key.get_or_insert(key);
+            if let Some(host) = definition.hosts.get_mut(&name)
+                && host.host_key.is_none()
+            {
+                host.host_key = Some(key);
             }
         }
         Ok(())
     }
 
-    /// Stops the brokers of left machines. Returns a warning about those that do not answer, since they may no longer exist.
-    async fn stop_left_machines(
-        &self,
-        present_statuses: &BTreeMap<String, HostStatus>,
-        present_keys: &BTreeMap<String, String>,
-    ) -> Result<Diagnostics, FleetError> {
+    /// Waits until all machines of `fleet` answer and accept the login.
+    async fn wait_for_login(&self, fleet: &dyn OpenFleet) -> Result<(), FleetError> {
+        let started_at = Instant::now();
+        let mut result = fleet.wait_until_reachable(self.ready).await;
+        let first_wait = started_at.elapsed();
+
+        // If that wait ended neither at once nor by its timeout, a machine has booted in the meantime.
+        let has_just_booted = first_wait >= START_DELAY && first_wait < self.ready;
+        if !has_just_booted {
+            return result;
+        }
+
+        // Such a machine may not have the user's key yet, so a failed login is tried again.
+        let total_timeout = first_wait + LOGIN_DELAY;
+        while result.is_err() && started_at.elapsed() < total_timeout {
+            tokio::time::sleep(LOGIN_RETRY_INTERVAL).await;
+            result = fleet.wait_until_reachable(Duration::ZERO).await;
+        }
+        result
+    }
+
+    /// Stops the brokers of left machines. One that does not answer causes only a warning, since it may no longer exist.
+    async fn stop_left_machines(&self, present_hosts: &PresentHosts) -> Result<Diagnostics, FleetError> {
         let Some(prior) = self.prior else { return Ok(Diagnostics::new()) };
-        let Some(LeftMachines { mut definition, names }) = self.left_machines(prior, present_keys) else {
+        let Some(LeftMachines { mut definition, names }) = self.left_machines(prior, &present_hosts.keys) else {
             return Ok(Diagnostics::new());
         };
 
         let secrets = secrets(self.planned, Some(self.config));
         let fleet = self.engine.open(definition.clone(), secrets.clone(), Purpose::Operate).await?;
-        let mut statuses = fleet.status().await?;
-        statuses.retain(|host, _| names.contains(host));
+        let mut left_statuses = fleet.status().await?;
+        left_statuses.retain(|host, _| names.contains(host));
 
-        let found_keys = fleet.host_keys();
-        let is_cluster = self.planned.cluster.known().is_some();
+        let shown_keys = fleet.host_keys();
         let mut hosts_to_stop = BTreeSet::new();
-        for (host, status) in &statuses {
+        for (host, status) in &left_statuses {
             let has_broker = status.problem.is_none() && status.state != HostState::New;
-            // If a present host has the same SSH key or broker id, the machine only has a new name or address, and must
-            // keep running. Ids are compared only in a cluster, because all single brokers have the same id.
-            let has_present_key =
-                found_keys.get(host).is_some_and(|key| present_keys.values().any(|other| other == key));
-            let has_present_id = is_cluster
-                && status.broker.is_some()
-                && present_statuses.values().any(|other| other.broker == status.broker);
-            let is_still_in_fleet = has_present_key || has_present_id;
-            if has_broker && !is_still_in_fleet {
+            if has_broker && !self.is_still_in_fleet(status, shown_keys.get(host), present_hosts) {
                 hosts_to_stop.insert(host.clone());
             }
         }
 
-        if is_cluster {
+        if self.planned.is_cluster() {
+            // `remove` lets a broker hand over its shards before it stops.
             for host in &hosts_to_stop {
                 fleet.remove(host).await?;
             }
@@ -148,7 +165,25 @@ impl Rollout<'_> {
 
         let consequence = "If a machine no longer exists, there is nothing to do: the other brokers have taken over. Otherwise \
                            stop the service lockgate there.";
-        Ok(unreachable_warning(&connection_problems(&statuses), statuses.len(), consequence).into())
+        let problems = connection_problems(&left_statuses);
+        Ok(unreachable_warning(&problems, left_statuses.len(), consequence).into())
+    }
+
+    /// Whether a machine that seems to have left is a present host under another address, and so must keep running. It is
+    /// recognized by its key or its broker id.
+    fn is_still_in_fleet(&self, status: &HostStatus, shown_key: Option<&String>, present_hosts: &PresentHosts) -> bool {
+        if let Some(key) = shown_key
+            && present_hosts.keys.values().any(|present_key| present_key == key)
+        {
+            return true;
+        }
+
+        // All single brokers have the same id, so only in a cluster does the id identify a machine.
+        if !self.planned.is_cluster() {
+            return false;
+        }
+        let Some(broker_id) = status.broker else { return false };
+        present_hosts.statuses.values().any(|present_status| present_status.broker == Some(broker_id))
     }
 
     /// Finds the machines whose addresses are no longer in the fleet. `None` if there are none.
@@ -162,19 +197,32 @@ impl Rollout<'_> {
             return None;
         }
 
-        // If a name has moved to a new machine, it stands for the old machine here, with the old key.
+        // A host whose address has changed is both a present and a left host. The old machine is the one to stop, so the
+        // left host and its prior key take the place of the present host and its key.
         let mut all_hosts = present_hosts.clone();
         all_hosts.extend(left_hosts.clone());
         let mut keys = present_keys.clone();
         keys.retain(|name, _| !left_names.contains(name));
         keys.extend(prior.host_keys.entries().into_iter().filter(|(name, _)| left_names.contains(name)));
 
-        // Include the present hosts if that gives a valid definition, so that no other run restarts one of them meanwhile.
-        let with_hosts = |hosts| definition(&FleetModel { hosts: Field::Known(hosts), ..self.planned.clone() }, &keys);
-        let with_all_hosts = with_hosts(all_hosts);
-        let definition =
-            if self.engine.validate(&with_all_hosts).is_ok() { with_all_hosts } else { with_hosts(left_hosts) };
+        // Include the present hosts, so that no other run restarts one of their brokers while the left ones stop. If the
+        // combination is not a valid definition, use the left hosts alone.
+        let combined_definition = self.definition_with_hosts(all_hosts, &keys);
+        let definition = match self.engine.validate(&combined_definition) {
+            Ok(()) => combined_definition,
+            Err(_) => self.definition_with_hosts(left_hosts, &keys),
+        };
         Some(LeftMachines { definition, names: left_names })
+    }
+
+    /// The definition of the planned fleet, with other hosts.
+    fn definition_with_hosts(
+        &self,
+        hosts: BTreeMap<String, Field<HostModel>>,
+        keys: &BTreeMap<String, String>,
+    ) -> FleetDefinition {
+        let fleet = FleetModel { hosts: Field::Known(hosts), ..self.planned.clone() };
+        definition(&fleet, keys)
     }
 }
 
@@ -182,7 +230,7 @@ fn definition(fleet: &FleetModel, keys: &BTreeMap<String, String>) -> FleetDefin
     known_definition(fleet, keys).expect("an apply has known values only")
 }
 
-/// The keys that belong into the state: those of hosts for which the configuration has none, if new hosts are pinned.
+/// Computes the attribute `host_keys`. With `ssh.new_hosts = "pin"`, it has the keys of the hosts without a configured key.
 /// A key that is pinned already takes precedence over `shown_keys`, which the hosts have just shown.
 pub(super) fn pinned_keys(fleet: &FleetModel, shown_keys: &BTreeMap<String, String>) -> TextMap {
     let pins_new_hosts = fleet.ssh.known().is_some_and(|ssh| ssh.new_hosts.as_str() == Some("pin"));
@@ -202,7 +250,8 @@ pub(super) fn pinned_keys(fleet: &FleetModel, shown_keys: &BTreeMap<String, Stri
     text_map(keys)
 }
 
-/// The state after a failed update: as before, and with the new hosts, which may have got a broker.
+/// The state to store after a failed update: the prior state plus the newly planned hosts, since the update may have
+/// installed brokers on those. A host that is in both keeps its prior attributes.
 pub(super) fn unfinished_state(prior: FleetModel, planned: &FleetModel) -> FleetModel {
     let mut hosts = planned.hosts.known().cloned().unwrap_or_default();
     hosts.extend(prior.hosts.known().cloned().unwrap_or_default());

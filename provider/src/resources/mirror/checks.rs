@@ -28,14 +28,17 @@ pub(super) fn validate(config: &MirrorModel) -> Diagnostics {
         diagnostics.push(invalid_attribute("stop_at", "stop_at must be a time such as 2026-01-31T14:00:00Z."));
     }
     let limit = &config.max_bytes_per_second;
-    if limit.known().is_some() && limit.as_i64().is_none_or(|bytes| bytes < 1) {
+    let is_positive_integer = limit.as_i64().is_some_and(|bytes| bytes >= 1);
+    if limit.known().is_some() && !is_positive_integer {
         let detail = "max_bytes_per_second must be a whole number of at least 1.";
         diagnostics.push(invalid_attribute("max_bytes_per_second", detail));
     }
 
     let Some(source) = config.source.known() else { return diagnostics };
-    let is_direct = source.bootstrap_servers.known().is_some() || config.tls().is_some() || config.sasl().is_some();
-    if source.credential.known().is_some() && is_direct {
+    // A credential is an entry in the brokers' config file that has all connection settings itself.
+    let has_connection_settings =
+        source.bootstrap_servers.known().is_some() || config.tls().is_some() || config.sasl().is_some();
+    if source.credential.known().is_some() && has_connection_settings {
         diagnostics.push(invalid_attribute("source", "source.credential excludes bootstrap_servers, tls and sasl."));
     } else if source.credential.is_null() && source.bootstrap_servers.is_null() {
         diagnostics.push(invalid_attribute("source", "source needs bootstrap_servers or credential."));
@@ -52,6 +55,7 @@ pub(super) fn validate(config: &MirrorModel) -> Diagnostics {
     diagnostics
 }
 
+/// Whether this is the name of a supported SASL mechanism, in its exact spelling.
 fn is_known_mechanism(name: &str) -> bool {
     name == OAUTH || name.parse::<SaslMechanism>().is_ok_and(|mechanism| mechanism.name() == name)
 }
@@ -77,14 +81,22 @@ fn private_key_errors(config: &MirrorModel) -> Diagnostics {
     diagnostics
 }
 
+/// Whether the plan creates the mirror, or is known to change the source of a mirror that still reads from it.
+fn has_new_source(plan: &ResourcePlan<MirrorModel>) -> bool {
+    let Some(prior) = &plan.prior else { return true };
+    if prior.has_ended() {
+        return false;
+    }
+
+    // The prior source is null after an import that could not connect. That failure has an error of its own.
+    let is_comparable = !prior.source.is_null() && plan.state.source.is_wholly_known();
+    is_comparable && prior.spec().source != plan.state.spec().source
+}
+
 /// The error for a new or changed source whose secret the configuration lacks.
 pub(super) fn missing_secret_error(plan: &ResourcePlan<MirrorModel>) -> Option<Diagnostic> {
-    if let Some(prior) = &plan.prior {
-        // The prior source is null after an import that could not connect. That failure has an error of its own.
-        let is_comparable = !prior.source.is_null() && plan.state.source.is_wholly_known();
-        if prior.has_ended() || !is_comparable || prior.spec().source == plan.state.spec().source {
-            return None;
-        }
+    if !has_new_source(plan) {
+        return None;
     }
 
     let config = &plan.config;
@@ -101,7 +113,8 @@ pub(super) fn missing_secret_error(plan: &ResourcePlan<MirrorModel>) -> Option<D
 }
 
 pub(super) fn deletion_protection_error(prior: &MirrorModel) -> Option<Diagnostic> {
-    if !prior.deletion_protection.is_true() || prior.is_deleted() {
+    let is_protected = prior.deletion_protection.is_true() && !prior.is_deleted();
+    if !is_protected {
         return None;
     }
 
@@ -117,7 +130,8 @@ pub(super) fn deletion_protection_error(prior: &MirrorModel) -> Option<Diagnosti
 /// Warns that a change has no effect, because the mirror has ended: it was promoted, failed over or deleted.
 pub(super) fn ended_warning(plan: &ResourcePlan<MirrorModel>) -> Option<Diagnostic> {
     let prior = plan.prior.as_ref()?;
-    if !prior.has_ended() || !plan.requires_replace.is_empty() {
+    let is_replacement = !plan.requires_replace.is_empty();
+    if is_replacement || !prior.has_ended() {
         return None;
     }
 
@@ -143,7 +157,7 @@ pub(super) fn deleted_warning(name: &str) -> Diagnostic {
     Diagnostic::warning("The mirror was deleted outside Terraform", detail)
 }
 
-/// The warning about whatever keeps a mirror from copying everything that it should.
+/// A warning that lists a mirror's error, its warnings and the problems of its topics. A mirror in a final state gets none.
 pub(super) fn status_warning(status: &MirrorStatus) -> Option<Diagnostic> {
     let mut problems = Vec::new();
     if let Some(error) = &status.error {
@@ -169,6 +183,6 @@ fn topic_problem(topic: &MirrorTopicStatus) -> Option<String> {
             topic.reason.as_deref().unwrap_or_default()
         ));
     }
-    let diverged = topic.diverged.as_ref()?;
-    Some(format!("{} has diverged from the source's topic, which is copied to {}", diverged.name, topic.name))
+    let diverged_copy = topic.diverged.as_ref()?;
+    Some(format!("{} has diverged from the source's topic, which is copied to {}", diverged_copy.name, topic.name))
 }

@@ -107,15 +107,18 @@ impl Resource for MirrorResource {
         };
 
         let private = private_state(&connection, PrivateState::default());
-        let (status, warning) = match set_paused(&*connection.admin, &planned.paused, first_status.clone()).await {
-            Ok(status) => (status, status_warning(&first_status)),
-            // This is only a warning: after an error, the next apply would replace the mirror instead of pausing it.
+        match set_paused(&*connection.admin, &planned.paused, first_status.clone()).await {
+            Ok(status) => {
+                ResourceOutcome::new(Some(planned.with_status(&status)), private).with(status_warning(&first_status))
+            }
+            // This is only a warning. An error would make Terraform taint the new mirror, and the next apply would then
+            // replace the mirror instead of pausing it.
             Err(error) => {
                 let detail = format!("{error} The next apply tries again.");
-                (first_status, Some(Diagnostic::warning(format!("Could not pause mirror {name:?}"), detail)))
+                let warning = Diagnostic::warning(format!("Could not pause mirror {name:?}"), detail);
+                ResourceOutcome::new(Some(planned.with_status(&first_status)), private).with(warning)
             }
-        };
-        ResourceOutcome::new(Some(planned.with_status(&status)), private).with(warning)
+        }
     }
 
     async fn update(
@@ -126,10 +129,9 @@ impl Resource for MirrorResource {
         private: PrivateState,
     ) -> ResourceOutcome<MirrorModel> {
         if prior.is_deleted() {
-            return ResourceOutcome::new(
-                Some(MirrorModel { state: prior.state, problems: prior.problems, ..planned }),
-                private,
-            );
+            // The cluster has no mirror to update, so only Terraform's state changes.
+            let new_state = MirrorModel { state: prior.state, problems: prior.problems, ..planned };
+            return ResourceOutcome::new(Some(new_state), private);
         }
 
         let name = planned.name.text().to_owned();
@@ -142,12 +144,12 @@ impl Resource for MirrorResource {
         // Secrets are sent only when `source` changes, because an ephemeral secret may differ in each run.
         let secrets = if planned.source == prior.source { MirrorSecrets::default() } else { config.secrets() };
         let request = MirrorRequest::Update { name, spec: Box::new(planned.spec()), secrets };
-        let updated = match connection.admin.change_mirror(&request).await {
+        let result = match connection.admin.change_mirror(&request).await {
             Ok(status) => set_paused(&*connection.admin, &planned.paused, status).await,
             Err(error) => Err(error),
         };
 
-        match updated {
+        match result {
             Ok(status) => ResourceOutcome::new(Some(planned.with_status(&status)), private),
             Err(error) => ResourceOutcome::new(Some(prior), private).with(mirror_error(&what, &error)),
         }
@@ -193,25 +195,33 @@ struct Refresh {
 
 async fn refresh(admin: &dyn ClusterAdmin, state: MirrorModel) -> Result<Refresh, Error> {
     let name = state.name.text().to_owned();
-    match admin.change_mirror(&MirrorRequest::Status { name: name.clone() }).await {
-        Ok(status) => return Ok(Refresh { state: Some(state.refreshed(&status)), warning: status_warning(&status) }),
-        Err(error) if error.is_not_found() => {}
-        Err(error) => return Err(error),
+    // `change_mirror` sends any request that returns a status. This one changes nothing.
+    match admin.change_mirror(&MirrorRequest::Status { name }).await {
+        Ok(status) => Ok(Refresh { state: Some(state.refreshed(&status)), warning: status_warning(&status) }),
+        Err(error) if error.is_not_found() => refresh_deleted(admin, state).await,
+        Err(error) => Err(error),
     }
+}
 
-    // The mirror was deleted, which has made its topics writable. While they exist, it stays in the state. Otherwise
-    // Terraform would create it again, and it could take the topics back from the applications that now write to them.
+/// Refreshes a mirror that was deleted outside Terraform, which has made its topics writable.
+///
+/// The mirror stays in the state as long as one of these topics exists. Otherwise Terraform would create the mirror again,
+/// and the new mirror could take the topics back from the applications that now write to them.
+async fn refresh_deleted(admin: &dyn ClusterAdmin, state: MirrorModel) -> Result<Refresh, Error> {
+    let name = state.name.text().to_owned();
+    // The origins are the mirrors that the cluster's topics came from, including deleted mirrors.
     let origins = admin.mirror_request(&MirrorRequest::Origins).await?;
-    let has_left_topics = origins
+    let has_remaining_topics = origins
         .iter()
         .any(|origin| origin.name == name && origin.source_cluster_id.as_ref() == state.source_cluster_id.known());
-    if !has_left_topics {
+    if !has_remaining_topics {
         return Ok(Refresh { state: None, warning: None });
     }
     Ok(Refresh { state: Some(MirrorModel { state: DELETED.into(), ..state }), warning: Some(deleted_warning(&name)) })
 }
 
-/// Pauses or resumes a mirror, unless a promotion or failover has begun.
+/// Pauses or resumes a mirror as the attribute `paused` says, and returns its new status. Nothing is sent if `paused` is
+/// not set, if the mirror is in the wanted state already, or if a promotion or failover has begun.
 async fn set_paused(
     admin: &dyn ClusterAdmin,
     paused: &Field<bool>,
@@ -225,7 +235,8 @@ async fn set_paused(
     }
 }
 
-/// The error for a failed request about a mirror. It points at no attribute, because the codes of these errors name none.
+/// The error for a failed request about a mirror. The error code does not show which attribute is at fault, so the
+/// diagnostic has no attribute path.
 fn mirror_error(what: &str, error: &Error) -> Diagnostic {
     let advice =
         if matches!(error, Error::Unsupported { .. }) { " Mirrors need Lockgate later than 0.1.0." } else { "" };

@@ -11,8 +11,11 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 pub(super) const OAUTH: &str = "OAUTHBEARER";
-/// The state of a mirror that is gone while its topics remain.
+/// The value of the attribute `state` for a mirror that was deleted outside Terraform, and whose topics remain.
 pub(super) const DELETED: &str = "deleted";
+
+/// The offset that is sent for an entry of `stop_at_offsets` that is not a number, so that the brokers refuse it.
+const INVALID_OFFSET: i64 = -1;
 
 const NANOS_PER_MILLI: i128 = 1_000_000;
 
@@ -91,15 +94,15 @@ impl MirrorModel {
 
     /// Whether the mirror never reads its source again.
     pub(super) fn has_ended(&self) -> bool {
-        let ended = [MirrorState::FailingOver, MirrorState::FailedOver, MirrorState::Promoted];
-        self.is_deleted() || ended.map(MirrorState::name).contains(&self.state.text())
+        let ended_states = [MirrorState::FailingOver, MirrorState::FailedOver, MirrorState::Promoted];
+        self.is_deleted() || ended_states.iter().any(|state| state.name() == self.state.text())
     }
 
+    /// Converts the attributes to the mirror's settings in the brokers' form.
     pub(super) fn spec(&self) -> MirrorSpec {
         let mut stop_at_offsets = BTreeMap::new();
         for (partition, offset) in self.stop_at_offsets.entries() {
-            // A text that is not a number becomes -1, which the brokers refuse.
-            stop_at_offsets.insert(partition, offset.parse().unwrap_or(-1));
+            stop_at_offsets.insert(partition, offset.parse().unwrap_or(INVALID_OFFSET));
         }
 
         let list = |set: &Field<StringSet>| set.known_elements().map(Into::into).collect();
@@ -145,11 +148,15 @@ impl MirrorModel {
 
     /// Updates the state with the settings that have changed in the cluster, and with the mirror's status.
     pub(super) fn refreshed(self, status: &MirrorStatus) -> Self {
-        let expected = Self::from_spec(&self.spec()).into_value();
-        let actual = Self::from_spec(&status.spec).into_value();
-        let mut state = Self::from_value(with_differences(&self.into_value(), &expected, &actual));
+        // Both sides of the comparison go through `from_spec`, so that equal settings are also spelled equally.
+        let expected_settings = Self::from_spec(&self.spec()).into_value();
+        let actual_settings = Self::from_spec(&status.spec).into_value();
+        let merged_value = with_differences(&self.into_value(), &expected_settings, &actual_settings);
+        let mut state = Self::from_value(merged_value);
 
-        if !state.paused.is_null() && matches!(status.state, MirrorState::Mirroring | MirrorState::Paused) {
+        // Terraform manages `paused` only if it is set, and only until a promotion or failover begins.
+        let can_pause_or_resume = matches!(status.state, MirrorState::Mirroring | MirrorState::Paused);
+        if !state.paused.is_null() && can_pause_or_resume {
             state.paused = (status.state == MirrorState::Paused).into();
         }
         state.with_status(status)
@@ -260,16 +267,21 @@ fn map_field(map: &BTreeMap<String, String>) -> Field<StringMap> {
     if map.is_empty() { Field::Null } else { Field::Known(entries.collect()) }
 }
 
-/// Copies changes in the cluster into the state. `expected` is the state converted to the brokers' form and back, and
-/// `actual` is what the brokers have.
+/// Merges the cluster's changes into a value of the state. `expected` is that value converted to the brokers' form and back,
+/// and `actual` is the brokers' value.
 ///
-/// Only values in which these two differ are replaced. So the state keeps what the cluster does not know: versions of
-/// secrets, and the spelling of a time, a default or an empty list.
+/// Only the parts in which `expected` and `actual` differ are replaced. So the state keeps the details that the cluster does
+/// not store: the versions of secrets, and the user's spelling of a time, a default or an empty list.
 fn with_differences(state: &Value, expected: &Value, actual: &Value) -> Value {
     if expected == actual {
         return state.clone();
     }
-    let (Value::Map(_), Value::Map(actual_entries)) = (state, actual) else { return actual.clone() };
+
+    // Objects and maps are merged entry by entry. Any other value is replaced as a whole.
+    let Value::Map(actual_entries) = actual else { return actual.clone() };
+    if !matches!(state, Value::Map(_)) {
+        return actual.clone();
+    }
 
     Value::object(actual_entries.iter().map(|(key, actual_value)| {
         let new_value = with_differences(state.attr(key), expected.attr(key), actual_value);
@@ -283,6 +295,7 @@ pub(super) fn parse_time(text: &str) -> Option<i64> {
     i64::try_from(time.unix_timestamp_nanos() / NANOS_PER_MILLI).ok()
 }
 
+/// Formats milliseconds since 1970 as RFC 3339. A time that this form cannot express is written as the plain number.
 fn format_time(time_ms: i64) -> String {
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * NANOS_PER_MILLI).ok();
     time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_else(|| time_ms.to_string())
