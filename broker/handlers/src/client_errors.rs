@@ -20,10 +20,10 @@ use crate::RequestContext;
 static RECORDS_LOG: LazyLock<LogLimiter<[String; 3]>> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60), 100));
 /// A client id in the log is cut at this length.
 const CLIENT_ID_CHARACTERS: usize = 128;
-/// For an error that concerns no particular topic.
-const NO_TOPIC: &str = "";
-/// For an error that has no explanation besides its code.
-const NO_DETAIL: &str = "";
+/// The topic name to pass for an error that concerns no particular topic.
+pub(crate) const NO_TOPIC: &str = "";
+/// The detail to pass for an error that has no explanation besides its code.
+pub(crate) const NO_DETAIL: &str = "";
 
 /// The name of a topic that a request gives by name or by id. It is empty if there is no such topic.
 pub fn topic_name(services: &Services, name: &str, id: Uuid) -> String {
@@ -73,6 +73,7 @@ impl RequestContext {
         }
     }
 
+    /// Counts a failed ACL check as the authorization error for its type of resource.
     pub(crate) fn count_denial(&self, api: ApiKey, denial: &Denial) {
         let error = match denial.resource {
             ResourceType::Topic => ResponseError::TopicAuthorizationFailed,
@@ -128,22 +129,30 @@ impl RequestContext {
         }
     }
 
-    /// Reports a batch that was not appended. It counts as refused only if its own content caused the error.
+    /// Reports a batch that was not appended. It counts as *refused* if its own content caused the error, and as *failed* otherwise.
     pub fn report_refused(&self, services: &Services, topic: &str, error: ResponseError, message: &str) {
-        let reason = match error {
-            ResponseError::InvalidRecord | ResponseError::MessageTooLarge | ResponseError::CorruptMessage => message,
-            // The original message is not used, because it quotes data of the record: its timestamp.
-            ResponseError::InvalidTimestamp => "the topic's message.timestamp configs do not allow it",
-            _ => {
-                // Denials have a counter of their own.
-                if error != ResponseError::TopicAuthorizationFailed && !is_routine(error) {
-                    services.metrics.count_failed_batch();
-                }
-                self.count_topic_error(ApiKey::Produce, error.code(), topic);
-                return;
+        match error {
+            ResponseError::InvalidRecord | ResponseError::MessageTooLarge | ResponseError::CorruptMessage => {
+                self.report_invalid_content(services, topic, error, message);
             }
-        };
+            ResponseError::InvalidTimestamp => {
+                // The original message is not used, because it quotes data of the record: its timestamp.
+                let reason = "the topic's message.timestamp configs do not allow it";
+                self.report_invalid_content(services, topic, error, reason);
+            }
+            _ => self.report_failed_batch(services, topic, error),
+        }
+    }
 
+    fn report_failed_batch(&self, services: &Services, topic: &str, error: ResponseError) {
+        // A denial does not count as a failed batch, because denials have a counter of their own.
+        if error != ResponseError::TopicAuthorizationFailed && !is_routine(error) {
+            services.metrics.count_failed_batch();
+        }
+        self.count_topic_error(ApiKey::Produce, error.code(), topic);
+    }
+
+    fn report_invalid_content(&self, services: &Services, topic: &str, error: ResponseError, reason: &str) {
         self.count_error(ApiKey::Produce, error.code(), topic, reason);
         services.metrics.count_refused_batch(topic);
         self.log_records("records refused", topic, reason);
@@ -157,6 +166,7 @@ impl RequestContext {
         self.log_records(message, topic, reason);
     }
 
+    /// Logs a warning, unless [`RECORDS_LOG`] suppresses it.
     fn log_records(&self, message: &str, topic: &str, reason: &str) {
         let principal = self.session.principal.as_str();
         if let Some(suppressed) = RECORDS_LOG.admit([message, topic, principal].map(str::to_owned), Instant::now()) {

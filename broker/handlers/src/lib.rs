@@ -65,7 +65,7 @@ pub struct RequestContext {
 }
 
 impl RequestContext {
-    /// Copies what refers to the request's frame, so that a request that waits does not keep the frame in memory.
+    /// Copies the client id out of the request's buffer, so that a context that waits does not keep the whole buffer in memory.
     pub fn detach(&mut self) {
         self.client_id = self.client_id.as_ref().map(|id| StrBytes::from_string(id.to_string()));
     }
@@ -85,6 +85,8 @@ impl RequestContext {
 
 /// Handles the requests of one API.
 pub trait RequestHandler: AuthorizeRequest + Request<Response: 'static> {
+    /// Answers a request that has passed authorization. `request.denied` reports the parts, such as topics, that the client may
+    /// not access; the handler answers those with errors.
     fn handle(
         services: &Services,
         context: &RequestContext,

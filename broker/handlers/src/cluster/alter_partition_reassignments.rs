@@ -23,17 +23,26 @@ use lockgate_services::{Services, topics};
 
 use crate::{RequestContext, RequestHandler};
 
-/// Characters of a principal that the catalog stores with a move.
+/// The catalog stores who requested a move. The principal's name is cut at this length.
 const PRINCIPAL_CHARACTERS: usize = 256;
 
 /// Why a partition is not reassigned.
-type Refusal = (ResponseError, String);
+#[derive(Clone)]
+struct Refusal {
+    code: ResponseError,
+    message: String,
+}
 
 #[derive(Clone, Copy)]
 struct Reassignment {
     partition: PartitionId,
-    /// `None` cancels the move in progress.
-    broker: Option<BrokerId>,
+    action: Action,
+}
+
+#[derive(Clone, Copy)]
+enum Action {
+    MoveTo(BrokerId),
+    CancelMove,
 }
 
 impl RequestHandler for AlterPartitionReassignmentsRequest {
@@ -54,9 +63,9 @@ impl RequestHandler for AlterPartitionReassignmentsRequest {
 
         if membership.is_single_broker() {
             // The only valid target is this broker, which has the partition already.
-            let results = reassignments.into_iter().map(|reassignment| match reassignment?.broker {
-                Some(_) => Ok(()),
-                None => Err(refusal(MoveRefusal::NotInProgress)),
+            let results = reassignments.into_iter().map(|reassignment| match reassignment?.action {
+                Action::MoveTo(_) => Ok(()),
+                Action::CancelMove => Err(refusal(MoveRefusal::NotInProgress)),
             });
             return response(&request, results);
         }
@@ -66,16 +75,16 @@ impl RequestHandler for AlterPartitionReassignmentsRequest {
 
         match outcome {
             Ok(results) => response(&request, results.into_iter()),
-            Err(error) => request_error(&request, (error.code(), error.to_string())),
+            Err(error) => request_error(&request, Refusal { code: error.code(), message: error.to_string() }),
         }
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> AlterPartitionReassignmentsResponse {
-        request_error(request, (refusal.0, refusal.0.to_string()))
+        request_error(request, Refusal { code: refusal.0, message: refusal.0.to_string() })
     }
 }
 
-/// Writes one line of the audit log for each partition of the request.
+/// Writes one line of the audit log for each partition of the request. `outcome` is the result of [`reassign`].
 fn audit(
     services: &Services,
     context: &RequestContext,
@@ -91,13 +100,14 @@ fn audit(
         };
         let resource = format!("Topic:{} partition={} broker={to}", topic.name.as_str(), partition.partition_index);
         let error = match outcome {
-            Ok(results) => results.get(position).and_then(|result| result.as_ref().err()).map(|(code, _)| *code),
+            Ok(results) => results.get(position).and_then(|result| result.as_ref().err()).map(|refusal| refusal.code),
             Err(error) => Some(error.code()),
         };
         services.audit().log_result(&context.session, "AlterPartitionReassignments", &resource, error);
     }
 }
 
+/// Validates one partition of the request. A partition without a list of replicas cancels its move.
 fn check(
     membership: &Membership,
     image: &CatalogImage,
@@ -106,16 +116,16 @@ fn check(
 ) -> Result<Reassignment, Refusal> {
     let name = &*topic.name;
     let index = requested.partition_index;
-    let unknown = |message| (ResponseError::UnknownTopicOrPartition, message);
+    let unknown = |message| Refusal { code: ResponseError::UnknownTopicOrPartition, message };
     let topic = image.topic(name).ok_or_else(|| unknown(format!("topic '{name}' does not exist")))?;
     if !(0..topic.partitions).contains(&index) {
         return Err(unknown(format!("topic '{name}' has no partition {index}")));
     }
 
     let partition = topic.partition_id(index);
-    let Some(replicas) = &requested.replicas else { return Ok(Reassignment { partition, broker: None }) };
+    let Some(replicas) = &requested.replicas else { return Ok(Reassignment { partition, action: Action::CancelMove }) };
 
-    let invalid = |message| (ResponseError::InvalidReplicaAssignment, message);
+    let invalid = |message| Refusal { code: ResponseError::InvalidReplicaAssignment, message };
     topics::check_replicas(replicas, &membership.ids()).map_err(|message| {
         if membership.is_single_broker() {
             invalid(format!("{message}; {}", MoveError::SingleBroker))
@@ -124,11 +134,12 @@ fn check(
         }
     })?;
 
+    // `check_replicas` has refused an empty list.
     let broker = replicas[0].0;
     if membership.view().is_some_and(|view| view.brokers.get(&broker).is_some_and(|broker| broker.draining)) {
         return Err(invalid(format!("broker {broker} is draining; resume it, or choose another one")));
     }
-    Ok(Reassignment { partition, broker: Some(broker) })
+    Ok(Reassignment { partition, action: Action::MoveTo(broker) })
 }
 
 /// Starts the valid reassignments in one catalog change. Returns a result for each, or an error that concerns them all.
@@ -137,12 +148,22 @@ async fn reassign(
     context: &RequestContext,
     reassignments: &[Result<Reassignment, Refusal>],
 ) -> Result<Vec<Result<(), Refusal>>, MoveError> {
-    let brokers = reassignments.iter().flatten().filter_map(|reassignment| reassignment.broker).collect();
-    let view = services.cluster.provide_shards(&brokers).await?;
+    let valid_reassignments = reassignments.iter().filter_map(|reassignment| reassignment.as_ref().ok());
+    let target_brokers = valid_reassignments
+        .clone()
+        .filter_map(|reassignment| match reassignment.action {
+            Action::MoveTo(broker) => Some(broker),
+            Action::CancelMove => None,
+        })
+        .collect();
+    // A target broker may have no shard yet. This adds shards for such brokers, and waits a limited time for them.
+    let view = services.cluster.provide_shards(&target_brokers).await?;
+
     let principal: String = context.session.principal.as_str().chars().take(PRINCIPAL_CHARACTERS).collect();
     let reason = format!("requested by {principal}");
 
-    let partitions = reassignments.iter().flatten().map(|reassignment| reassignment.partition).collect();
+    // Look for damage now, because the closure below cannot wait. `start_move` adds a move to a plan, unless its partition is damaged.
+    let partitions = valid_reassignments.map(|reassignment| reassignment.partition).collect();
     let start_move = services.cluster.admit_moves(partitions).await;
     let damage_by_shard = damage::offline_shards(services, &view).await;
 
@@ -150,13 +171,16 @@ async fn reassign(
         reassignments
             .iter()
             .map(|reassignment| {
-                let Reassignment { partition, broker } = reassignment.clone()?;
+                let Reassignment { partition, action } = reassignment.clone()?;
                 let reason = reason.clone();
-                let Some(broker) = broker else { return plan.cancel(partition, reason).map_err(refusal) };
-
-                let to = target_shard(image, &view, &damage_by_shard, partition, broker)?;
-                start_move(plan, &MoveRequest { partition, to, cause: MoveCause::Reassignment, reason })
-                    .map_err(refusal)
+                match action {
+                    Action::CancelMove => plan.cancel(partition, reason).map_err(refusal),
+                    Action::MoveTo(broker) => {
+                        let to = target_shard(image, &view, &damage_by_shard, partition, broker)?;
+                        let request = MoveRequest { partition, to, cause: MoveCause::Reassignment, reason };
+                        start_move(plan, &request).map_err(refusal)
+                    }
+                }
             })
             .collect()
     });
@@ -177,7 +201,7 @@ fn target_shard(
 
     choose_shard(image, view, partition, broker).ok_or_else(|| {
         let message = format!("broker {broker} got no shard in time; see `lockgate cluster status`, and try again");
-        (ResponseError::BrokerNotAvailable, message)
+        Refusal { code: ResponseError::BrokerNotAvailable, message }
     })
 }
 
@@ -206,13 +230,13 @@ fn refusal(refusal: MoveRefusal) -> Refusal {
             ResponseError::InvalidReplicaAssignment
         }
     };
-    (code, refusal.to_string())
+    Refusal { code, message: refusal.to_string() }
 }
 
-/// As in Kafka, each partition has the error, too.
+/// The response to a request that has failed as a whole. As in Kafka, each partition repeats the error.
 fn request_error(request: &AlterPartitionReassignmentsRequest, error: Refusal) -> AlterPartitionReassignmentsResponse {
     let response = response(request, std::iter::repeat(Err(error.clone())));
-    let (code, message) = error;
+    let Refusal { code, message } = error;
     response.with_error_code(code.code()).with_error_message(Some(message.into()))
 }
 
@@ -241,8 +265,8 @@ fn partition_response(index: i32, result: Result<(), Refusal>) -> ReassignablePa
     let response = ReassignablePartitionResponse::default().with_partition_index(index);
     match result {
         Ok(()) => response.with_error_message(None),
-        Err((error, message)) => {
-            response.with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)))
+        Err(Refusal { code, message }) => {
+            response.with_error_code(code.code()).with_error_message(Some(StrBytes::from_string(message)))
         }
     }
 }

@@ -64,13 +64,16 @@ async fn run<C: Command, F>(access: &Access, field: &[u8], handle: impl FnOnce(C
 where
     F: Future<Output = Result<C::Response, ControlError>>,
 {
-    // The first guard is checked before parsing. As with Kafka's own requests, its refusal has no message.
+    // The guard of the command's type is checked before parsing. Its refusal has no message, as with Kafka's own requests.
     check(access, C::GUARD, C::SUBJECT).map_err(|error| ControlError { reason: String::new(), ..error })?;
+
     let command: C = parse(field)?;
     check(access, command.further_guard(), C::SUBJECT)?;
+
     Ok(to_json(&handle(command).await?))
 }
 
+/// Checks that the client has the right that `guard` names. `subject` is what the command is about, for the error message.
 fn check(access: &Access, guard: Guard, subject: &str) -> Result<(), ControlError> {
     let denied = |reason| Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason });
     let operation = match guard {
@@ -92,7 +95,7 @@ fn check(access: &Access, guard: Guard, subject: &str) -> Result<(), ControlErro
 
 fn parse<C: Command>(field: &[u8]) -> Result<C, ControlError> {
     serde_json::from_slice(field).map_err(|error| {
-        // Only serde's messages about field names are passed on. Its others quote the value, which may be a secret.
+        // Only serde's messages about field names are passed on. Its other messages quote the value, which may be a secret.
         let text = error.to_string();
         let detail = if ["unknown field", "missing field"].iter().any(|start| text.starts_with(start)) {
             text

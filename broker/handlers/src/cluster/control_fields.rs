@@ -66,7 +66,8 @@ pub(super) async fn execute_cluster_command(
     Some(ElectLeadersResponse::default().with_error_code(code).with_unknown_tagged_field(LOCKGATE_TAG, field))
 }
 
-/// Operation and resource for the audit log, if the command can change something.
+/// Returns the operation and the resource for the audit log.
+/// Returns `None` if the request has no command, if its field cannot be parsed, or if it is a dry run.
 pub(super) fn audited_command(request: &ElectLeadersRequest) -> Option<(&'static str, String)> {
     let cluster = format!("Cluster:{}", lockgate_catalog::acl::CLUSTER_NAME);
     Some(match command_field(request)? {
@@ -115,7 +116,11 @@ async fn rebalance(control: &dyn ClusterControl, field: &[u8]) -> Result<Bytes, 
 
 async fn drain(control: &dyn ClusterControl, field: &[u8]) -> Result<(), ControlError> {
     match field.split_first_chunk() {
-        Some((id, &[action @ (DRAIN | RESUME)])) => control.drain(BrokerId::from_be_bytes(*id), action == DRAIN).await,
+        Some((id_bytes, &[action @ (DRAIN | RESUME)])) => {
+            let broker = BrokerId::from_be_bytes(*id_bytes);
+            let should_drain = action == DRAIN;
+            control.drain(broker, should_drain).await
+        }
         _ => Err(invalid(format!(
             "tagged field {LOCKGATE_TAG} must be a broker id (4 bytes), followed by 1 to drain it or 0 to resume it"
         ))),

@@ -42,7 +42,7 @@ impl RequestHandler for DescribeLogDirsRequest {
     }
 }
 
-/// The sizes of the requested partitions (all without a list) that are open at this broker.
+/// The sizes of the requested partitions that are open at this broker. If `requested` is `None`, all partitions are meant.
 fn topic_sizes(
     image: &CatalogImage,
     sizes: &HashMap<PartitionId, u64>,

@@ -1,5 +1,7 @@
 //! ElectLeaders: tells for each partition whether it has a leader. An election cannot help, because the controller finds a new owner
 //! for a shard by itself.
+//!
+//! The request also carries some of Lockgate's own commands in tagged fields (`control_fields.rs`). It then runs only that command.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -43,6 +45,7 @@ impl RequestHandler for ElectLeadersRequest {
 
         let has_leader = |topic: &Topic, index| services.cluster.leader_of(topic, index).is_some();
         let results = match &request.topic_partitions {
+            // A request without a list of partitions is about all topics.
             None => {
                 access.image().topics.values().map(|topic| offline_partitions(topic, election, has_leader)).collect()
             }
@@ -58,7 +61,7 @@ impl RequestHandler for ElectLeadersRequest {
     }
 }
 
-/// The error of a whole request. Version 0 has no field for it, so each partition has it, too.
+/// The response to a request that has failed as a whole. Each partition repeats the error, because version 0 has no top-level code.
 fn request_error(request: &ElectLeadersRequest, error: ResponseError, version: i16) -> ElectLeadersResponse {
     let results = request.topic_partitions.iter().flatten().map(|topic| {
         let partitions = topic.partitions.iter().map(|index| partition_error(*index, error, error.to_string()));
@@ -68,7 +71,7 @@ fn request_error(request: &ElectLeadersRequest, error: ResponseError, version: i
     ElectLeadersResponse::default().with_error_code(error_code).with_replica_election_results(results.collect())
 }
 
-/// The partitions of a topic without a leader. Others are not in the response, as in Kafka.
+/// Reports the topic's partitions that have no leader. Partitions with a leader are left out, as in Kafka.
 fn offline_partitions(
     topic: &Topic,
     election: Election,
@@ -79,6 +82,7 @@ fn offline_partitions(
     topic_result(name, offline.map(|index| no_leader_error(index, election)).collect())
 }
 
+/// Reports each requested partition. All of them get an error code: ELECTION_NOT_NEEDED means that there is a leader.
 fn requested_partitions(
     image: &CatalogImage,
     requested: &TopicPartitions,

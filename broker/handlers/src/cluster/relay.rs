@@ -50,11 +50,15 @@ pub(crate) async fn relay(
         return Err(invalid(format!("a request of {} bytes is too large to relay to another broker", field.len())));
     }
 
-    let (Some(peers), Some(address)) = (&cluster.peers, cluster.membership.address(broker)) else {
-        // In a cluster, the broker may have left since the client read the metadata. Clients retry that error.
-        let code =
-            if cluster.peers.is_some() { ResponseError::BrokerNotAvailable } else { ResponseError::InvalidRequest };
-        return Err(ControlError { code, reason: format!("cannot relay the request: broker {broker} not found") });
+    let not_found =
+        |code| ControlError { code, reason: format!("cannot relay the request: broker {broker} not found") };
+    let Some(peers) = &cluster.peers else {
+        // A single broker cannot relay at all.
+        return Err(not_found(ResponseError::InvalidRequest));
+    };
+    let Some(address) = cluster.membership.address(broker) else {
+        // The broker may have left since the client read the metadata, so return an error that clients retry.
+        return Err(not_found(ResponseError::BrokerNotAvailable));
     };
 
     let request = RelayedRequest { session: Session::clone(&context.session), api_key, version, body: field };
@@ -88,8 +92,8 @@ pub async fn answer_relayed(services: Arc<Services>, request: RelayedRequest) ->
         leases: ConfirmedLeases::NONE,
     };
 
-    let no_memory_permit = None::<()>;
-    let answer = dispatch(services, context, request, no_memory_permit).await.map_err(|error| error.to_string())?;
+    // There is no memory permit to pass on, so `()` stands in for its type.
+    let answer = dispatch::<()>(services, context, request, None).await.map_err(|error| error.to_string())?;
     let header_version = api.key.response_header_version(version);
     answer.response.into_body(header_version).ok_or_else(|| "a file-backed response cannot be relayed".to_owned())
 }

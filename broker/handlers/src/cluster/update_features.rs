@@ -38,6 +38,7 @@ impl RequestHandler for UpdateFeaturesRequest {
     }
 }
 
+/// Returns why the update is refused, or `None` if it asks for the feature's current level.
 fn refusal(update: &FeatureUpdateKey) -> Option<String> {
     let name = update.feature.as_str();
     let wanted = update.max_version_level;

@@ -59,7 +59,8 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
     }
 }
 
-/// Adds the topic's valid partitions to `offsets`. Returns the response that the topic gets if they can be stored.
+/// Adds the topic's valid partitions to `offsets`, and returns the topic's response, assuming that the offsets will be stored.
+/// If `catalog_topic` is an error, every partition gets that error.
 fn check_topic(
     topic: AlterShareGroupOffsetsRequestTopic,
     catalog_topic: Result<&Arc<Topic>, ResponseError>,
@@ -100,6 +101,7 @@ async fn store_offsets(
     offsets: &[StartOffset],
 ) -> Result<(), GroupError> {
     if !offsets.is_empty() {
+        // Storing offsets may create the cluster's first share group, which needs the feature to be activated.
         services.prepare_share_group(group, &context.leases).await?;
     }
     let alteration = services.groups.alter_share_offsets(requester, group, offsets);

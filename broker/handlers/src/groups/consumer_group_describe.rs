@@ -95,7 +95,7 @@ fn group_description(
         .with_members(members)
 }
 
-/// A description must not show topics that the client may not describe.
+/// Fails if the client may not describe one of a group's topics, because the group's description would reveal that topic.
 pub(crate) fn check_described_topics<'a>(
     access: &Access,
     mut topics: impl Iterator<Item = &'a StrBytes>,
@@ -123,7 +123,7 @@ fn member(description: ConsumerGroupMemberDescription, image: &CatalogImage, ver
         .with_member_type(if version >= MEMBER_TYPE { kind } else { UNKNOWN })
 }
 
-/// Deleted topics are left out, because they have no name.
+/// Converts an assignment for the response. Deleted topics are left out, because they have no name.
 fn assignment(partitions: TopicIdPartitions, image: &CatalogImage) -> Assignment {
     let topics = partitions.into_iter().filter_map(|(id, partitions)| {
         let name = image.topic_names.get(&id)?;

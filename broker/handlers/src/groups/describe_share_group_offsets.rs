@@ -1,4 +1,7 @@
 //! DescribeShareGroupOffsets: the start offsets of share groups, with their lag.
+//!
+//! The *start offset* is the group's position in a partition. It is part of the *snapshot* of the group's state there, which exists
+//! from the first fetch on. The lag is computed from that snapshot and the partition's high watermark.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -78,7 +81,7 @@ async fn describe(
         .as_coordinator(CoordinatorKey::Group(id), &context.leases, services.groups.share_offsets(id))
         .await?;
     let topics = group.topics.unwrap_or_else(|| visible_topics(&offsets, access));
-    let offsets: HashMap<_, _> =
+    let offsets_by_partition: HashMap<_, _> =
         offsets.iter().map(|offset| (PartitionId { topic: offset.topic, index: offset.partition }, offset)).collect();
 
     // Only partitions that have a start offset have a lag, so only their end offsets are looked up.
@@ -87,7 +90,7 @@ async fn describe(
         let Some(topic) = image.topic(&requested_topic.topic_name) else { continue };
         for &index in &requested_topic.partitions {
             let partition = PartitionId { topic: topic.id, index };
-            if offsets.get(&partition).is_some_and(|offset| offset.snapshot.is_some()) {
+            if offsets_by_partition.get(&partition).is_some_and(|offset| offset.snapshot.is_some()) {
                 started_partitions.insert(partition);
             }
         }
@@ -95,15 +98,16 @@ async fn describe(
     let high_watermarks = end_offsets(&services.cluster, image, context, started_partitions).await;
 
     let topic_responses = topics.into_iter().map(|topic| {
-        let id = image.topic(&topic.topic_name).map(|catalog_topic| catalog_topic.id).unwrap_or_default();
+        // An unknown topic gets the nil id, for which no offsets are found.
+        let topic_id = image.topic(&topic.topic_name).map(|catalog_topic| catalog_topic.id).unwrap_or_default();
         let partitions = topic.partitions.iter().map(|&index| {
-            let partition = PartitionId { topic: id, index };
-            partition_response(partition, offsets.get(&partition).copied(), &high_watermarks)
+            let partition = PartitionId { topic: topic_id, index };
+            partition_response(partition, offsets_by_partition.get(&partition).copied(), &high_watermarks)
         });
         ResponseTopic::default()
             .with_partitions(partitions.collect())
             .with_topic_name(topic.topic_name)
-            .with_topic_id(id)
+            .with_topic_id(topic_id)
     });
     Ok(topic_responses.collect())
 }

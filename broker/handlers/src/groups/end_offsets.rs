@@ -24,10 +24,14 @@ const VERSION: i16 = 6;
 /// The replica id with which clients, as opposed to Kafka's followers, send ListOffsets.
 const CONSUMER_REPLICA_ID: BrokerId = BrokerId(-1);
 
-/// A partition whose leader is not available is missing.
+/// The high watermark of each partition. A partition whose leader is not available has no entry.
 pub(crate) type EndOffsets = HashMap<PartitionId, i64>;
 
-/// Other brokers are asked with ListOffsets in the name of the client, which needs Describe on the topics.
+/// Partition indexes by topic name.
+type PartitionsByTopic<'a> = BTreeMap<&'a str, Vec<i32>>;
+
+/// Reads the high watermarks of this broker's partitions directly, and sends one ListOffsets request to each other leader.
+/// These requests are made in the name of the client, so it needs Describe on the topics.
 pub(crate) async fn end_offsets(
     cluster: &ClusterServices,
     image: &CatalogImage,
@@ -35,7 +39,7 @@ pub(crate) async fn end_offsets(
     partitions: BTreeSet<PartitionId>,
 ) -> EndOffsets {
     let mut offsets = EndOffsets::new();
-    let mut partitions_by_peer: HashMap<Address, BTreeMap<&str, Vec<i32>>> = HashMap::new();
+    let mut partitions_by_peer: HashMap<Address, PartitionsByTopic<'_>> = HashMap::new();
     for id in partitions {
         let Some(topic) = image.topic_by_id(id.topic) else { continue };
         match cluster.leader_location(topic, id.index) {
@@ -45,7 +49,8 @@ pub(crate) async fn end_offsets(
                 }
             }
             LeaderLocation::Peer(address) => {
-                partitions_by_peer.entry(address).or_default().entry(topic.name.as_str()).or_default().push(id.index);
+                let peer_topics = partitions_by_peer.entry(address).or_default();
+                peer_topics.entry(topic.name.as_str()).or_default().push(id.index);
             }
             LeaderLocation::Unavailable => {}
         }
@@ -53,10 +58,11 @@ pub(crate) async fn end_offsets(
 
     let requests: Vec<_> = partitions_by_peer
         .into_iter()
-        .map(|(to, topics)| list_offsets(cluster, to, &context.session, topics))
+        .map(|(peer, topics)| list_offsets(cluster, peer, &context.session, topics))
         .collect();
-    let responses = join_all(requests).await.into_iter().flatten();
-    for topic_response in responses.flat_map(|response| response.topics) {
+    let received_responses = join_all(requests).await.into_iter().flatten();
+
+    for topic_response in received_responses.flat_map(|response| response.topics) {
         let Some(topic) = image.topic(&topic_response.name) else { continue };
         for partition in topic_response.partitions.into_iter().filter(|partition| partition.error_code == 0) {
             offsets.insert(topic.partition_id(partition.partition_index), partition.offset);
@@ -79,9 +85,9 @@ fn local_end_offset(
 /// Asks one peer for the latest offsets of these partitions. Returns `None` on any failure.
 async fn list_offsets(
     cluster: &ClusterServices,
-    to: Address,
+    peer: Address,
     session: &Session,
-    topics: BTreeMap<&str, Vec<i32>>,
+    topics: PartitionsByTopic<'_>,
 ) -> Option<ListOffsetsResponse> {
     let mut request = ListOffsetsRequest::default().with_replica_id(CONSUMER_REPLICA_ID);
     for (name, indexes) in topics {
@@ -97,7 +103,7 @@ async fn list_offsets(
     let api_key = ApiKey::ListOffsets as i16;
     let relayed = RelayedRequest { session: session.clone(), api_key, version: VERSION, body: body.freeze() };
 
-    let answer = cluster.peers.as_ref()?.answer(to, relayed).await;
+    let answer = cluster.peers.as_ref()?.answer(peer, relayed).await;
     let mut body = answer.inspect_err(|error| tracing::debug!(%error, "end offsets not received")).ok()?;
     ListOffsetsResponse::decode(&mut body, VERSION).ok()
 }

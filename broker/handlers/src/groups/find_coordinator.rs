@@ -16,8 +16,8 @@ use crate::{RequestContext, RequestHandler};
 
 /// First version with several keys.
 const BATCHED: i16 = 4;
-/// The key type of a share group's partition.
-const SHARE_KEY: i8 = 2;
+/// The key type with which a client asks for the coordinator of one partition of a share group.
+const SHARE_KEY_TYPE: i8 = 2;
 /// First version with that key type.
 const SHARE_KEYS: i16 = 6;
 
@@ -49,7 +49,7 @@ impl RequestHandler for FindCoordinatorRequest {
 
 fn find(services: &Services, context: &RequestContext, key_type: i8, key: StrBytes) -> Coordinator {
     let coordinator_key = match key_type {
-        SHARE_KEY if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
+        SHARE_KEY_TYPE if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
         other => CoordinatorKind::from_key_type(other).map(|kind| CoordinatorKey::new(kind, &key)),
     };
     let Some(coordinator_key) = coordinator_key else {
@@ -66,12 +66,13 @@ fn find(services: &Services, context: &RequestContext, key_type: i8, key: StrByt
     }
 }
 
-/// The key is `group:topic id:partition`. The group's coordinator stores the state of all its partitions.
+/// Returns the group in a key of the form `group:topic id:partition`, or `None` if the key is malformed.
+/// Only the group matters, because its coordinator stores the state of all its partitions.
 fn group_of_share_key(key: &str) -> Option<&str> {
     let (rest, partition) = key.rsplit_once(':')?;
     let (group, topic) = rest.rsplit_once(':')?;
-    let is_id = BASE64_URL_SAFE_NO_PAD.decode(topic).is_ok_and(|id| uuid::Uuid::from_slice(&id).is_ok());
-    let is_valid = is_id && partition.parse::<i32>().is_ok() && !group.trim().is_empty();
+    let is_topic_id = BASE64_URL_SAFE_NO_PAD.decode(topic).is_ok_and(|id| uuid::Uuid::from_slice(&id).is_ok());
+    let is_valid = is_topic_id && partition.parse::<i32>().is_ok() && !group.trim().is_empty();
     is_valid.then_some(group)
 }
 

@@ -70,7 +70,7 @@ fn join_parameters(request: JoinGroupRequest, context: &RequestContext) -> JoinR
         member: owned_str(&request.member_id),
         instance: owned_optional_str(&request.group_instance_id),
         client_id: owned_str(context.client_id.as_deref().unwrap_or_default()),
-        // Kafka has Java's format of addresses here, and tools remove the slash.
+        // Kafka reports hosts in Java's format, with a leading slash, which tools expect and remove.
         client_host: format!("/{}", context.session.host).into(),
         session_timeout: duration_from_ms(request.session_timeout_ms),
         rebalance_timeout: duration_from_ms(rebalance_timeout_ms),
@@ -109,6 +109,7 @@ fn error_response(error: &JoinError, version: i16) -> JoinGroupResponse {
         .with_member_id(wire_str(&error.member))
 }
 
+/// Replaces a missing name with an empty one, in the versions that do not allow null.
 fn protocol_name(name: Option<StrBytes>, version: i16) -> Option<StrBytes> {
     if version < NULL_PROTOCOL { Some(name.unwrap_or_default()) } else { name }
 }

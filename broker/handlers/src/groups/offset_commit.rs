@@ -1,4 +1,6 @@
 //! OffsetCommit: commits the offsets of a group. The response waits until they are durable.
+//!
+//! Each partition is checked on its own. The offsets of all valid partitions are then committed together.
 
 use std::sync::Arc;
 
@@ -27,11 +29,17 @@ const AUDITED_OFFSETS: usize = 20;
 /// A topic's name and a partition's index, with the offset to commit for them.
 type PartitionOffset = ((Arc<str>, i32), OffsetCommitValue);
 
-/// A topic of the request, with the result of the check for each partition index.
+/// A topic of the request, after its partitions have been checked.
 struct CheckedTopic {
     name: TopicName,
     id: Uuid,
-    partitions: Vec<(i32, Result<(), ResponseError>)>,
+    partitions: Vec<CheckedPartition>,
+}
+
+/// A partition of a commit request, and whether its offset may be committed.
+pub(crate) struct CheckedPartition {
+    pub(crate) index: i32,
+    pub(crate) check_result: Result<(), ResponseError>,
 }
 
 impl RequestHandler for OffsetCommitRequest {
@@ -55,13 +63,16 @@ impl RequestHandler for OffsetCommitRequest {
         let committer = identity(&request.group_id, generation, member, &request.group_instance_id);
         // Tools reset offsets by a commit without a generation, so such commits are audited. But consumers that assign partitions
         // themselves commit in the same way all the time, so these audit entries are rate-limited.
-        let is_audited = generation < 0
-            && !offsets.is_empty()
-            && services.audit().is_routine_change_due(&context.session, &request.group_id);
-        let entry = is_audited.then(|| {
-            let resource = audited_resource(&committer.group, &offsets);
-            services.audit().begin(&context.session, "OffsetCommit", resource)
-        });
+        let may_be_reset = generation < 0 && !offsets.is_empty();
+        let mut audit_entry = None;
+        if may_be_reset {
+            // This call counts against the rate limit.
+            let is_audited = services.audit().is_routine_change_due(&context.session, &request.group_id);
+            if is_audited {
+                let resource = audited_resource(&committer.group, &offsets);
+                audit_entry = Some(services.audit().begin(&context.session, "OffsetCommit", resource));
+            }
+        }
 
         let commit = async {
             services.groups.check_commit_version(&committer, context.version >= MEMBER_EPOCHS)?;
@@ -73,7 +84,7 @@ impl RequestHandler for OffsetCommitRequest {
         };
         let outcome =
             services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), &context.leases, commit).await;
-        if let Some(entry) = entry {
+        if let Some(entry) = audit_entry {
             entry.end(outcome.err());
         }
 
@@ -81,7 +92,7 @@ impl RequestHandler for OffsetCommitRequest {
             // A partition keeps the error of its own check, and otherwise gets the outcome of the commit.
             let partitions = partitions
                 .into_iter()
-                .map(|(index, check_result)| partition_response(index, check_result.and(outcome)));
+                .map(|partition| partition_response(partition.index, partition.check_result.and(outcome)));
             OffsetCommitResponseTopic::default().with_name(name).with_topic_id(id).with_partitions(partitions.collect())
         });
         let denied_topics = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
@@ -126,7 +137,7 @@ fn check_topics(
                 };
                 offsets.push(((name.clone(), partition.partition_index), value));
             }
-            partitions.push((partition.partition_index, check_result));
+            partitions.push(CheckedPartition { index: partition.partition_index, check_result });
         }
 
         checked_topics.push(CheckedTopic { name: topic.name, id: topic.topic_id, partitions });

@@ -33,11 +33,18 @@ const TOPIC_IDS: i16 = 10;
 /// First version with an error for the whole group.
 const GROUP_ERROR: i16 = 2;
 /// The offset of partitions without a committed offset.
-const NONE: i64 = -1;
+const NO_OFFSET: i64 = -1;
 const NO_LEADER_EPOCH: i32 = -1;
 
-/// Topics with partition indexes. `None` means all.
-type RequestedTopics = Option<Vec<(TopicName, Vec<i32>)>>;
+/// A topic of the request with its partition indexes, in any version.
+#[derive(Clone)]
+struct RequestedTopic {
+    name: TopicName,
+    indexes: Vec<i32>,
+}
+
+/// The topics that a request lists. Without a list, it asks for all offsets of the group.
+type RequestedTopics = Option<Vec<RequestedTopic>>;
 
 impl RequestHandler for OffsetFetchRequest {
     newest_codec!();
@@ -117,6 +124,7 @@ async fn batched_response(
     OffsetFetchResponse::default().with_groups(groups)
 }
 
+/// Answers one group of a batched request. `denied` has the topics that authorization has removed from `group`.
 async fn group_response(
     services: &Services,
     context: &RequestContext,
@@ -165,7 +173,7 @@ async fn fetch_offsets(
         .read_offsets(group, |offsets| match requested_topics {
             Some(topics) => topics
                 .into_iter()
-                .map(|(name, indexes)| topic_offsets(offsets, image, name, indexes, require_stable))
+                .map(|topic| topic_offsets(offsets, image, topic.name, topic.indexes, require_stable))
                 .collect(),
             None => all_offsets(offsets, image, access, require_stable),
         })
@@ -198,26 +206,27 @@ fn all_offsets(
     access: &Access,
     require_stable: bool,
 ) -> Vec<OffsetFetchResponseTopics> {
-    let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-    let mut last_topic = None;
-    let mut is_visible = false;
-    let current_offsets = offsets.iter().filter(|stored| stored.value.is_current(image, stored.topic));
-    for StoredOffset { topic: name, partition: index, value } in current_offsets {
-        // Offsets are sorted by topic, so each topic is authorized once.
-        if last_topic != Some(name) {
-            last_topic = Some(name);
-            is_visible = access.sees_topic(name);
-            if is_visible {
-                topics.push(topic_response(wire_topic(name), Vec::new()));
+    let mut current_offsets = offsets.iter().filter(|offset| offset.value.is_current(image, offset.topic)).peekable();
+
+    // Offsets are sorted by topic. Each round of this loop takes all offsets of one topic.
+    let mut topics = Vec::new();
+    while let Some(&StoredOffset { topic: name, .. }) = current_offsets.peek() {
+        let is_visible = access.sees_topic(name);
+
+        let mut partitions = Vec::new();
+        while let Some(offset) = current_offsets.next_if(|offset| offset.topic == name) {
+            if !is_visible {
+                continue;
+            }
+            if require_stable && offsets.is_unstable(name, offset.partition) {
+                partitions.push(unstable_partition(offset.partition));
+            } else {
+                partitions.push(partition_response(offset.partition, Some(offset.value)));
             }
         }
 
-        if is_visible && let Some(topic) = topics.last_mut() {
-            topic.partitions.push(if require_stable && offsets.is_unstable(name, index) {
-                unstable_partition(index)
-            } else {
-                partition_response(index, Some(value))
-            });
+        if is_visible {
+            topics.push(topic_response(wire_topic(name), partitions));
         }
     }
     topics
@@ -244,7 +253,7 @@ fn topic_response(name: TopicName, partitions: Vec<OffsetFetchResponsePartitions
 fn partition_response(index: i32, value: Option<&OffsetCommitValue>) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions::default()
         .with_partition_index(index)
-        .with_committed_offset(value.map_or(NONE, |value| value.offset))
+        .with_committed_offset(value.map_or(NO_OFFSET, |value| value.offset))
         .with_committed_leader_epoch(value.map_or(NO_LEADER_EPOCH, |value| value.leader_epoch))
         .with_metadata(Some(value.map_or_else(StrBytes::default, |value| wire_str(&value.metadata))))
 }
@@ -253,8 +262,8 @@ fn unstable_partition(index: i32) -> OffsetFetchResponsePartitions {
     partition_response(index, None).with_error_code(ResponseError::UnstableOffsetCommit.code())
 }
 
-fn topic_errors(requested_topics: Vec<(TopicName, Vec<i32>)>, error: ResponseError) -> Vec<OffsetFetchResponseTopics> {
-    requested_topics.into_iter().map(|(name, indexes)| topic_error(name, indexes, error)).collect()
+fn topic_errors(requested_topics: Vec<RequestedTopic>, error: ResponseError) -> Vec<OffsetFetchResponseTopics> {
+    requested_topics.into_iter().map(|topic| topic_error(topic.name, topic.indexes, error)).collect()
 }
 
 fn topic_error(name: TopicName, indexes: Vec<i32>, error: ResponseError) -> OffsetFetchResponseTopics {
@@ -266,15 +275,15 @@ fn group_error(group: GroupId, error: ResponseError) -> OffsetFetchResponseGroup
     OffsetFetchResponseGroup::default().with_group_id(group).with_error_code(error.code())
 }
 
-fn topic_indexes(topic: OffsetFetchRequestTopic) -> (TopicName, Vec<i32>) {
-    (topic.name, topic.partition_indexes)
+fn topic_indexes(topic: OffsetFetchRequestTopic) -> RequestedTopic {
+    RequestedTopic { name: topic.name, indexes: topic.partition_indexes }
 }
 
-fn batched_topic_indexes(topic: OffsetFetchRequestTopics) -> (TopicName, Vec<i32>) {
-    (topic.name, topic.partition_indexes)
+fn batched_topic_indexes(topic: OffsetFetchRequestTopics) -> RequestedTopic {
+    RequestedTopic { name: topic.name, indexes: topic.partition_indexes }
 }
 
-/// The topic in versions before `BATCHED`.
+/// Converts a topic of the response to the type that versions before `BATCHED` use.
 fn unbatched_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| {
         OffsetFetchResponsePartition::default()

@@ -1,5 +1,5 @@
-//! StreamsGroupHeartbeat: members of streams groups join, get their tasks and leave with it (KIP-1071). It also creates
-//! the internal topics of their topology.
+//! StreamsGroupHeartbeat: the request with which members of streams groups join, get their tasks and leave (KIP-1071).
+//! The handler also creates the internal topics of the group's topology.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::CreateTopicsRequest;
@@ -68,8 +68,8 @@ async fn heartbeat(
     request: &StreamsGroupHeartbeatRequest,
 ) -> Result<StreamsHeartbeatResult, GroupError> {
     let client_id = owned_str(context.client_id.as_deref().unwrap_or_default());
-    let heartbeat =
-        StreamsHeartbeat::new(request, context.version, client_id, format!("/{}", context.session.host).into())?;
+    let client_host = format!("/{}", context.session.host).into();
+    let heartbeat = StreamsHeartbeat::new(request, context.version, client_id, client_host)?;
     let cluster = &services.cluster;
     let group = CoordinatorKey::Group(&request.group_id);
 
@@ -86,7 +86,8 @@ async fn heartbeat(
     cluster.as_coordinator(group, &context.leases, services.groups.streams_heartbeat(requester, &heartbeat)).await
 }
 
-/// Creates topics as if the client had asked for them: with its rights and quota, and in the audit log. Returns failures.
+/// Creates topics as if the client had sent CreateTopics: its rights and its quota apply, and the audit log names it.
+/// Returns the text "topic (reason)" for each of the first [`NAMED_FAILURES`] topics that could not be created.
 async fn create_topics(
     services: &Services,
     context: &RequestContext,
@@ -98,7 +99,7 @@ async fn create_topics(
             .topic_configs
             .into_iter()
             .map(|config| CreatableTopicConfig::default().with_name(config.key).with_value(Some(config.value)));
-        // The broker's default is 0 in a topology, and -1 in CreateTopics.
+        // A topology asks for the broker's default replication factor with 0, but CreateTopics does so with -1.
         let replication_factor = if topic.replication_factor == 0 { -1 } else { topic.replication_factor };
         CreatableTopic::default()
             .with_name(topic.name.into())

@@ -4,7 +4,7 @@ use futures_util::{StreamExt, stream};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsTopic;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
-use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_log::store::Offset;
@@ -13,8 +13,15 @@ use lockgate_services::{Services, mirrors, schemas, topics};
 
 use crate::{RequestContext, RequestHandler};
 
-/// On a bucket, each deletion waits for two flushes of its shard, so many run at once and share them.
+/// On a bucket, each deletion waits for two flushes of its shard. Deletions that run at once share these flushes.
 const DELETIONS_AT_ONCE_ON_BUCKET: usize = 1_024;
+
+/// Asks to delete the records of one partition before an offset.
+struct Deletion {
+    topic: TopicName,
+    index: i32,
+    before: Offset,
+}
 
 impl RequestHandler for DeleteRecordsRequest {
     async fn handle(
@@ -29,13 +36,18 @@ impl RequestHandler for DeleteRecordsRequest {
         let mut deletions = Vec::new();
         for topic in &request.topics {
             for partition in &topic.partitions {
-                deletions.push((topic.name.clone(), partition.partition_index, partition.offset));
+                deletions.push(Deletion {
+                    topic: topic.name.clone(),
+                    index: partition.partition_index,
+                    before: partition.offset,
+                });
             }
         }
+
         let image = access.image();
         let at_once = if services.cluster.logs.has_shared_store() { DELETIONS_AT_ONCE_ON_BUCKET } else { 1 };
         let mut results = stream::iter(deletions)
-            .map(|(topic, index, before)| async move {
+            .map(|Deletion { topic, index, before }| async move {
                 delete_partition_records(services, image, &topic, index, before).await
             })
             .buffered(at_once);
@@ -46,15 +58,16 @@ impl RequestHandler for DeleteRecordsRequest {
             for partition in &topic.partitions {
                 let index = partition.partition_index;
                 let result = results.next().await.expect("a result for each partition");
-                let resource = format!(
-                    "Topic:{} partition={index} before={}",
-                    topic.name.as_str(),
-                    result.unwrap_or(partition.offset)
-                );
+
+                // The audit log gets the new log start offset, or after a failure the requested offset.
+                let before = result.unwrap_or(partition.offset);
+                let resource = format!("Topic:{} partition={index} before={before}", topic.name.as_str());
                 services.audit().log_result(&context.session, "DeleteRecords", &resource, result.err());
 
                 partitions.push(match result {
-                    Ok(low_watermark) => partition_result(index, 0).with_low_watermark(low_watermark),
+                    Ok(log_start) => DeleteRecordsPartitionResult::default()
+                        .with_partition_index(index)
+                        .with_low_watermark(log_start),
                     Err(error) => partition_result(index, error.code()),
                 });
             }
@@ -99,6 +112,7 @@ async fn check_unprotected(services: &Services, topic: &Topic) -> Result<(), Top
     mirrors::check_own_records(topic)
 }
 
+/// The result of a failed deletion. Its low watermark, which is Kafka's name for the log start offset, is unknown.
 fn partition_result(index: i32, code: i16) -> DeleteRecordsPartitionResult {
     DeleteRecordsPartitionResult::default().with_partition_index(index).with_error_code(code).with_low_watermark(-1)
 }

@@ -15,6 +15,8 @@ use lockgate_services::cluster::ClusterServices;
 
 use crate::{RequestContext, RequestHandler};
 
+// Kafka's special timestamps, and the offsets that they ask for. Lockgate has no tiered storage in Kafka's sense.
+
 /// The high watermark, or with read_committed the last stable offset.
 pub(crate) const LATEST: i64 = -1;
 /// The log start offset.
@@ -23,14 +25,18 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 /// The first offset on local disk, which is the log start offset.
 const EARLIEST_LOCAL: i64 = -4;
-/// The last offset in tiered storage, which does not exist.
+/// The last offset in tiered storage. It is never found.
 const LATEST_TIERED: i64 = -5;
-/// The first offset that waits for its upload to tiered storage.
+/// The first offset that waits for its upload to tiered storage. It is never found.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 const READ_COMMITTED: i8 = 1;
 const NO_ERROR: i16 = 0;
 const NO_LEADER_EPOCH: i32 = -1;
+const NO_TIMESTAMP: i64 = -1;
+/// The fields of a response that has no offset.
+const NOT_FOUND: TimestampOffset =
+    TimestampOffset { timestamp: NO_TIMESTAMP, offset: -1, leader_epoch: NO_LEADER_EPOCH };
 /// First version with leader epochs in request and response.
 const LEADER_EPOCH: i16 = 4;
 
@@ -78,15 +84,15 @@ impl RequestHandler for ListOffsetsRequest {
     }
 }
 
-/// Each topic once, with all of its partitions in the request.
+/// Merges the entries of a request that name the same topic.
 fn merge_topics(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
-    let mut places: HashMap<_, usize> = HashMap::with_capacity(topics.len());
+    let mut position_by_name: HashMap<_, usize> = HashMap::with_capacity(topics.len());
     let mut merged: Vec<ListOffsetsTopic> = Vec::with_capacity(topics.len());
     for topic in topics {
-        match places.entry(topic.name.clone()) {
-            Entry::Occupied(place) => merged[*place.get()].partitions.extend(topic.partitions),
-            Entry::Vacant(place) => {
-                place.insert(merged.len());
+        match position_by_name.entry(topic.name.clone()) {
+            Entry::Occupied(position) => merged[*position.get()].partitions.extend(topic.partitions),
+            Entry::Vacant(position) => {
+                position.insert(merged.len());
                 merged.push(topic);
             }
         }
@@ -102,21 +108,19 @@ struct UniquePartition<'a> {
 
 /// Returns each partition once, in the order of the request.
 fn deduplicate_partitions(partitions: &[ListOffsetsPartition]) -> Vec<UniquePartition<'_>> {
-    let mut places: HashMap<_, usize> = HashMap::with_capacity(partitions.len());
+    let mut position_by_index: HashMap<_, usize> = HashMap::with_capacity(partitions.len());
     let mut unique: Vec<UniquePartition<'_>> = Vec::with_capacity(partitions.len());
     for partition in partitions {
-        match places.entry(partition.partition_index) {
-            Entry::Occupied(place) => unique[*place.get()].is_repeated = true,
-            Entry::Vacant(place) => {
-                place.insert(unique.len());
+        match position_by_index.entry(partition.partition_index) {
+            Entry::Occupied(position) => unique[*position.get()].is_repeated = true,
+            Entry::Vacant(position) => {
+                position.insert(unique.len());
                 unique.push(UniquePartition { requested: partition, is_repeated: false });
             }
         }
     }
     unique
 }
-
-const NOT_FOUND: TimestampOffset = TimestampOffset { timestamp: -1, offset: -1, leader_epoch: -1 };
 
 /// Returns `Ok(None)` if no record that the client may read matches the timestamp.
 async fn find_offset(
@@ -128,7 +132,8 @@ async fn find_offset(
     is_read_committed: bool,
 ) -> Result<Option<TimestampOffset>, ResponseError> {
     let version = context.version;
-    if first_version(requested.timestamp).is_none_or(|first| version < first) {
+    let is_supported = first_version(requested.timestamp).is_some_and(|first| version >= first);
+    if !is_supported {
         return Err(ResponseError::UnsupportedVersion);
     }
 
@@ -136,7 +141,7 @@ async fn find_offset(
     let code = |error: LogError| error.code();
     let partition = cluster.partition(topic, requested.partition_index).map_err(code)?;
     let lookup = offset_in_partition(&partition, requested, is_read_committed, version).await;
-    // A lost lease invalidates whatever was read, even an error.
+    // If the lease is lost, its error replaces the result of the lookup, even if that is an error too.
     cluster.check_lease(topic, requested.partition_index, &context.leases).map_err(code)?;
     lookup.map_err(code)
 }
@@ -179,7 +184,7 @@ fn first_version(timestamp: i64) -> Option<i16> {
 
 /// The answer for an offset that was not found by time, and so has no timestamp.
 fn at(partition: &Partition, offset: i64) -> TimestampOffset {
-    TimestampOffset { timestamp: -1, offset, leader_epoch: partition.epoch_of(offset) }
+    TimestampOffset { timestamp: NO_TIMESTAMP, offset, leader_epoch: partition.epoch_of(offset) }
 }
 
 fn partition_response(index: i32, error_code: i16, record: TimestampOffset) -> ListOffsetsPartitionResponse {

@@ -57,7 +57,7 @@ fn epoch_end(
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
     let partition = cluster.partition(topic, requested.partition).map_err(|error| error.code())?;
     let end = epoch_end_in(&partition, requested);
-    // A lost lease invalidates whatever was read, even an error.
+    // If the lease is lost, its error replaces the result of the lookup, even if that is an error too.
     cluster.check_lease(topic, requested.partition, leases).and(end).map_err(|error| error.code())
 }
 

@@ -1,4 +1,7 @@
 //! ShareAcknowledge: accepts, releases or rejects records, or renews their locks.
+//!
+//! The acknowledgements are first *applied* to this broker's state in memory. The response then waits until they are *confirmed*:
+//! the group's coordinator has stored them, and this broker still leads their partitions.
 
 use std::sync::Arc;
 
@@ -51,6 +54,7 @@ impl RequestHandler for ShareAcknowledgeRequest {
             Err(error) => return refusal(error),
         };
 
+        // The rules are the group's configs, such as the duration of locks.
         let rules = session.group.refresh_rules(services);
         let applied_acks = acknowledge(
             services,
@@ -78,6 +82,7 @@ fn refusal(error: ShareError) -> ShareAcknowledgeResponse {
     ShareAcknowledgeResponse::default().with_error_code(error.code.code()).with_error_message(error.message)
 }
 
+/// Finds the member's share session, and continues it with the request's epoch.
 fn find_session(
     leader: &ShareLeader,
     context: &RequestContext,
@@ -89,7 +94,8 @@ fn find_session(
         return Err(ShareError::new(ResponseError::InvalidShareSessionEpoch, "only ShareFetch opens a share session"));
     }
 
-    let (session, _) = leader.continue_session(&key, request.share_session_epoch, &SessionChange::default())?;
+    let (session, _added_partitions) =
+        leader.continue_session(&key, request.share_session_epoch, &SessionChange::default())?;
     Ok(session)
 }
 

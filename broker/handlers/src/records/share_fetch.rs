@@ -19,8 +19,8 @@ use lockgate_services::Services;
 use lockgate_services::clients::zones;
 use lockgate_services::usage::Direction;
 use lockgate_share_groups::leader::{
-    Applied, Broker, FINAL_EPOCH, FetchLimits, INITIAL_EPOCH, SessionChange, SessionKey, ShareError, ShareFetch,
-    ShareSession, acknowledge,
+    Applied, Broker, FINAL_EPOCH, FetchLimits, INITIAL_EPOCH, Outcomes, SessionChange, SessionKey, ShareError,
+    ShareFetch, ShareSession, acknowledge,
 };
 use lockgate_share_groups::state::AcquireMode;
 use tokio::time::{Instant, sleep_until};
@@ -32,13 +32,15 @@ use crate::RequestContext;
 const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
 /// The code of [`AcquireMode::RecordLimit`] in a request.
 const RECORD_LIMIT: i8 = 1;
+/// Unlike Fetch, ShareFetch does not name the client's rack.
+const NO_RACK: &str = "";
 
-/// Answers a ShareFetch. `frame` accounts for the request's memory, and is dropped before the fetch waits.
+/// Answers a ShareFetch. `request_memory` keeps the request's bytes reserved, and is dropped before the fetch waits.
 pub(crate) async fn share_fetch<F>(
     services: &Arc<Services>,
     context: &RequestContext,
     request: ShareFetchRequest,
-    frame: F,
+    request_memory: F,
 ) -> ShareFetchResponse {
     let AuthorizedRequest { request, access, .. } = match authorize(request, services.access(&context.session)) {
         Ok(authorized) => authorized,
@@ -48,8 +50,9 @@ pub(crate) async fn share_fetch<F>(
     let limits = limits(&services.clients.quotas, context, &request);
     let broker: Arc<dyn Broker> = services.clone();
     let started_fetch = start(&broker, context, &access, &request);
-    drop((request, frame));
-    let StartedFetch { session, added, applied } = match started_fetch {
+    drop((request, request_memory));
+
+    let StartedFetch { session, added: added_partitions, applied: applied_acks } = match started_fetch {
         Ok(started_fetch) => started_fetch,
         Err(error) => {
             // Delay this refusal until the end of the client's wait, because clients would retry in a tight loop.
@@ -62,12 +65,15 @@ pub(crate) async fn share_fetch<F>(
 
     // Store the acknowledgements before acquiring records. Otherwise the new records would be locked during that write, and
     // other members could not get them.
-    let mut outcomes = confirm(services, applied).await;
+    let mut outcomes = confirm(services, applied_acks).await;
+
     if limits.max_records > 0 && limits.max_bytes > 0 {
-        // A new partition is in the response even if it has no records. `of` creates its empty entry.
-        for id in added {
-            outcomes.of(id);
+        // A partition that is new in the session is in the response even if it has no records.
+        let Outcomes(outcome_by_partition) = &mut outcomes;
+        for id in added_partitions {
+            outcome_by_partition.entry(id).or_default();
         }
+
         let is_throttled = || services.clients.quotas.debt_ms(QUOTA_KEY, context.client()) > 0;
         ShareFetch::new(&broker, &is_throttled, &access, &context.leases, &session, limits, &mut outcomes).run().await;
     }
@@ -82,9 +88,7 @@ pub(crate) async fn share_fetch<F>(
     response.acquisition_lock_timeout_ms = session.group.rules().lock_duration_ms();
     response.throttle_time_ms = services.clients.quotas.charge(QUOTA_KEY, context.client(), bytes as f64);
 
-    // ShareFetch does not name the client's rack.
-    let no_rack = "";
-    let client_zone = zones::consumer_zone(services, &context.session, no_rack);
+    let client_zone = zones::consumer_zone(services, &context.session, NO_RACK);
     if let Some(traffic) = services.metrics.zone_traffic()
         && let Some(client) = client_zone
     {
@@ -156,13 +160,17 @@ fn start(
     Ok(StartedFetch { session, added, applied })
 }
 
+/// Combines the limits in the request with those of the broker and with the client's quota.
 fn limits(quotas: &ClientQuotas, context: &RequestContext, request: &ShareFetchRequest) -> FetchLimits {
     // A response uses at most one second of the client's quota.
     let rate = quotas.rate(QUOTA_KEY, context.client());
     let quota_bytes = rate.map_or(usize::MAX, |rate| (rate as usize).max(1));
     let max_bytes = (request.max_bytes.max(0) as usize).min(FETCH_BYTES).min(quota_bytes);
+
     let now = Instant::now();
     let wait = Duration::from_millis(request.max_wait_ms.clamp(0, FETCH_WAIT_MS) as u64);
+    // Even a client that does not want to wait for new records has to wait for existing ones that are in the bucket.
+    let load_wait = if wait.is_zero() { STORED_RECORDS_WAIT } else { wait };
 
     FetchLimits {
         mode: match request.share_acquire_mode {
@@ -174,6 +182,6 @@ fn limits(quotas: &ClientQuotas, context: &RequestContext, request: &ShareFetchR
         max_bytes,
         min_bytes: (request.min_bytes.max(0) as usize).min(max_bytes),
         deadline: now + wait,
-        load_deadline: now + if wait.is_zero() { STORED_RECORDS_WAIT } else { wait },
+        load_deadline: now + load_wait,
     }
 }

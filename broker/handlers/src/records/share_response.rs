@@ -1,4 +1,4 @@
-//! Turns what happened to the partitions of a ShareFetch or ShareAcknowledge into its response.
+//! Builds the responses of ShareFetch and ShareAcknowledge from the *outcome* of each partition: its acquired records and its errors.
 
 use indexmap::IndexMap;
 use kafka_protocol::ResponseError;
@@ -6,7 +6,7 @@ use kafka_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint as AcknowledgeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use lockgate_cluster_state::view::Node;
+use lockgate_cluster_state::view::{Leader, Node};
 use lockgate_log::store::PartitionId;
 use lockgate_messages::ShareAcknowledgeResponse;
 use lockgate_protocol::fetch::NodeEndpoint;
@@ -18,14 +18,21 @@ use uuid::Uuid;
 
 use crate::RequestContext;
 
-/// Id and epoch of a partition's new leader. It is sent only along with NOT_LEADER_OR_FOLLOWER.
-type LeaderHint = Option<(i32, i32)>;
+/// A partition's new leader. It is sent only along with NOT_LEADER_OR_FOLLOWER.
+type LeaderHint = Option<Leader>;
 
 /// The hint for a partition that has moved to a leader that this broker does not know.
-const UNKNOWN_LEADER: (i32, i32) = (-1, -1);
+const UNKNOWN_LEADER: Leader = Leader { id: -1, epoch: -1 };
+
+/// The parts that both responses have. `P` is the response's type for a partition.
+struct ResponseContent<P> {
+    topics: IndexMap<Uuid, Vec<P>>,
+    /// The addresses of the brokers that the partitions name as their new leaders.
+    leaders: Vec<Node>,
+}
 
 pub(crate) fn fetch_response(outcomes: Outcomes, services: &Services, context: &RequestContext) -> ShareFetchResponse {
-    let (topics, leaders) = by_topic(outcomes, services, context, fetched_partition);
+    let ResponseContent { topics, leaders } = by_topic(outcomes, services, context, fetched_partition);
 
     let leaders = leaders.into_iter().map(|node| NodeEndpoint {
         node_id: node.id,
@@ -54,7 +61,7 @@ fn fetched_partition(index: i32, outcome: Outcome, current_leader: LeaderHint) -
         error_message,
         acknowledge_error_code,
         acknowledge_error_message,
-        current_leader,
+        current_leader: current_leader.map(|leader| (leader.id, leader.epoch)),
         records: outcome.records,
         acquired: acquired.collect(),
     }
@@ -65,7 +72,7 @@ pub(crate) fn acknowledge_response(
     services: &Services,
     context: &RequestContext,
 ) -> ShareAcknowledgeResponse {
-    let (topics, leaders) = by_topic(outcomes, services, context, acknowledged_partition);
+    let ResponseContent { topics, leaders } = by_topic(outcomes, services, context, acknowledged_partition);
 
     let topics = topics
         .into_iter()
@@ -82,7 +89,8 @@ pub(crate) fn acknowledge_response(
 
 fn acknowledged_partition(index: i32, outcome: Outcome, leader: LeaderHint) -> PartitionData {
     let (code, message) = fields(outcome.acknowledge_error);
-    let (id, epoch) = leader.unwrap_or_default();
+    // The field is not optional, so it has zeros if there is no hint.
+    let Leader { id, epoch } = leader.unwrap_or(Leader { id: 0, epoch: 0 });
     PartitionData::default()
         .with_partition_index(index)
         .with_error_code(code)
@@ -96,22 +104,24 @@ fn by_topic<P>(
     services: &Services,
     context: &RequestContext,
     to_response: impl Fn(i32, Outcome, LeaderHint) -> P,
-) -> (IndexMap<Uuid, Vec<P>>, Vec<Node>) {
+) -> ResponseContent<P> {
+    let Outcomes(outcome_by_partition) = outcomes;
     let mut topics = IndexMap::<_, Vec<_>>::new();
-    let mut leaders = Vec::new();
-    for (id, outcome) in outcomes.0 {
+    let mut leader_ids = Vec::new();
+    for (id, outcome) in outcome_by_partition {
         let mut hint = None;
         if is_not_leader(&outcome.error) || is_not_leader(&outcome.acknowledge_error) {
-            let (leader, epoch) = leader_hint(&services.cluster, id).unwrap_or(UNKNOWN_LEADER);
-            hint = Some((leader, epoch));
-            if leader >= 0 {
-                leaders.push(leader);
+            let leader = leader_hint(&services.cluster, id).unwrap_or(UNKNOWN_LEADER);
+            hint = Some(leader);
+            let is_known = leader.id >= 0;
+            if is_known {
+                leader_ids.push(leader.id);
             }
         }
         topics.entry(id.topic).or_default().push(to_response(id.index, outcome, hint));
     }
 
-    (topics, context.nodes(&services.cluster.membership, leaders))
+    ResponseContent { topics, leaders: context.nodes(&services.cluster.membership, leader_ids) }
 }
 
 fn is_not_leader(error: &Option<ShareError>) -> bool {
@@ -120,8 +130,8 @@ fn is_not_leader(error: &Option<ShareError>) -> bool {
 
 fn leader_hint(cluster: &ClusterServices, id: PartitionId) -> LeaderHint {
     let image = cluster.catalog.image();
-    let leader = cluster.leader_hint(image.topic_by_id(id.topic)?, id.index)?;
-    Some((leader.id, leader.epoch))
+    let topic = image.topic_by_id(id.topic)?;
+    cluster.leader_hint(topic, id.index)
 }
 
 /// The error code and the error message of a partition.

@@ -10,8 +10,11 @@ const MATCH: i8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PatternFilter {
+    /// Patterns of any type whose name equals the filter's name.
     Any,
+    /// Patterns that apply to a resource of the filter's name, including prefixes and the wildcard.
     Match,
+    /// Patterns of this type whose name equals the filter's name.
     Only(PatternType),
 }
 
@@ -25,6 +28,7 @@ pub(crate) struct AclFilter {
     host: Option<StrBytes>,
     operation: Option<Operation>,
     permission: Option<Permission>,
+    /// If not set, a filter for any resource type leaves out the ACLs on schema subjects. See [`WireFilter::knows_subjects`].
     knows_subjects: bool,
 }
 

@@ -1,4 +1,6 @@
 //! AlterClientQuotas: sets and removes quotas in one catalog change. An entity with an error keeps its quotas; the others change.
+//!
+//! An *entity* is the subject of a quota, such as a user or a client id. Each *entry* of the request changes one entity.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -19,6 +21,31 @@ use crate::{RequestContext, RequestHandler};
 /// The catalog records for one entry of the request, or why the entry is invalid.
 type EntryChange = Result<Vec<CatalogRecord>, String>;
 
+/// The changes of a whole request.
+struct Plan {
+    /// The catalog records of all valid entries.
+    records: Vec<CatalogRecord>,
+    /// For each entry of the request, whether it is valid.
+    entry_results: Vec<Result<(), String>>,
+}
+
+impl Plan {
+    fn new(changes: Vec<EntryChange>) -> Self {
+        let mut records = Vec::new();
+        let mut entry_results = Vec::with_capacity(changes.len());
+        for change in changes {
+            match change {
+                Ok(entry_records) => {
+                    records.extend(entry_records);
+                    entry_results.push(Ok(()));
+                }
+                Err(message) => entry_results.push(Err(message)),
+            }
+        }
+        Self { records, entry_results }
+    }
+}
+
 impl RequestHandler for AlterClientQuotasRequest {
     async fn handle(
         services: &Services,
@@ -27,25 +54,21 @@ impl RequestHandler for AlterClientQuotasRequest {
     ) -> AlterClientQuotasResponse {
         let AuthorizedRequest { request, .. } = request;
         let catalog_change = services.cluster.catalog.change::<_, Infallible>(|image| {
-            let mut changes = decide(image, &request.entries);
-            // Move the records out of the valid entries. After this, `changes` only says which entries have failed.
-            let mut records = Vec::new();
-            for entry_records in changes.iter_mut().flatten() {
-                records.append(entry_records);
-            }
-            let to_store = if request.validate_only { Vec::new() } else { records.clone() };
-            Ok((to_store, (changes, records)))
+            let plan = Plan::new(decide(image, &request.entries));
+            let records_to_store = if request.validate_only { Vec::new() } else { plan.records.clone() };
+            Ok((records_to_store, plan))
         });
 
         let entries = match catalog_change.await {
-            Ok((changes, records)) => {
+            Ok(Plan { records, entry_results }) => {
                 if !request.validate_only {
                     services.clients.quotas.apply(&services.cluster.catalog.image());
                     audit_changes(context, &records);
                 }
-                let mut entries = Vec::with_capacity(changes.len());
-                for (entry, change) in request.entries.iter().zip(changes) {
-                    let error = change.err().map(|message| (ResponseError::InvalidRequest, message));
+
+                let mut entries = Vec::with_capacity(entry_results.len());
+                for (entry, result) in request.entries.iter().zip(entry_results) {
+                    let error = result.err().map(|message| (ResponseError::InvalidRequest, message));
                     entries.push(entry_response(entry, error));
                 }
                 entries

@@ -23,6 +23,14 @@ type CredentialError = (ResponseError, String);
 /// The catalog records of each user in the request, or the error.
 type UserChanges = BTreeMap<StrBytes, Result<Vec<CatalogRecord>, CredentialError>>;
 
+/// One deletion or upsertion of the request.
+struct Alteration<'a> {
+    user: &'a StrBytes,
+    mechanism: i8,
+    /// The catalog record that makes the change, or why the change is invalid.
+    record: Result<CatalogRecord, CredentialError>,
+}
+
 impl RequestHandler for AlterUserScramCredentialsRequest {
     async fn handle(
         services: &Services,
@@ -31,24 +39,30 @@ impl RequestHandler for AlterUserScramCredentialsRequest {
     ) -> AlterUserScramCredentialsResponse {
         let AuthorizedRequest { request, access: _access, .. } = request;
         let catalog_change = services.cluster.catalog.change::<_, Infallible>(|image| {
-            let mut changes = decide(image, &request);
-            // Move the records out of the valid changes. After this, `changes` only says which users have failed.
             let mut records = Vec::new();
-            for user_records in changes.values_mut().flatten() {
-                records.append(user_records);
+            let mut results = Vec::new();
+            for (user, change) in decide(image, &request) {
+                match change {
+                    Ok(user_records) => {
+                        records.extend(user_records);
+                        results.push(result(user, None));
+                    }
+                    Err(failure) => results.push(result(user, Some(failure))),
+                }
             }
-            Ok((records, changes))
+            Ok((records, results))
         });
-        let results: Vec<_> = match catalog_change.await {
-            Ok(changes) => changes.into_iter().map(|(user, change)| result(user, change.err())).collect(),
+
+        let results = match catalog_change.await {
+            Ok(results) => results,
             Err(ChangeError::Catalog(error)) => {
                 users(&request).into_iter().map(|user| result(user, Some((error.code(), error.to_string())))).collect()
             }
         };
 
-        let with_password: BTreeSet<_> = request.upsertions.iter().map(|upsertion| &upsertion.name).collect();
+        let upserted_users: BTreeSet<_> = request.upsertions.iter().map(|upsertion| &upsertion.name).collect();
         for result in &results {
-            let operation = if with_password.contains(&result.user) { "SetCredentials" } else { "DeleteCredentials" };
+            let operation = if upserted_users.contains(&result.user) { "SetCredentials" } else { "DeleteCredentials" };
             let error = ResponseError::try_from_code(result.error_code);
             services.audit().log_result(&context.session, operation, &format!("User:{}", result.user.as_str()), error);
         }
@@ -81,17 +95,23 @@ fn result(user: StrBytes, failure: Option<CredentialError>) -> AlterUserScramCre
 
 /// Validates each deletion and upsertion, and groups their records by user.
 fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> UserChanges {
-    let deletions =
-        request.deletions.iter().map(|deletion| (&deletion.name, deletion.mechanism, delete(image, deletion)));
-    let upsertions =
-        request.upsertions.iter().map(|upsertion| (&upsertion.name, upsertion.mechanism, upsert(image, upsertion)));
+    let deletions = request.deletions.iter().map(|deletion| Alteration {
+        user: &deletion.name,
+        mechanism: deletion.mechanism,
+        record: delete(image, deletion),
+    });
+    let upsertions = request.upsertions.iter().map(|upsertion| Alteration {
+        user: &upsertion.name,
+        mechanism: upsertion.mechanism,
+        record: upsert(image, upsertion),
+    });
 
     let mut changes = UserChanges::new();
     let mut seen_credentials = BTreeSet::new();
     let mut user_count = image.users.len();
-    for (name, mechanism, mut record) in deletions.chain(upsertions) {
-        let is_new_user = !image.users.contains_key(&**name) && !changes.contains_key(name);
-        let is_first_mention = seen_credentials.insert((name, mechanism));
+    for Alteration { user, mechanism, mut record } in deletions.chain(upsertions) {
+        let is_new_user = !image.users.contains_key(user.as_str()) && !changes.contains_key(user);
+        let is_first_mention = seen_credentials.insert((user, mechanism));
         if !is_first_mention {
             record = Err(duplicate());
         } else if is_new_user && record.is_ok() {
@@ -103,7 +123,7 @@ fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> U
         }
 
         // A user's first error replaces all of that user's records.
-        let change = changes.entry(name.clone()).or_insert_with(|| Ok(Vec::new()));
+        let change = changes.entry(user.clone()).or_insert_with(|| Ok(Vec::new()));
         if let Ok(records) = change {
             match record {
                 Ok(record) => records.push(record),
@@ -136,6 +156,7 @@ fn mechanism_of(name: &str, code: i8) -> Result<ScramMechanism, CredentialError>
     mechanism.ok_or_else(|| (ResponseError::UnsupportedSaslMechanism, "Unknown SCRAM mechanism".to_owned()))
 }
 
+/// Validates a deletion, and returns its catalog record.
 fn delete(image: &CatalogImage, deletion: &ScramCredentialDeletion) -> Result<CatalogRecord, CredentialError> {
     let mechanism = mechanism_of(&deletion.name, deletion.mechanism)?;
     let user = deletion.name.to_string();
@@ -146,6 +167,7 @@ fn delete(image: &CatalogImage, deletion: &ScramCredentialDeletion) -> Result<Ca
     }
 }
 
+/// Validates an upsertion, which creates or replaces a credential, and returns its catalog record.
 fn upsert(image: &CatalogImage, upsertion: &ScramCredentialUpsertion) -> Result<CatalogRecord, CredentialError> {
     let mechanism = mechanism_of(&upsertion.name, upsertion.mechanism)?;
     let unacceptable = |message: String| Err((ResponseError::UnacceptableCredential, message));

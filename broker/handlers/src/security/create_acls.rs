@@ -1,5 +1,8 @@
 //! CreateAcls: creates all valid bindings of a request in one catalog change. The owner of a namespace may create Allow bindings
 //! for the resources in it.
+//!
+//! A *creation* is an entry of the request, and a *binding* is the ACL that it describes. A creation is *admitted* if it is valid
+//! and the client may make it. `owner` is set if the client is limited to its namespaces, and `None` if it may alter the cluster.
 
 use std::collections::BTreeSet;
 
@@ -25,8 +28,8 @@ impl RequestHandler for CreateAclsRequest {
         let AuthorizedRequest { request, access, .. } = request;
         // A client that may not alter the cluster acts as the owner of its namespaces.
         let owner = if access.allows_on_cluster(Operation::Alter) { None } else { Some(&access) };
-        let bindings = admit_creations(services, owner, &request.creations).await;
-        let valid_acls: Vec<_> = bindings.iter().filter_map(|binding| binding.as_ref().ok()).cloned().collect();
+        let admissions = admit_creations(services, owner, &request.creations).await;
+        let valid_acls: Vec<_> = admissions.iter().filter_map(|admission| admission.as_ref().ok()).cloned().collect();
 
         // The change also notes which of the ACLs existed before it, for the audit log.
         let mut existing_acls = BTreeSet::new();
@@ -35,22 +38,25 @@ impl RequestHandler for CreateAclsRequest {
             if owner.is_some() {
                 check_namespace_limits(image, &valid_acls)?;
             }
-            new_acl_records(image, &valid_acls)
+            let records = new_acl_records(image, &valid_acls)?;
+            Ok((records, ()))
         });
-        let failure = change.await.err().map(|error| match error {
+        let change_error = change.await.err().map(|error| match error {
             ChangeError::Refused(failure) => failure,
             ChangeError::Catalog(error) => (error.code(), error.to_string()),
         });
 
-        let mut results = Vec::with_capacity(bindings.len());
-        for (creation, admission) in request.creations.iter().zip(bindings) {
-            let error = admission.err().or_else(|| failure.clone());
-            // An ACL that existed already is no change, so it is not audited.
-            if let Ok(acl) = binding(creation)
-                && (error.is_some() || !existing_acls.contains(&acl))
-            {
-                let code = error.as_ref().map(|(code, _)| *code);
-                services.audit().log_result(access.session(), "CreateAcls", &acl.to_string(), code);
+        let mut results = Vec::with_capacity(admissions.len());
+        for (creation, admission) in request.creations.iter().zip(admissions) {
+            let error = admission.err().or_else(|| change_error.clone());
+
+            // A malformed creation has no ACL to name in the audit log.
+            if let Ok(acl) = binding(creation) {
+                let was_redundant = error.is_none() && existing_acls.contains(&acl);
+                if !was_redundant {
+                    let code = error.as_ref().map(|(code, _)| *code);
+                    services.audit().log_result(access.session(), "CreateAcls", &acl.to_string(), code);
+                }
             }
             results.push(creation_result(error));
         }
@@ -71,7 +77,7 @@ async fn admit_creations(
     owner: Option<&Access>,
     creations: &[AclCreation],
 ) -> Vec<Result<AclBinding, AclError>> {
-    // An owner's rights are checked first, because admitting a binding may activate a feature.
+    // An owner's rights are checked first, because `admit` may activate a feature of the cluster that a binding needs.
     let mut checks = Vec::with_capacity(creations.len());
     let mut permitted_creations = Vec::new();
     for creation in creations {
@@ -86,16 +92,17 @@ async fn admit_creations(
     }
 
     // `admit` returns one result for each permitted creation. Merge them with the refusals, in the order of the request.
-    let mut admission = admit(services, &permitted_creations).await.into_iter();
+    let mut permitted_results = admit(services, &permitted_creations).await.into_iter();
     checks
         .into_iter()
         .filter_map(|owner_check| match owner_check {
-            Ok(()) => admission.next(),
+            Ok(()) => permitted_results.next(),
             Err(error) => Some(Err(error)),
         })
         .collect()
 }
 
+/// Checks that the ACL allows something within the owner's namespaces. A refusal is written to the audit log.
 fn check_owner(owner: &Access, acl: &AclBinding) -> Result<(), AclError> {
     let reason = if owner.owns_acl(acl) {
         match acl.permission {
@@ -113,12 +120,12 @@ fn check_owner(owner: &Access, acl: &AclBinding) -> Result<(), AclError> {
 fn check_namespace_limits(image: &CatalogImage, acls: &[AclBinding]) -> Result<(), AclError> {
     let new_counts = acls_by_namespace(image, acls.iter().filter(|acl| !image.acls.contains(*acl)));
     let old_counts = acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref));
-    for (prefix, more) in new_counts {
+    for (prefix, added) in new_counts {
         let limit = image.namespaces.get(prefix).map_or(0, StoredNamespace::acl_limit);
         let used = old_counts.get(prefix).unwrap_or(&0);
-        if used + more > limit {
+        if used + added > limit {
             let message = format!(
-                "ACL limit reached: namespace '{prefix}' has {used} ACLs, the request adds {more}, and its limit is {limit}."
+                "ACL limit reached: namespace '{prefix}' has {used} ACLs, the request adds {added}, and its limit is {limit}."
             );
             return Err((ResponseError::PolicyViolation, message));
         }
@@ -126,15 +133,16 @@ fn check_namespace_limits(image: &CatalogImage, acls: &[AclBinding]) -> Result<(
     Ok(())
 }
 
-fn new_acl_records(image: &CatalogImage, bindings: &[AclBinding]) -> Result<(Vec<CatalogRecord>, ()), AclError> {
-    let new: Vec<_> =
+/// The catalog records for the bindings that do not exist yet. Fails if they would exceed the cluster's limit.
+fn new_acl_records(image: &CatalogImage, bindings: &[AclBinding]) -> Result<Vec<CatalogRecord>, AclError> {
+    let records: Vec<_> =
         bindings.iter().filter(|binding| !image.acls.contains(*binding)).cloned().map(CatalogRecord::Acl).collect();
-    if image.acls.len() + new.len() > MAX_BINDINGS {
+    if image.acls.len() + records.len() > MAX_BINDINGS {
         let message =
             format!("ACL limit reached: the cluster has {} ACLs, and the limit is {MAX_BINDINGS}.", image.acls.len());
         return Err((ResponseError::PolicyViolation, message));
     }
-    Ok((new, ()))
+    Ok(records)
 }
 
 fn creation_result(failure: Option<AclError>) -> AclCreationResult {
@@ -164,11 +172,11 @@ mod tests {
             permission: Permission::Allow,
         };
         let mut image = CatalogImage::default();
-        let (records, ()) = new_acl_records(&image, std::slice::from_ref(&created)).expect("there is room");
+        let records = new_acl_records(&image, std::slice::from_ref(&created)).expect("there is room");
         assert_eq!(records, [CatalogRecord::Acl(created.clone())]);
         for record in &records {
             image.apply(record);
         }
-        assert_eq!(new_acl_records(&image, &[created]).expect("there is room").0, []);
+        assert_eq!(new_acl_records(&image, &[created]).expect("there is room"), []);
     }
 }

@@ -1,5 +1,7 @@
 //! DeleteAcls: deletes all bindings that match one of the filters, in one catalog change. The owner of a namespace may delete
 //! only the Allow bindings in it.
+//!
+//! A *binding* is one ACL. `owner` is set if the client is limited to its namespaces, and `None` if it may alter the cluster.
 
 use std::collections::BTreeSet;
 
@@ -28,15 +30,12 @@ impl RequestHandler for DeleteAclsRequest {
         let AuthorizedRequest { request, access, .. } = request;
         // A client that may not alter the cluster acts as the owner of its namespaces.
         let owner = if access.allows_on_cluster(Operation::Alter) { None } else { Some(&access) };
-        let has_too_many = request.filters.len() > MAX_FILTERS;
-        let parse_results = request.filters.iter().map(|filter| {
-            if has_too_many {
-                Err(format!("The request has more than {MAX_FILTERS} filters."))
-            } else {
-                parse_filter(filter)
-            }
-        });
-        let filters: Vec<_> = parse_results.collect();
+
+        let filters: Vec<_> = if request.filters.len() > MAX_FILTERS {
+            vec![Err(format!("The request has more than {MAX_FILTERS} filters.")); request.filters.len()]
+        } else {
+            request.filters.iter().map(parse_filter).collect()
+        };
 
         // The records are kept outside of the change, so that they are audited even if storing them fails.
         let mut planned_records = Vec::new();
@@ -85,6 +84,7 @@ fn parse_filter(filter: &DeleteAclsFilter) -> Result<AclFilter, String> {
     })
 }
 
+/// Returns the catalog records that delete the matching bindings, and the result of each filter.
 /// A binding that matches several filters is reported for each of them, and deleted once.
 fn find_matches(
     image: &CatalogImage,
@@ -115,7 +115,8 @@ fn apply_filter<'a>(
     if let Some(owner) = owner
         && filter.exact_binding().is_some_and(|acl| !owner.owns_acl(&acl))
     {
-        return filter_error(ResponseError::ClusterAuthorizationFailed, denial(owner, "is outside of your namespaces"));
+        let message = denial(owner, "is outside of your namespaces");
+        return filter_error(ResponseError::ClusterAuthorizationFailed, message);
     }
 
     let bindings: Vec<_> = match filter.exact_binding() {
@@ -134,7 +135,7 @@ fn apply_filter<'a>(
                     .with_error_message(Some(denial(owner, "denies").into()));
                 matches.push(result);
             }
-            _ => {
+            Some(_) | None => {
                 deletions.insert(binding);
                 matches.push(matching(binding));
             }
@@ -143,7 +144,7 @@ fn apply_filter<'a>(
     DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(matches)
 }
 
-/// Audits the denial, and returns its message.
+/// Writes a denial to the audit log, and returns the message for the client. `reason` continues the phrase "an ACL that".
 fn denial(owner: &Access, reason: &str) -> String {
     owner.log_denied(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
     format!("Deleting an ACL that {reason} needs Alter on the cluster.")
@@ -153,6 +154,7 @@ fn filter_error(error: ResponseError, message: String) -> DeleteAclsFilterResult
     DeleteAclsFilterResult::default().with_error_code(error.code()).with_error_message(Some(message.into()))
 }
 
+/// Converts a binding into an entry of the response.
 fn matching(binding: &AclBinding) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl::default()
         .with_error_message(None)

@@ -1,4 +1,7 @@
 //! DescribeClientQuotas: the quotas of all entities that match a filter.
+//!
+//! An *entity* is the subject of a quota. It maps one or more *types* (user, client id, IP address) to a name, or to no name for
+//! the default of that type. A filter has one *component* for each type that an entity must have.
 
 use std::collections::BTreeMap;
 
@@ -62,25 +65,34 @@ fn entry(entity: &QuotaEntity, values: &QuotaValues) -> EntryData {
     EntryData::default().with_entity(entity.collect()).with_values(values.collect())
 }
 
-/// The required name of an entity type.
+/// The name that an entity must have for one of its types.
 enum NameFilter {
-    /// Exactly this name. `None` is the default entity, which has no name.
-    Name(Option<String>),
+    Name(String),
+    /// Only the type's default, which has no name.
+    Default,
     Any,
 }
 
 impl NameFilter {
     fn parse(component: &ComponentData) -> Result<Self, String> {
         match (component.match_type, component._match.as_deref()) {
-            (EXACT, Some(name)) => Ok(Self::Name(Some(name.to_owned()))),
+            (EXACT, Some(name)) => Ok(Self::Name(name.to_owned())),
             (EXACT, None) => Err("Request specified MATCH_TYPE_EXACT, but set match string to null.".to_owned()),
-            (DEFAULT, None) => Ok(Self::Name(None)),
+            (DEFAULT, None) => Ok(Self::Default),
             (SPECIFIED, None) => Ok(Self::Any),
             (code @ (DEFAULT | SPECIFIED), Some(_)) => {
                 let name = if code == DEFAULT { "DEFAULT" } else { "SPECIFIED" };
                 Err(format!("Request specified MATCH_TYPE_{name}, but also specified a match string."))
             }
             (code, _) => Err(format!("Unknown match type {code}")),
+        }
+    }
+
+    fn matches(&self, name: Option<&str>) -> bool {
+        match self {
+            Self::Name(wanted_name) => name == Some(wanted_name.as_str()),
+            Self::Default => name.is_none(),
+            Self::Any => true,
         }
     }
 }
@@ -119,14 +131,13 @@ impl QuotaFilter {
     }
 
     fn matches(&self, entity: &QuotaEntity) -> bool {
-        if self.strict && entity.0.len() != self.wanted.len() {
+        let QuotaEntity(name_by_type) = entity;
+        if self.strict && name_by_type.len() != self.wanted.len() {
             return false;
         }
-        self.wanted.iter().all(|(kind, wanted)| match (entity.0.get(kind), wanted) {
-            (Some(name), NameFilter::Name(wanted)) => name == wanted,
-            (Some(_), NameFilter::Any) => true,
-            (None, _) => false,
-        })
+        self.wanted
+            .iter()
+            .all(|(kind, filter)| name_by_type.get(kind).is_some_and(|name| filter.matches(name.as_deref())))
     }
 }
 

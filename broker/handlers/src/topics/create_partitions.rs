@@ -74,7 +74,7 @@ impl RequestHandler for CreatePartitionsRequest {
     }
 }
 
-/// Topics that the request has once, and the names of the others.
+/// Returns the topics that the request names exactly once, and the names that it repeats.
 fn split_duplicates(topics: Vec<CreatePartitionsTopic>) -> (Vec<CreatePartitionsTopic>, Vec<TopicName>) {
     let mut counts: HashMap<TopicName, usize> = HashMap::new();
     for topic in &topics {
@@ -85,20 +85,21 @@ fn split_duplicates(topics: Vec<CreatePartitionsTopic>) -> (Vec<CreatePartitions
     (unique, counts.into_keys().collect())
 }
 
-/// A manual assignment has the brokers of each added partition. [`topics::add_partitions`] checks topics and counts.
+/// Checks a topic's manual assignment, if it has one: it must list valid brokers for each added partition.
 fn check_assignments(
     membership: &Membership,
     image: &CatalogImage,
     topic: &CreatePartitionsTopic,
 ) -> Result<(), String> {
-    let (Some(assignments), Some(catalog_topic)) = (&topic.assignments, image.topic(&topic.name)) else {
-        return Ok(());
-    };
-    let more = topic.count.saturating_sub(catalog_topic.partitions);
-    if more > 0 && assignments.len() != more as usize {
-        let specified = assignments.len();
+    let Some(assignments) = &topic.assignments else { return Ok(()) };
+    // An unknown topic, or a count that adds no partitions, is refused later by `topics::add_partitions`.
+    let Some(catalog_topic) = image.topic(&topic.name) else { return Ok(()) };
+
+    let added_count = topic.count.saturating_sub(catalog_topic.partitions);
+    if added_count > 0 && assignments.len() != added_count as usize {
+        let list_count = assignments.len();
         return Err(format!(
-            "attempted to add {more} additional partition(s), but {specified} assignment(s) were specified"
+            "attempted to add {added_count} additional partition(s), but {list_count} assignment(s) were specified"
         ));
     }
 

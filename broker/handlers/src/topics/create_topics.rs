@@ -23,6 +23,12 @@ const STRICT_QUOTA: i16 = 6;
 const UNSPECIFIED_PARTITIONS: i32 = -1;
 const UNSPECIFIED_REPLICAS: i16 = -1;
 
+/// The number of partitions that a topic costs in the client's quota. They are refunded if the topic cannot be created.
+struct QuotaCharge {
+    name: messages::TopicName,
+    partitions: i32,
+}
+
 impl RequestHandler for CreateTopicsRequest {
     async fn handle(
         services: &Services,
@@ -35,9 +41,9 @@ impl RequestHandler for CreateTopicsRequest {
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
         let brokers = services.cluster.membership.ids();
 
-        // A name that the request repeats gets only one result. Denied names have theirs already.
+        // A name that the request repeats gets only one result. The denied names have their results already.
         let mut answered_names: HashSet<_> = results.iter().map(|result| result.name.clone()).collect();
-        // For each of `new_topics`: its name, and the partitions that the quota was charged for.
+        // `charges` has one entry for each of `new_topics`, in the same order.
         let mut charges = Vec::new();
         let mut new_topics = Vec::new();
         for topic in request.topics {
@@ -51,24 +57,29 @@ impl RequestHandler for CreateTopicsRequest {
                 continue;
             }
 
-            match new_topic(topic, &brokers) {
-                Ok(topic) => {
-                    let partitions = partition_count(&services.config, &topic);
-                    let is_within_quota = if request.validate_only { true } else { quota.take(partitions) };
-                    if !is_within_quota {
-                        let error = ResponseError::ThrottlingQuotaExceeded;
-                        results.push(topic_error(name, (error, error.to_string())));
-                        continue;
-                    }
-                    charges.push((name, partitions));
-                    new_topics.push(topic);
+            let topic = match new_topic(topic, &brokers) {
+                Ok(topic) => topic,
+                Err(reason) => {
+                    results.push(topic_error(name, reason));
+                    continue;
                 }
-                Err(reason) => results.push(topic_error(name, reason)),
+            };
+
+            // Charge the quota. A dry run costs nothing.
+            let partitions = partition_count(&services.config, &topic);
+            let is_within_quota = if request.validate_only { true } else { quota.take(partitions) };
+            if !is_within_quota {
+                let error = ResponseError::ThrottlingQuotaExceeded;
+                results.push(topic_error(name, (error, error.to_string())));
+                continue;
             }
+
+            charges.push(QuotaCharge { name, partitions });
+            new_topics.push(topic);
         }
 
         let outcomes = topics::create_topics(services, &context.session, new_topics, request.validate_only).await;
-        for ((name, partitions), outcome) in charges.into_iter().zip(outcomes) {
+        for (QuotaCharge { name, partitions }, outcome) in charges.into_iter().zip(outcomes) {
             results.push(match outcome {
                 Ok(topic) => {
                     let may_see_configs =
@@ -108,6 +119,7 @@ fn partition_count(config: &Config, topic: &NewTopic) -> i32 {
     if topic.partitions > 0 { topic.partitions } else { config.default_partitions }
 }
 
+/// The error for a topic that the client may not create. If the client owns namespaces, but not this topic's, the message lists them.
 fn denied_topic(access: &Access, name: messages::TopicName) -> CreatableTopicResult {
     let mut message = "not authorized to create this topic".to_owned();
     let prefixes = access.own_prefixes();
@@ -172,10 +184,11 @@ fn check_assignments(topic: &CreatableTopic, replicas: usize, brokers: &[i32]) -
 /// The configs in effect, for the response.
 fn effective_configs(services: &Services, topic: &Topic) -> Vec<CreatableTopicConfigs> {
     let image = services.cluster.catalog.image();
-    let file = acknowledgement::file_defaults(&services.config);
-    let defaults = image.config_defaults(&file);
+    let file_defaults = acknowledgement::file_defaults(&services.config);
+    let defaults = image.config_defaults(&file_defaults);
 
     let configs = topic_config::effective_configs(&topic.configs, &defaults).map(|effective| {
+        // If this setting applies, clients see a fixed value of `min.insync.replicas` instead of the configured one.
         let setting = services.config.mask_min_insync_replicas;
         let is_masked = min_insync::is_masked(effective.config.name, effective.value, setting, &image);
         let value = if is_masked { min_insync::MASKED_VALUE } else { effective.value };

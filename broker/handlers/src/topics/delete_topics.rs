@@ -7,7 +7,7 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
-use lockgate_catalog::CatalogImage;
+use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_services::Services;
 use lockgate_services::topics::{self, TopicError};
 use uuid::Uuid;
@@ -47,15 +47,13 @@ impl RequestHandler for DeleteTopicsRequest {
         let mut results: Vec<_> =
             denied.into_iter().map(|(topic, error)| topic_error(topic, error, error.to_string())).collect();
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
-        let (topics, invalid_topics) = split_invalid(request.topics, access.image());
-        results.extend(
-            invalid_topics.into_iter().map(|(topic, why)| topic_error(topic, ResponseError::InvalidRequest, why)),
-        );
+        let SplitTopics { valid_topics, error_results } = split_invalid(request.topics, access.image());
+        results.extend(error_results);
 
         // Charge the quota for the partitions of each existing topic.
         let image = access.image();
         let mut admitted_topics = Vec::new();
-        for topic in topics {
+        for topic in valid_topics {
             let catalog_topic = topic_id(&topic, image).and_then(|id| image.topic_by_id(id));
             let is_within_quota = match catalog_topic {
                 Some(catalog_topic) => quota.take(catalog_topic.partitions),
@@ -78,13 +76,10 @@ impl RequestHandler for DeleteTopicsRequest {
             let catalog_topic = id.and_then(|id| image.topic_by_id(id));
             let outcome = id.and_then(|id| deletions.remove(&id)).unwrap_or(Err(TopicError::Unknown));
 
-            let resource = match (catalog_topic, &topic.name) {
-                (Some(catalog_topic), _) => format!("Topic:{}", catalog_topic.name.as_str()),
-                (None, Some(name)) => format!("Topic:{}", name.as_str()),
-                (None, None) => format!("Topic:{}", topic.topic_id),
-            };
+            let resource = audited_resource(&topic, catalog_topic.map(AsRef::as_ref));
             let error = outcome.as_ref().err().map(TopicError::code);
             services.audit().log_result(&context.session, "DeleteTopics", &resource, error);
+
             if outcome.is_err()
                 && let Some(catalog_topic) = catalog_topic
             {
@@ -111,7 +106,18 @@ impl RequestHandler for DeleteTopicsRequest {
     }
 }
 
-/// Returns `None` for an unknown name.
+/// Identifies a topic in the audit log: by its name if that is known, and otherwise by its id.
+fn audited_resource(topic: &DeleteTopicState, catalog_topic: Option<&Topic>) -> String {
+    if let Some(catalog_topic) = catalog_topic {
+        return format!("Topic:{}", catalog_topic.name.as_str());
+    }
+    match &topic.name {
+        Some(name) => format!("Topic:{}", name.as_str()),
+        None => format!("Topic:{}", topic.topic_id),
+    }
+}
+
+/// The id of a topic that the request gives by name or by id. Returns `None` for an unknown name.
 fn topic_id(topic: &DeleteTopicState, image: &CatalogImage) -> Option<Uuid> {
     match &topic.name {
         Some(name) => image.topic(name).map(|found| found.id),
@@ -119,37 +125,67 @@ fn topic_id(topic: &DeleteTopicState, image: &CatalogImage) -> Option<Uuid> {
     }
 }
 
-/// Separates the valid topics of a request from the malformed and duplicate ones, which come with an error message.
-fn split_invalid(
-    topics: Vec<DeleteTopicState>,
-    image: &CatalogImage,
-) -> (Vec<DeleteTopicState>, Vec<(DeleteTopicState, String)>) {
-    let mut mentions_by_id: HashMap<Uuid, usize> = HashMap::new();
-    let mut mentions_by_name: HashMap<TopicName, usize> = HashMap::new();
-    for topic in &topics {
-        if let Some(id) = topic_id(topic, image) {
-            *mentions_by_id.entry(id).or_default() += 1;
+/// How often a request refers to each topic. A known name also counts for the topic's id.
+struct Mentions {
+    by_id: HashMap<Uuid, usize>,
+    by_name: HashMap<TopicName, usize>,
+}
+
+impl Mentions {
+    fn count(topics: &[DeleteTopicState], image: &CatalogImage) -> Self {
+        let mut by_id = HashMap::new();
+        let mut by_name = HashMap::new();
+        for topic in topics {
+            if let Some(id) = topic_id(topic, image) {
+                *by_id.entry(id).or_default() += 1;
+            }
+            if let Some(name) = &topic.name {
+                *by_name.entry(name.clone()).or_default() += 1;
+            }
         }
-        if let Some(name) = &topic.name {
-            *mentions_by_name.entry(name.clone()).or_default() += 1;
-        }
+        Self { by_id, by_name }
+    }
+}
+
+/// Checks that a topic has either a name or an id, and is mentioned only once. `id` is the result of [`topic_id`].
+fn check_topic(topic: &DeleteTopicState, id: Option<Uuid>, mentions: &Mentions) -> Result<(), InvalidTopic> {
+    let has_name = topic.name.is_some();
+    let has_id = !topic.topic_id.is_nil();
+    if has_name && has_id {
+        return Err(InvalidTopic::NameAndId);
+    }
+    if !has_name && !has_id {
+        return Err(InvalidTopic::NoNameOrId);
     }
 
+    if topic.name.as_ref().is_some_and(|name| mentions.by_name[name] > 1) {
+        return Err(InvalidTopic::DuplicateName);
+    }
+    if id.is_some_and(|id| mentions.by_id[&id] > 1) {
+        return Err(InvalidTopic::DuplicateId);
+    }
+    Ok(())
+}
+
+struct SplitTopics {
+    valid_topics: Vec<DeleteTopicState>,
+    /// The response's entries for the malformed and duplicate topics.
+    error_results: Vec<DeletableTopicResult>,
+}
+
+/// Separates the valid topics of a request from the malformed and duplicate ones.
+fn split_invalid(topics: Vec<DeleteTopicState>, image: &CatalogImage) -> SplitTopics {
+    let mentions = Mentions::count(&topics, image);
+
     let mut valid_topics = Vec::new();
-    let mut invalid_topics = Vec::new();
+    let mut error_results = Vec::new();
     let mut reported_ids = HashSet::new();
     let mut reported_names = HashSet::new();
     for topic in topics {
         let id = topic_id(&topic, image);
-        let problem = match &topic.name {
-            Some(_) if !topic.topic_id.is_nil() => InvalidTopic::NameAndId,
-            None if topic.topic_id.is_nil() => InvalidTopic::NoNameOrId,
-            Some(name) if mentions_by_name[name] > 1 => InvalidTopic::DuplicateName,
-            _ if id.is_some_and(|id| mentions_by_id[&id] > 1) => InvalidTopic::DuplicateId,
-            _ => {
-                valid_topics.push(topic);
-                continue;
-            }
+        let Err(problem) = check_topic(&topic, id, &mentions) else {
+            valid_topics.push(topic);
+            continue;
         };
 
         // Each topic gets one error, as in Kafka. A topic without a known id is told apart by its name.
@@ -158,14 +194,15 @@ fn split_invalid(
             None => reported_names.insert(topic.name.clone()),
         };
         if is_first_report {
+            // The topic may have been given once by name and once by id, so its single error has to carry the id too.
             let topic = match id {
                 Some(id) if problem == InvalidTopic::DuplicateId => topic.with_topic_id(id),
                 _ => topic,
             };
-            invalid_topics.push((topic, problem.message().to_owned()));
+            error_results.push(topic_error(topic, ResponseError::InvalidRequest, problem.message().to_owned()));
         }
     }
-    (valid_topics, invalid_topics)
+    SplitTopics { valid_topics, error_results }
 }
 
 fn topic_result(topic: DeleteTopicState) -> DeletableTopicResult {

@@ -72,7 +72,7 @@ impl RequestHandler for DescribeConfigsRequest {
     }
 }
 
-/// What the request asks for in addition to values.
+/// The details that the request asks for in addition to values.
 #[derive(Clone, Copy)]
 struct DescribeOptions {
     synonyms: bool,
@@ -94,6 +94,7 @@ fn describe_resource(
     resource: &DescribeConfigsResource,
     options: DescribeOptions,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ConfigsError> {
+    // An empty list of names asks for all configs, as does a missing list.
     let keys = resource.configuration_keys.as_deref().filter(|keys| !keys.is_empty());
     let file_defaults = acknowledgement::file_defaults(config);
     let defaults = image.config_defaults(&file_defaults);
@@ -110,6 +111,7 @@ fn describe_resource(
 /// Describes the requested configs of one resource.
 struct Describer<'a> {
     image: &'a CatalogImage,
+    /// The broker's config file.
     config: &'a Config,
     defaults: TopicDefaults<'a>,
     /// The names of the requested configs, or `None` for all.
@@ -170,9 +172,8 @@ impl Describer<'_> {
 
     /// The requested dynamic broker configs. A definition with an empty `broker_name` has no broker config.
     fn dynamic_definitions(&self) -> impl Iterator<Item = &'static ConfigDefinition> {
-        let no_group = None;
         let streams_configs =
-            streams_config::definitions().filter(move |definition| is_described(definition, no_group, self.image));
+            streams_config::definitions().filter(move |definition| is_described_for_brokers(definition, self.image));
         TOPIC_CONFIGS
             .iter()
             .chain(streams_configs)
@@ -183,20 +184,29 @@ impl Describer<'_> {
         self.keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name))
     }
 
+    /// Converts a description for the response. See [`ConfigDescription::into_masked_result`].
     fn masked_result(&self, description: ConfigDescription) -> DescribeConfigsResourceResult {
         description.into_masked_result(self.config, self.image, self.options)
     }
 }
 
-/// Some configs are described only if the group or the brokers have a value for them.
+/// Whether a config appears in the description of a group. One that the group has set itself always does.
 fn is_described(
     definition: &ConfigDefinition,
     own_configs: Option<&BTreeMap<String, String>>,
     image: &CatalogImage,
 ) -> bool {
-    !DESCRIBED_IF_SET.contains(&definition.name)
-        || own_configs.is_some_and(|own_configs| own_configs.contains_key(definition.name))
-        || image.broker_configs.contains_key(definition.broker_name)
+    let is_set_by_group = own_configs.is_some_and(|own_configs| own_configs.contains_key(definition.name));
+    is_set_by_group || is_described_for_brokers(definition, image)
+}
+
+/// Whether a config appears regardless of any group. Those in [`DESCRIBED_IF_SET`] do so only if they have a cluster-wide value.
+fn is_described_for_brokers(definition: &ConfigDefinition, image: &CatalogImage) -> bool {
+    if DESCRIBED_IF_SET.contains(&definition.name) {
+        image.broker_configs.contains_key(definition.broker_name)
+    } else {
+        true
+    }
 }
 
 /// A config with the values of all its sources, the one in effect first.
@@ -216,7 +226,7 @@ struct Synonym {
     value: String,
 }
 
-/// A config of a topic or group. Its own value overrides the broker's.
+/// Describes a config of a topic or group. `own_configs` are the values set on that topic or group, which override the broker's.
 fn describe_own_config(
     own_configs: Option<&BTreeMap<String, String>>,
     source: ConfigSource,
@@ -228,9 +238,12 @@ fn describe_own_config(
         values.push(Synonym { source, name: definition.name, value: value.clone() });
     }
 
+    // The name under which the broker's defaults are listed.
     let broker_name = if definition.name == acknowledge::NAME {
+        // This config's default is a setting of the config file.
         acknowledgement::SETTING
     } else if definition.broker_name.is_empty() {
+        // There is no corresponding broker config.
         definition.name
     } else {
         definition.broker_name
@@ -242,6 +255,7 @@ fn describe_own_config(
     ConfigDescription { name: definition.name, kind: definition.kind, doc: definition.doc, read_only: false, values }
 }
 
+/// Describes a dynamic broker config.
 fn describe_broker_config(definition: &'static ConfigDefinition, defaults: &TopicDefaults) -> ConfigDescription {
     let values = defaults
         .values_of(definition)
@@ -256,6 +270,7 @@ fn describe_broker_config(definition: &'static ConfigDefinition, defaults: &Topi
     }
 }
 
+/// Describes a fixed broker config: its cluster-wide value if it has one, then the config file's value, then the default.
 fn describe_setting(setting: FixedConfig, image: &CatalogImage) -> ConfigDescription {
     let mut values = Vec::new();
     if let Some(value) = image.broker_configs.get(setting.name) {
@@ -266,6 +281,7 @@ fn describe_setting(setting: FixedConfig, image: &CatalogImage) -> ConfigDescrip
     }
     values.push(Synonym { source: ConfigSource::Default, name: setting.name, value: setting.default });
 
+    // Of these configs, only those for share groups can be altered while the broker runs.
     let read_only = share_config::find_broker_config(setting.name).is_none();
     ConfigDescription { name: setting.name, kind: setting.kind, doc: setting.doc, read_only, values }
 }

@@ -27,12 +27,15 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
         request: AuthorizedRequest<Self>,
     ) -> DescribeTopicPartitionsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let cursor = request.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
+        let cursor = request
+            .cursor
+            .as_ref()
+            .map(|cursor| PageStart { topic: cursor.topic_name.as_str(), partition: cursor.partition_index });
         let mut allowed_names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
         let mut denied: BTreeSet<&str> = denied.iter().map(|name| name.as_str()).collect();
         let wants_all_topics = allowed_names.is_empty() && denied.is_empty();
 
-        if let Some((topic, partition)) = cursor {
+        if let Some(PageStart { topic, partition }) = cursor {
             let is_requested = wants_all_topics || allowed_names.contains(topic) || denied.contains(topic);
             if partition < 0 || !is_requested {
                 // An error of the whole request is returned for each of its topics, as in Kafka.
@@ -48,25 +51,25 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
 
         let limit = request.response_partition_limit.clamp(1, limits::PARTITIONS_PER_PAGE);
         let page = if wants_all_topics {
-            let from = cursor.map_or("", |(topic, _)| topic);
             let names = access
                 .image()
                 .topics
                 .keys()
                 .map(TopicName::as_str)
-                .filter(|name| *name >= from && access.sees_topic(name));
+                .filter(|name| cursor.is_none_or(|cursor| *name >= cursor.topic))
+                .filter(|name| access.sees_topic(name));
             fill_page(access.image(), names, cursor, limit)
         } else {
             fill_page(access.image(), allowed_names.into_iter(), cursor, limit)
         };
 
         let descriptions = page.topics.into_iter().map(|entry| match entry {
-            Ok((topic, partitions)) => describe(services, &access, &topic, partitions),
-            Err((name, error)) => topic_error(name, error)
+            Ok(TopicSlice { topic, partitions }) => describe(services, &access, &topic, partitions),
+            Err(MissingTopic { name, error }) => topic_error(name, error)
                 .with_topic_authorized_operations(access.authorized_operations(ResourceType::Topic, name)),
         });
         let topic_errors = denied.into_iter().map(|name| topic_error(name, ResponseError::TopicAuthorizationFailed));
-        let next = page.next.map(|(topic, partition)| {
+        let next = page.next.map(|PageStart { topic, partition }| {
             Cursor::default().with_topic_name(wire_topic(topic)).with_partition_index(partition)
         });
         DescribeTopicPartitionsResponse::default()
@@ -80,48 +83,67 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
     }
 }
 
-/// A topic with the range of partitions to describe, or the name and error of a topic that does not exist.
-type TopicOrError<'a> = Result<(Arc<Topic>, Range<i32>), (&'a str, ResponseError)>;
+/// The cursor of a request or a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct PageStart<'a> {
+    topic: &'a str,
+    partition: i32,
+}
+
+/// The partitions of one topic that are on a page.
+struct TopicSlice {
+    topic: Arc<Topic>,
+    partitions: Range<i32>,
+}
+
+/// A requested topic that does not exist.
+struct MissingTopic<'a> {
+    name: &'a str,
+    error: ResponseError,
+}
+
+type TopicOrError<'a> = Result<TopicSlice, MissingTopic<'a>>;
 
 /// The topics of one response, and the cursor of the next one.
 struct TopicPage<'a> {
     topics: Vec<TopicOrError<'a>>,
     /// The topic and partition at which the next page starts; `None` on the last page.
-    next: Option<(&'a str, i32)>,
+    next: Option<PageStart<'a>>,
 }
 
 /// Fills a page with up to `limit` partitions from the cursor on. `names` are sorted.
 fn fill_page<'a>(
     image: &CatalogImage,
     names: impl Iterator<Item = &'a str>,
-    cursor: Option<(&str, i32)>,
+    cursor: Option<PageStart<'_>>,
     limit: i32,
 ) -> TopicPage<'a> {
     let mut partitions_left = limit;
     let mut topics = Vec::new();
     for name in names {
         if partitions_left == 0 {
-            return TopicPage { topics, next: Some((name, 0)) };
+            return TopicPage { topics, next: Some(PageStart { topic: name, partition: 0 }) };
         }
         let Some(topic) = image.topic(name) else {
             let error = match TopicName::parse(name) {
                 Ok(_) => ResponseError::UnknownTopicOrPartition,
                 Err(_) => ResponseError::InvalidTopicException,
             };
-            topics.push(Err((name, error)));
+            topics.push(Err(MissingTopic { name, error }));
             continue;
         };
 
         let start = match cursor {
-            Some((cursor_topic, partition)) if cursor_topic == name => partition,
+            Some(cursor) if cursor.topic == name => cursor.partition,
             _ => 0,
         };
         let end = topic.partitions.min(start.saturating_add(partitions_left));
-        topics.push(Ok((topic.clone(), start..end)));
+        topics.push(Ok(TopicSlice { topic: topic.clone(), partitions: start..end }));
         if end < topic.partitions {
-            return TopicPage { topics, next: Some((name, end)) };
+            return TopicPage { topics, next: Some(PageStart { topic: name, partition: end }) };
         }
-        // A cursor beyond the topic's last partition makes the difference negative.
+
+        // If the cursor is beyond the topic's last partition, `start` is greater than `end`, and no partition was added.
         partitions_left -= (end - start).max(0);
     }
     TopicPage { topics, next: None }
@@ -195,7 +217,7 @@ mod tests {
 
     fn described(page: &TopicPage) -> Vec<(String, Range<i32>)> {
         let known = page.topics.iter().flatten();
-        known.map(|(topic, partitions)| (topic.name.to_string(), partitions.clone())).collect()
+        known.map(|TopicSlice { topic, partitions }| (topic.name.to_string(), partitions.clone())).collect()
     }
 
     #[test]
@@ -206,8 +228,8 @@ mod tests {
             let mut cursor: Option<(String, i32)> = None;
             for round in 0.. {
                 assert!(round < 8, "pages of {limit} do not end");
-                let at = cursor.as_ref().map(|(topic, partition)| (topic.as_str(), *partition));
-                let from = at.map_or("", |(topic, _)| topic);
+                let at = cursor.as_ref().map(|(topic, partition)| PageStart { topic, partition: *partition });
+                let from = at.map_or("", |start| start.topic);
                 let page = fill_page(&image, ["a", "b", "c"].into_iter().filter(|name| *name >= from), at, limit);
                 let rows = described(&page);
                 let rows: Vec<_> = rows
@@ -216,7 +238,7 @@ mod tests {
                     .collect();
                 assert!(rows.len() <= limit as usize, "{} partitions on a page of {limit}", rows.len());
                 seen.extend(rows);
-                let Some((topic, partition)) = page.next else { break };
+                let Some(PageStart { topic, partition }) = page.next else { break };
                 cursor = Some((topic.to_owned(), partition));
             }
             let expected = [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("c", 0), ("c", 1)];
@@ -228,7 +250,7 @@ mod tests {
     fn cursor_behind_last_partition_continues_with_next_topic() {
         let image = image();
         for partition in [1, 2, i32::MAX] {
-            let page = fill_page(&image, ["b", "c"].into_iter(), Some(("b", partition)), 10);
+            let page = fill_page(&image, ["b", "c"].into_iter(), Some(PageStart { topic: "b", partition }), 10);
             assert_eq!(page.next, None);
             let rows = described(&page);
             assert!(rows[0].1.is_empty(), "{rows:?}");
@@ -239,7 +261,12 @@ mod tests {
     #[test]
     fn unknown_and_invalid_names_have_different_errors() {
         let page = fill_page(&image(), ["a b", "d"].into_iter(), None, 1);
-        let errors: Vec<_> = page.topics.iter().filter_map(|topic| topic.as_ref().err().copied()).collect();
+        let errors: Vec<_> = page
+            .topics
+            .iter()
+            .filter_map(|topic| topic.as_ref().err())
+            .map(|topic| (topic.name, topic.error))
+            .collect();
         let expected = [("a b", ResponseError::InvalidTopicException), ("d", ResponseError::UnknownTopicOrPartition)];
         assert_eq!(errors, expected);
         assert_eq!(page.next, None);

@@ -92,8 +92,8 @@ impl TopicDescriber<'_> {
     /// The error for a topic that the client may not describe. If it asked by id, it learns neither the name nor that the topic exists.
     fn denied_topic(&self, topic: MetadataRequestTopic) -> MetadataResponseTopic {
         match topic.name {
-            Some(name) => topic_error(Some(name), Uuid::nil(), ResponseError::TopicAuthorizationFailed),
-            None => topic_error(None, topic.topic_id, ResponseError::UnknownTopicId),
+            Some(name) => named_topic_error(name, ResponseError::TopicAuthorizationFailed),
+            None => unknown_id_error(topic.topic_id),
         }
     }
 
@@ -104,6 +104,7 @@ impl TopicDescriber<'_> {
         topics.map(|topic| self.describe_topic(topic)).collect()
     }
 
+    /// Describes each requested topic once. `expects_creation` says whether the client wants missing topics to be created.
     async fn requested_topics(
         &self,
         request_topics: Vec<MetadataRequestTopic>,
@@ -117,10 +118,13 @@ impl TopicDescriber<'_> {
             if !is_first_mention {
                 continue;
             }
-            match (find_topic(self.access.image(), &topic), topic.name) {
-                (Some(catalog_topic), _) => responses.push(self.describe_topic(&catalog_topic)),
-                (None, Some(name)) => missing_names.push(name),
-                (None, None) => responses.push(topic_error(None, topic.topic_id, ResponseError::UnknownTopicId)),
+
+            if let Some(catalog_topic) = find_topic(self.access.image(), &topic) {
+                responses.push(self.describe_topic(&catalog_topic));
+            } else if let Some(name) = topic.name {
+                missing_names.push(name);
+            } else {
+                responses.push(unknown_id_error(topic.topic_id));
             }
         }
 
@@ -136,7 +140,7 @@ impl TopicDescriber<'_> {
                     Ok(_) => ResponseError::UnknownTopicOrPartition,
                     Err(_) => ResponseError::InvalidTopicException,
                 };
-                responses.push(topic_error(Some(name), Uuid::nil(), error));
+                responses.push(named_topic_error(name, error));
             }
         }
         responses
@@ -148,9 +152,8 @@ impl TopicDescriber<'_> {
         let (allowed_names, denied_names): (Vec<_>, Vec<_>) = missing_names
             .into_iter()
             .partition(|name| may_create_all || self.access.allows(Operation::Create, ResourceType::Topic, name));
-        let denials = denied_names
-            .into_iter()
-            .map(|name| topic_error(Some(name), Uuid::nil(), ResponseError::TopicAuthorizationFailed));
+        let denials =
+            denied_names.into_iter().map(|name| named_topic_error(name, ResponseError::TopicAuthorizationFailed));
 
         // -1 asks for the broker's defaults.
         let new_topics = allowed_names.iter().map(|name| NewTopic {
@@ -166,10 +169,10 @@ impl TopicDescriber<'_> {
         let responses = allowed_names.into_iter().zip(results).map(|(name, result)| match result {
             Ok(topic) => self.describe_topic(&topic),
             // Another request created it at the same time: the client retries and finds it.
-            Err(TopicError::Exists(_)) => topic_error(Some(name), Uuid::nil(), ResponseError::LeaderNotAvailable),
+            Err(TopicError::Exists(_)) => named_topic_error(name, ResponseError::LeaderNotAvailable),
             Err(error) => {
                 self.services.clients.missing_topics.log(&name, &self.context.session, &error);
-                topic_error(Some(name), Uuid::nil(), error.code())
+                named_topic_error(name, error.code())
             }
         });
         responses.chain(denials).collect()
@@ -217,6 +220,15 @@ fn find_topic(image: &CatalogImage, topic: &MetadataRequestTopic) -> Option<Arc<
         Some(name) => image.topic(name).cloned(),
         None => image.topic_by_id(topic.topic_id).cloned(),
     }
+}
+
+/// The error for a topic that was requested by name.
+fn named_topic_error(name: WireName, error: ResponseError) -> MetadataResponseTopic {
+    topic_error(Some(name), Uuid::nil(), error)
+}
+
+fn unknown_id_error(id: Uuid) -> MetadataResponseTopic {
+    topic_error(None, id, ResponseError::UnknownTopicId)
 }
 
 fn topic_error(name: Option<WireName>, id: Uuid, error: ResponseError) -> MetadataResponseTopic {

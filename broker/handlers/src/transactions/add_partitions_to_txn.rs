@@ -23,6 +23,8 @@ const BATCHED: i16 = 4;
 const FENCED: i16 = 2;
 /// First version whose clients know TRANSACTION_ABORTABLE.
 const ABORTABLE: i16 = 5;
+/// First version whose partitions are added under transaction version 2 (KIP-890).
+const WITH_TRANSACTION_VERSION_2: i16 = 5;
 
 impl RequestHandler for AddPartitionsToTxnRequest {
     async fn handle(
@@ -59,6 +61,7 @@ impl RequestHandler for AddPartitionsToTxnRequest {
     }
 }
 
+/// Adds the partitions to one transaction, or with `verify_only` checks that they belong to it. Returns each partition's result.
 async fn add_or_verify(
     services: &Services,
     context: &RequestContext,
@@ -93,8 +96,9 @@ async fn add_or_verify(
         };
     }
 
-    let client_version = if context.version > BATCHED { TRANSACTION_VERSION_2 } else { TRANSACTION_VERSION_1 };
-    let addition = services.transactions.add_partitions(id, producer, partitions, client_version);
+    let transaction_version =
+        if context.version >= WITH_TRANSACTION_VERSION_2 { TRANSACTION_VERSION_2 } else { TRANSACTION_VERSION_1 };
+    let addition = services.transactions.add_partitions(id, producer, partitions, transaction_version);
     let result = services.cluster.as_coordinator(key, &context.leases, addition).await;
     topic_results(topics, |_, _| result.map_err(client_error))
 }
@@ -113,15 +117,20 @@ fn verification_results(
 }
 
 fn check_partition(access: &Access, version: i16, topic: &str, index: i32) -> Result<(), ResponseError> {
-    // With the batched form, the broker that sent it has authorized the client.
+    // The batched form needs no check of the topic's ACLs: it comes from a broker, which has authorized the client.
     if version < BATCHED && !access.allows(Operation::Write, ResourceType::Topic, topic) {
         return Err(ResponseError::TopicAuthorizationFailed);
     }
-    match access.image().topic(topic) {
-        Some(catalog_topic) if catalog_topic.active_mirror().is_some() => Err(ResponseError::PolicyViolation),
-        Some(catalog_topic) if (0..catalog_topic.partitions).contains(&index) => Ok(()),
-        _ => Err(ResponseError::UnknownTopicOrPartition),
+
+    let catalog_topic = access.image().topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    // A mirrored topic refuses the batches of producers, so it must not join a transaction.
+    if catalog_topic.active_mirror().is_some() {
+        return Err(ResponseError::PolicyViolation);
     }
+    if !(0..catalog_topic.partitions).contains(&index) {
+        return Err(ResponseError::UnknownTopicOrPartition);
+    }
+    Ok(())
 }
 
 /// Builds the results of all partitions, by calling `result` with each topic name and partition index.

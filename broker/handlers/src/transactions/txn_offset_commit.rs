@@ -1,4 +1,7 @@
 //! TxnOffsetCommit: offsets that become effective when the producer's transaction is committed.
+//!
+//! Each partition is checked on its own. The transaction's coordinator then *verifies* that the group's partition of the offsets
+//! topic belongs to the transaction (KIP-890), and the group's coordinator stores the offsets of all valid partitions together.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::txn_offset_commit_request::{
@@ -8,9 +11,10 @@ use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
-use lockgate_catalog::Topic;
-use lockgate_coordinator::group::{OffsetCommitValue, TransactionalOffsetCommit};
+use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_coordinator::group::{MemberIdentity, OffsetCommitValue, TopicPartition, TransactionalOffsetCommit};
 use lockgate_coordinator::runtime::Requester;
 use lockgate_coordinator::txn::VerifyPartitionsRequest;
 use lockgate_messages::TaggedTopicId;
@@ -19,7 +23,7 @@ use lockgate_services::cluster::CoordinatorKey;
 use lockgate_services::transactions::offsets_partition;
 
 use crate::conversions::{error_code, identity, owned_str, requester};
-use crate::groups::offset_commit::check_partition;
+use crate::groups::offset_commit::{CheckedPartition, check_partition};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with the member of the group (KIP-447).
@@ -32,6 +36,18 @@ const IMPLICIT: i16 = 5;
 const TOPIC_IDS: i16 = 6;
 const NO_GENERATION: i32 = -1;
 
+/// The result of checking all partitions of a request.
+struct CheckedRequest<'a> {
+    checked_topics: Vec<CheckedTopic<'a>>,
+    /// The offsets of the partitions that have passed.
+    offsets: Vec<(TopicPartition, OffsetCommitValue)>,
+}
+
+struct CheckedTopic<'a> {
+    topic: &'a TxnOffsetCommitRequestTopic,
+    partitions: Vec<CheckedPartition>,
+}
+
 impl RequestHandler for TxnOffsetCommitRequest {
     newest_codec!();
 
@@ -43,29 +59,8 @@ impl RequestHandler for TxnOffsetCommitRequest {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = requester(&access);
         let now_ms = services.clock.now_ms();
-
-        let mut offsets = Vec::new();
-        let mut checked_topics = Vec::with_capacity(request.topics.len());
-        for topic in &request.topics {
-            let catalog_topic = access.image().topic(&topic.name).map(|topic| &**topic);
-            let mut checked_partitions = Vec::with_capacity(topic.partitions.len());
-            for partition in &topic.partitions {
-                let check_result = match catalog_topic {
-                    None if context.version >= TOPIC_IDS => Err(ResponseError::UnknownTopicId),
-                    _ => check_partition(
-                        catalog_topic,
-                        partition.partition_index,
-                        partition.committed_metadata.as_deref(),
-                    ),
-                };
-                if check_result.is_ok() {
-                    let key = (owned_str(&topic.name), partition.partition_index);
-                    offsets.push((key, offset_value(catalog_topic, partition, now_ms)));
-                }
-                checked_partitions.push((partition.partition_index, check_result));
-            }
-            checked_topics.push((topic, checked_partitions));
-        }
+        let CheckedRequest { checked_topics, offsets } =
+            check_topics(&request.topics, access.image(), context.version, now_ms);
 
         let group = CoordinatorKey::Group(&request.group_id);
         let outcome = if offsets.is_empty() {
@@ -75,11 +70,11 @@ impl RequestHandler for TxnOffsetCommitRequest {
             services.cluster.as_coordinator(group, &context.leases, commit).await
         };
 
-        let allowed_topics = checked_topics.into_iter().map(|(topic, partitions)| {
+        let allowed_topics = checked_topics.into_iter().map(|CheckedTopic { topic, partitions }| {
             // A partition keeps the error of its own check, and otherwise gets the outcome of the commit.
             let partitions = partitions
                 .into_iter()
-                .map(|(index, check_result)| partition_response(index, check_result.and(outcome)));
+                .map(|partition| partition_response(partition.index, partition.check_result.and(outcome)));
             topic_response(topic).with_partitions(partitions.collect())
         });
         let denied_topics = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
@@ -92,21 +87,56 @@ impl RequestHandler for TxnOffsetCommitRequest {
     }
 }
 
+fn check_topics<'a>(
+    topics: &'a [TxnOffsetCommitRequestTopic],
+    image: &CatalogImage,
+    version: i16,
+    now_ms: i64,
+) -> CheckedRequest<'a> {
+    let mut offsets = Vec::new();
+    let mut checked_topics = Vec::with_capacity(topics.len());
+    for topic in topics {
+        let catalog_topic = image.topic(&topic.name).map(|topic| &**topic);
+
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for partition in &topic.partitions {
+            let index = partition.partition_index;
+            let check_result = if catalog_topic.is_none() && version >= TOPIC_IDS {
+                Err(ResponseError::UnknownTopicId)
+            } else {
+                check_partition(catalog_topic, index, partition.committed_metadata.as_deref())
+            };
+            if check_result.is_ok() {
+                let key = (owned_str(&topic.name), index);
+                offsets.push((key, offset_value(catalog_topic, partition, now_ms)));
+            }
+            partitions.push(CheckedPartition { index, check_result });
+        }
+
+        checked_topics.push(CheckedTopic { topic, partitions });
+    }
+    CheckedRequest { checked_topics, offsets }
+}
+
+/// The group member in whose name the offsets are committed. Versions before `MEMBERS` name only the group.
+fn committer(request: &TxnOffsetCommitRequest, version: i16) -> MemberIdentity {
+    if version >= MEMBERS {
+        identity(&request.group_id, request.generation_id, &request.member_id, &request.group_instance_id)
+    } else {
+        identity(&request.group_id, NO_GENERATION, &StrBytes::default(), &None)
+    }
+}
+
 /// Verifies the transaction with its coordinator, and commits the offsets at the group's coordinator.
 async fn verify_and_commit(
     services: &Services,
     context: &RequestContext,
     requester: &Requester,
     request: &TxnOffsetCommitRequest,
-    offsets: Vec<(lockgate_coordinator::group::TopicPartition, OffsetCommitValue)>,
+    offsets: Vec<(TopicPartition, OffsetCommitValue)>,
 ) -> Result<(), ResponseError> {
     let producer = (request.producer_id.0, request.producer_epoch);
-    let (generation, member, instance) = match context.version {
-        MEMBERS.. => (request.generation_id, request.member_id.clone(), request.group_instance_id.clone()),
-        // Earlier versions name no member.
-        _ => (NO_GENERATION, Default::default(), None),
-    };
-    let committer = identity(&request.group_id, generation, &member, &instance);
+    let committer = committer(request, context.version);
 
     // Only a transaction's first commit for this group has to be verified, and only then does the group coordinator hand out a
     // guard. The guard makes the commit fail if the transaction ends after the verification.
@@ -130,8 +160,8 @@ async fn verify_and_commit(
         guard = verified_guard;
     }
 
-    if context.version >= TOPIC_IDS {
-        let has_member_epochs = true;
+    let has_member_epochs = context.version >= TOPIC_IDS;
+    if has_member_epochs {
         services.groups.check_commit_version(&committer, has_member_epochs)?;
     }
 
@@ -142,7 +172,7 @@ async fn verify_and_commit(
     }
 }
 
-/// TxnOffsetCommit does not return PRODUCER_FENCED.
+/// Replaces PRODUCER_FENCED, which no version of TxnOffsetCommit returns, by its older name.
 fn client_error(error: ResponseError) -> ResponseError {
     match error {
         ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,

@@ -15,6 +15,7 @@ mod response;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
@@ -48,8 +49,13 @@ const GAP_DELAY: Duration = Duration::from_millis(5);
 /// The code of [`IsolationLevel::ReadCommitted`] in a request.
 const READ_COMMITTED: i8 = 1;
 
-/// Answers a fetch request. `frame` accounts for the request's memory, and is dropped before the fetch waits.
-pub async fn fetch<F>(services: &Services, context: &RequestContext, request: FetchRequest, frame: F) -> FetchResponse {
+/// Answers a fetch request. `request_memory` keeps the request's bytes reserved, and is dropped before the fetch waits.
+pub async fn fetch<F>(
+    services: &Services,
+    context: &RequestContext,
+    request: FetchRequest,
+    request_memory: F,
+) -> FetchResponse {
     if let Some(response) = throttled_response(&services.clients, context, &request) {
         return response;
     }
@@ -62,11 +68,11 @@ pub async fn fetch<F>(services: &Services, context: &RequestContext, request: Fe
         };
 
     let reader = FetchReader::new(services, context, &request, plan);
-    drop((request, frame));
+    drop((request, request_memory));
     reader.run(subscriptions).await
 }
 
-/// The empty response to a client that has used up its quota (KIP-219).
+/// The empty response to a client that has used up its quota (KIP-219). Returns `None` if the client is within its quota.
 fn throttled_response(
     clients: &ClientServices,
     context: &RequestContext,
@@ -78,19 +84,20 @@ fn throttled_response(
     }
 
     let session = clients.fetch_sessions.continue_throttled(request, &context.session.principal);
-    let (session_id, error_code) = match session {
-        Ok(session_id) => (session_id, 0),
-        Err(error) => (0, error.code()),
-    };
-    Some(FetchResponse { throttle_time_ms, error_code, session_id, ..FetchResponse::default() })
+    let empty_response = FetchResponse { throttle_time_ms, ..FetchResponse::default() };
+    Some(match session {
+        Ok(session_id) => FetchResponse { session_id, ..empty_response },
+        Err(error) => FetchResponse { error_code: error.code(), ..empty_response },
+    })
 }
 
-/// Partitions of a fetch with their topics. Those that the client may not read get errors.
+/// The partitions of a fetch that have to be authorized. They come from the plan, because a request within a session omits
+/// the partitions that have not changed.
 struct FetchTargets<'a> {
     keys: &'a indexmap::map::Slice<FetchKey, FetchPosition>,
     /// Whether the request names its topics by id.
     by_id: bool,
-    /// Filled by `authorize`, with one entry for each key.
+    /// Filled by `authorize`: for each key its topic, or the error if the topic is unknown or the client may not read it.
     topics: Vec<Result<Arc<Topic>, ResponseError>>,
 }
 
@@ -104,6 +111,7 @@ impl FetchTargets<'_> {
             Some(_) => Err(ResponseError::TopicAuthorizationFailed),
             None if self.by_id => Err(ResponseError::UnknownTopicId),
             None if readable(&key.name) => Err(ResponseError::UnknownTopicOrPartition),
+            // A client without the right to read must not learn whether the topic exists.
             None => Err(ResponseError::TopicAuthorizationFailed),
         }
     }
@@ -114,14 +122,15 @@ impl AuthorizeRequest for FetchTargets<'_> {
 
     fn authorize(&mut self, access: &Access) -> Result<(), AuthorizationError> {
         // The partitions of a topic usually follow each other, so its ACLs are checked once.
-        let mut previous = None;
+        let mut previous_key: Option<&FetchKey> = None;
         for key in self.keys.keys() {
+            let is_same_topic = previous_key.is_some_and(|previous| previous.id == key.id && previous.name == key.name);
             let topic = match self.topics.last() {
-                Some(topic) if previous == Some((key.id, &key.name)) => topic.clone(),
+                Some(previous_topic) if is_same_topic => previous_topic.clone(),
                 _ => self.readable_topic(access, key),
             };
             self.topics.push(topic);
-            previous = Some((key.id, &key.name));
+            previous_key = Some(key);
         }
         Ok(())
     }
@@ -154,6 +163,7 @@ struct FetchReader<'a> {
 #[derive(Default)]
 struct ReadResult {
     partitions: Vec<FetchedPartition>,
+    /// Bytes of the records that were read.
     bytes: usize,
     /// Bytes of the partitions that have only an empty batch, before version [`EMPTY_BATCHES`]. They are not in `bytes`.
     gap_bytes: usize,
@@ -172,6 +182,7 @@ impl ReadResult {
 
 /// Why a fetch has stopped waiting.
 enum WakeUp {
+    /// The subscription of this partition has completed.
     Changed(FetchKey),
     /// Records have arrived from the bucket.
     Loaded,
@@ -185,6 +196,8 @@ impl<'a> FetchReader<'a> {
         let quota_bytes =
             services.clients.quotas.rate(QUOTA_KEY, context.client()).map_or(usize::MAX, |rate| rate as usize);
         let wait = Duration::from_millis(request.max_wait_ms.clamp(0, limits::FETCH_WAIT_MS) as u64);
+        // Even a client that does not want to wait for new records has to wait for existing ones that are in the bucket.
+        let load_wait = if wait.is_zero() { STORED_RECORDS_WAIT } else { wait };
         let now = Instant::now();
 
         Self {
@@ -201,13 +214,14 @@ impl<'a> FetchReader<'a> {
             max_bytes: (request.max_bytes.max(0) as usize).min(limits::FETCH_BYTES).min(quota_bytes),
             min_bytes: (request.min_bytes.max(0) as usize).min(quota_bytes),
             deadline: now + wait,
-            load_deadline: now + if wait.is_zero() { STORED_RECORDS_WAIT } else { wait },
+            load_deadline: now + load_wait,
             client_deadline: now + Duration::from_millis(request.max_wait_ms.max(0) as u64),
             loaded: Arc::default(),
             client_zone: zones::consumer_zone(services, &context.session, &request.rack_id),
         }
     }
 
+    /// Makes passes until there are enough records or the wait ends, and builds the response.
     async fn run(mut self, mut subscriptions: Subscriptions) -> FetchResponse {
         self.add_changed(&mut subscriptions);
         let mut result = self.read_partitions(ReadResult::default()).await;
@@ -217,7 +231,9 @@ impl<'a> FetchReader<'a> {
             let wake_up = tokio::select! {
                 changed = timeout_at(self.deadline(&result), subscriptions.next()) => match changed {
                     Ok(Some(key)) => WakeUp::Changed(key),
-                    Ok(None) | Err(_) => WakeUp::End,
+                    // There are no subscriptions.
+                    Ok(None) => WakeUp::End,
+                    Err(_timed_out) => WakeUp::End,
                 },
                 () = self.loaded.notified() => WakeUp::Loaded,
                 () = self.services.stopping.cancelled() => WakeUp::End,
@@ -234,16 +250,17 @@ impl<'a> FetchReader<'a> {
             result = self.read_partitions(result).await;
         }
 
-        // Before an empty response all partitions are read, because no subscription reports a new log start or a lost lease.
+        // The plan may have only some of the session's partitions. Read the others too before sending an empty response, because no
+        // subscription reports a new log start offset or a lost lease.
         if result.bytes == 0 && !self.plan.is_full {
             self.services.clients.fetch_sessions.add_all(&mut self.plan);
             result = self.read_partitions(result).await;
         }
 
         // While many partitions are loading, hold a small response back briefly, so that the next fetch finds more records.
-        let linger = linger(&result.cold, result.bytes, self.max_bytes);
-        if !linger.is_zero() && !result.has_errors {
-            tokio::time::sleep_until(self.deadline.min(Instant::now() + linger)).await;
+        let delay = linger(&result.cold, result.bytes, self.max_bytes);
+        if !delay.is_zero() && !result.has_errors {
+            tokio::time::sleep_until(self.deadline.min(Instant::now() + delay)).await;
         }
 
         self.drop_early_gap(&mut result);
@@ -281,12 +298,19 @@ impl<'a> FetchReader<'a> {
 
     /// Whether the response can be sent without further waiting.
     fn is_complete(&self, result: &ReadResult) -> bool {
-        // Do not wait for `min_bytes` if more records are in the bucket: they count as available, like those of older segments
-        // in Kafka. Gaps alone never complete a fetch, even if `min_bytes` is 0.
-        let min_bytes = if !result.cold.is_empty() || result.has_only_gaps() { 1 } else { self.min_bytes };
+        let min_bytes = if !result.cold.is_empty() {
+            // More records are in the bucket. They count as available, like those of older segments in Kafka, so any record is enough.
+            1
+        } else if result.has_only_gaps() {
+            // Gaps alone never complete a fetch, even if the client's `min_bytes` is 0.
+            1
+        } else {
+            self.min_bytes
+        };
         result.has_errors || result.bytes >= min_bytes || Instant::now() >= self.deadline(result)
     }
 
+    /// When the wait ends, given the result of the latest pass.
     fn deadline(&self, result: &ReadResult) -> Instant {
         let deadline = if result.cold.is_empty() { self.deadline } else { self.load_deadline };
         if result.has_only_gaps() { deadline + GAP_DELAY } else { deadline }
@@ -294,36 +318,30 @@ impl<'a> FetchReader<'a> {
 
     /// Subscribes to the partitions that were read and have no subscription.
     fn subscribe(&mut self, result: &ReadResult, subscriptions: &mut Subscriptions) {
-        let reads = self.partitions.iter().zip(&result.partitions);
-        for ((key, position), read) in self.plan.partitions.iter_mut().zip(reads) {
-            let (Ok(partition), fetched) = read else { continue };
+        for (at, (key, position)) in self.plan.partitions.iter_mut().enumerate() {
+            let Some(Ok(partition)) = self.partitions.get(at) else { continue };
+            let Some(fetched) = result.partitions.get(at) else { continue };
+
             if fetched.error_code == 0 && !position.is_subscribed {
                 position.is_subscribed = true;
-                let mut partition_state = partition.watch();
-                let key = key.clone();
-                let seen_watermark = fetched.high_watermark;
-                subscriptions.push(Box::pin(async move {
-                    // An error means that the partition is gone, which is a change too.
-                    let _ =
-                        partition_state.wait_for(|state| state.end != seen_watermark || state.failed.is_some()).await;
-                    key
-                }));
+                subscriptions.push(subscription(partition, key.clone(), fetched.high_watermark));
             }
         }
     }
 
     /// Adds the partitions whose subscriptions have completed by now to the plan.
     fn add_changed(&mut self, subscriptions: &mut Subscriptions) {
-        let received_key = None;
-        self.add_changed_after(received_key, subscriptions);
+        self.add_changed_after(None, subscriptions);
     }
 
     /// Like [`Self::add_changed`], beginning with a key that the caller has already received from `subscriptions`.
     fn add_changed_after(&mut self, received_key: Option<FetchKey>, subscriptions: &mut Subscriptions) {
-        // Without `unconstrained`, Tokio would report ready subscriptions as pending once the task has used up its budget.
-        let ready_keys =
-            std::iter::from_fn(|| tokio::task::unconstrained(subscriptions.next()).now_or_never().flatten());
-        let changed_keys: Vec<_> = received_key.into_iter().chain(ready_keys).collect();
+        let mut changed_keys = Vec::new();
+        changed_keys.extend(received_key);
+        while let Some(key) = next_completed(subscriptions) {
+            changed_keys.push(key);
+        }
+
         if !changed_keys.is_empty() {
             self.services.clients.fetch_sessions.add_changed(&mut self.plan, &changed_keys);
         }
@@ -369,6 +387,23 @@ impl<'a> FetchReader<'a> {
     }
 }
 
+/// Completes with `key` when the partition's end differs from `seen_watermark`, or when the partition fails.
+fn subscription(partition: &Partition, key: FetchKey, seen_watermark: i64) -> BoxFuture<'static, FetchKey> {
+    let mut partition_state = partition.watch();
+    Box::pin(async move {
+        // An error means that the partition is gone, which is a change too.
+        let _ = partition_state.wait_for(|state| state.end != seen_watermark || state.failed.is_some()).await;
+        key
+    })
+}
+
+/// Takes out a subscription that has completed, and returns its key. It never waits.
+fn next_completed(subscriptions: &mut Subscriptions) -> Option<FetchKey> {
+    // Without `unconstrained`, Tokio would report ready subscriptions as pending once the task has used up its budget.
+    tokio::task::unconstrained(subscriptions.next()).now_or_never().flatten()
+}
+
+/// Whether a read has nothing for the client: no records, no error, and no notice that the client's log diverges.
 fn is_empty(fetched: &FetchedPartition) -> bool {
     fetched.error_code == 0 && fetched.diverging.is_none() && fetched.records.is_empty()
 }

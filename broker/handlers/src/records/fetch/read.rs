@@ -1,12 +1,15 @@
-//! One pass of a fetch over its partitions: reads what is available, and starts the loads of what is in the bucket.
+//! One pass of a fetch over its partitions: reads the available records, and starts to load those that are only in the bucket.
 //!
 //! The *plan* lists the partitions to read, and `at` is a position in it. A partition is *cold* if its next records are only in
 //! the bucket; a *load* brings them into memory in the background. A *gap* is a read that returns only an empty batch.
+//!
+//! A response has limited room, so the partitions of a fetch session take turns: the next fetch starts after `last_served`, the
+//! last partition that has returned records.
 
 use kafka_protocol::ResponseError;
 use lockgate_log::read_ahead::{ColdPartition, start_loads};
-use lockgate_log::store::{ColdRead, Offset};
-use lockgate_log::{FilteredFetch, IsolationLevel, LogBounds, LogError, Partition};
+use lockgate_log::store::ColdRead;
+use lockgate_log::{EpochEnd, FilteredFetch, IsolationLevel, LogBounds, LogError, Partition};
 use lockgate_protocol::fetch::FetchedPartition;
 use lockgate_services::clients::fetch_sessions::{FetchKey, FetchPosition};
 
@@ -16,6 +19,7 @@ use super::{EMPTY_BATCHES, FetchReader, ReadResult};
 const LAST_FETCHED_EPOCH: i16 = 12;
 /// A leader epoch that passes every epoch check.
 const ANY_EPOCH: i32 = -1;
+const NO_ERROR: i16 = 0;
 
 /// The result of reading one partition.
 struct PartitionRead {
@@ -53,7 +57,7 @@ impl FetchReader<'_> {
         let mut result = ReadResult { partitions: Vec::with_capacity(self.partitions.len()), ..ReadResult::default() };
         let mut previous_reads = previous.partitions.into_iter();
         for (at, (key, position)) in self.plan.partitions.iter().enumerate() {
-            // A partition that is still subscribed has not changed since the previous pass.
+            // A partition's subscription ends when the partition changes. If it is still subscribed, the previous read is still valid.
             let previous_read = previous_reads.next();
             if let Some(fetched) = previous_read
                 && position.is_subscribed
@@ -69,7 +73,7 @@ impl FetchReader<'_> {
             let fetched = match &self.partitions[at] {
                 Ok(partition) => {
                     let read = self.read_partition(partition, key, position, bytes_left, at_least_one).await;
-                    // A lost lease invalidates whatever was read, even an error.
+                    // If the lease is lost, its error replaces the result of the read, even if that is an error too.
                     match self.check_lease(at).and(read) {
                         Ok(read) => result.count_read(at, read),
                         Err(error) => self.partition_error(at, &error),
@@ -92,6 +96,7 @@ impl FetchReader<'_> {
 
     /// Starts loading the records of cold partitions from the bucket, and adjusts where the session's next fetch starts.
     fn read_ahead(&self, result: &mut ReadResult) {
+        // The closure starts one load, and returns its size in bytes.
         let first_without_load =
             start_loads(&result.cold, self.max_bytes, |cold, bytes| match &self.partitions[cold.at] {
                 Ok(partition) => partition.read_ahead(cold.next_offset, bytes, &self.loaded),
@@ -119,12 +124,14 @@ impl FetchReader<'_> {
                 IsolationLevel::ReadUncommitted => fetched.high_watermark,
                 IsolationLevel::ReadCommitted => fetched.last_stable,
             };
+            let has_unread_records = self.plan.partitions[at].offset < end_offset;
             let cold_index = result.cold.binary_search_by_key(&at, |cold| cold.at);
             let waits_for_bucket = cold_index.is_ok_and(|index| result.cold[index].is_waiting());
-            self.plan.partitions[at].offset < end_offset && !waits_for_bucket
+            has_unread_records && !waits_for_bucket
         })
     }
 
+    /// Reads up to `bytes_left` bytes from one partition. With `at_least_one`, the first batch is returned even if it is larger.
     async fn read_partition(
         &self,
         partition: &Partition,
@@ -165,17 +172,14 @@ impl FetchReader<'_> {
 
     /// Checks whether the client has read records that this log does not have, because their leader epoch ended earlier here.
     /// If so, returns the epoch and the end offset to which the client has to go back.
-    fn diverging_epoch(
-        &self,
-        partition: &Partition,
-        position: &FetchPosition,
-    ) -> Result<Option<(i32, Offset)>, LogError> {
+    fn diverging_epoch(&self, partition: &Partition, position: &FetchPosition) -> Result<Option<EpochEnd>, LogError> {
         if self.context.version < LAST_FETCHED_EPOCH || position.last_fetched_epoch < 0 {
             return Ok(None);
         }
 
         let Some(end) = partition.epoch_end(position.last_fetched_epoch) else {
-            // A partition that has just failed has no epochs. In that case report the failure, which is all that this check can find.
+            // The epoch may be missing only because the partition has just failed. With `ANY_EPOCH`, this check reports
+            // such a failure and nothing else.
             partition.check_epoch(ANY_EPOCH)?;
             return Err(LogError::Refused {
                 code: ResponseError::OffsetOutOfRange,
@@ -183,25 +187,24 @@ impl FetchReader<'_> {
             });
         };
 
-        // Deleted records cannot be compared.
+        // If the client's position has been deleted, it is out of range, whether or not the logs diverge.
         let LogBounds { log_start, log_end, .. } = partition.bounds();
         if position.offset < log_start {
             return Err(LogError::OffsetOutOfRange { wanted: position.offset, start: log_start, end: log_end });
         }
 
         let differs = end.leader_epoch < position.last_fetched_epoch || end.end_offset < position.offset;
-        Ok(differs.then_some((end.leader_epoch, end.end_offset)))
+        Ok(differs.then_some(end))
     }
 }
 
 /// A response without records or an error, which tells the client the epoch and offset at which its log diverges.
-fn diverging_response(index: i32, bounds: LogBounds, diverging: (i32, Offset)) -> FetchedPartition {
-    let no_error = 0;
+fn diverging_response(index: i32, bounds: LogBounds, epoch_end: EpochEnd) -> FetchedPartition {
     FetchedPartition {
         high_watermark: bounds.high_watermark,
         last_stable: bounds.last_stable,
         log_start: bounds.log_start,
-        diverging: Some(diverging),
-        ..FetchedPartition::error(index, no_error)
+        diverging: Some((epoch_end.leader_epoch, epoch_end.end_offset)),
+        ..FetchedPartition::error(index, NO_ERROR)
     }
 }

@@ -1,6 +1,8 @@
 //! Ends a fetch: charges the quota, updates the session, and builds the response.
 //!
-//! The *plan* lists the partitions of the fetch, and `at` is a position in it.
+//! The *plan* lists the partitions of the fetch, and `at` is a position in it. A fetch *session* (KIP-227) remembers the client's
+//! partitions between its fetches. A partition is *unfinished* unless the fetch has found it at its end. The next fetch reads the
+//! unfinished partitions, and *subscriptions* tell it which of the others have changed.
 
 use lockgate_protocol::fetch::{FetchResponse, FetchedPartition, FetchedTopic, NodeEndpoint};
 use lockgate_services::clients::fetch_sessions::{FetchKey, Subscriptions};
@@ -8,7 +10,7 @@ use lockgate_services::usage::Direction;
 
 use super::{FetchReader, QUOTA_KEY, ReadResult, is_empty};
 
-/// What a response says about its partitions.
+/// The parts of a response that are built from the reads of its partitions.
 struct ResponseContent {
     topics: Vec<FetchedTopic>,
     /// The brokers that are named as new leaders.
@@ -17,7 +19,7 @@ struct ResponseContent {
 }
 
 impl FetchReader<'_> {
-    pub(super) fn into_response(mut self, result: ReadResult, mut subscriptions: Subscriptions) -> FetchResponse {
+    pub(super) fn into_response(mut self, result: ReadResult, subscriptions: Subscriptions) -> FetchResponse {
         let quotas = &self.services.clients.quotas;
         let mut throttle_time_ms = 0;
         if quotas.is_set(QUOTA_KEY) {
@@ -25,25 +27,20 @@ impl FetchReader<'_> {
             throttle_time_ms = quotas.debt_ms(QUOTA_KEY, self.context.client());
             if throttle_time_ms > 0 && result.bytes > 0 {
                 let principal = &self.context.session.principal;
+                // The client never gets the first response of a new session, so such a session is ended.
                 let session_id = self.services.clients.fetch_sessions.end_if_new(&self.plan, principal);
                 return FetchResponse { throttle_time_ms, session_id, ..FetchResponse::default() };
             }
             throttle_time_ms = quotas.charge(QUOTA_KEY, self.context.client(), result.bytes as f64);
         }
 
-        // A session remembers which partitions have more to read, and watches the others until the next fetch.
-        let mut unfinished_keys = None;
         let has_session = self.plan.session_id != 0;
-        if has_session {
-            unfinished_keys = Some(self.unfinished_partitions(&result).collect());
-            self.subscribe(&result, &mut subscriptions);
-        }
+        let ResponseContent { topics, leader_ids, record_bytes } = if has_session {
+            self.build_content_and_update_session(result, subscriptions)
+        } else {
+            self.build_content(result.partitions)
+        };
 
-        let ResponseContent { topics, leader_ids, record_bytes } = self.build_content(result.partitions);
-
-        if let Some(unfinished_keys) = unfinished_keys {
-            self.services.clients.fetch_sessions.record_response(&self.plan, unfinished_keys, subscriptions);
-        }
         if let Some(traffic) = self.services.metrics.zone_traffic()
             && let Some(client) = &self.client_zone
         {
@@ -59,6 +56,20 @@ impl FetchReader<'_> {
         }
     }
 
+    /// Like [`Self::build_content`], and stores the unfinished partitions and the subscriptions in the session, for its next fetch.
+    fn build_content_and_update_session(
+        &mut self,
+        result: ReadResult,
+        mut subscriptions: Subscriptions,
+    ) -> ResponseContent {
+        let unfinished_keys = self.unfinished_partitions(&result).collect();
+        self.subscribe(&result, &mut subscriptions);
+
+        let content = self.build_content(result.partitions);
+        self.services.clients.fetch_sessions.record_response(&self.plan, unfinished_keys, subscriptions);
+        content
+    }
+
     /// Groups the partitions by topic. Also counts their bytes in the metrics, and notes in the plan which offsets the client is told.
     fn build_content(&mut self, partitions: Vec<FetchedPartition>) -> ResponseContent {
         let mut topics: Vec<FetchedTopic> = Vec::new();
@@ -66,9 +77,12 @@ impl FetchReader<'_> {
         let mut record_bytes = 0;
         for (at, fetched) in partitions.into_iter().enumerate() {
             let offsets = (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start));
-            let previous_offsets = std::mem::replace(&mut self.plan.partitions[at].last_sent, offsets);
+            let position = &mut self.plan.partitions[at];
+            let client_knows_offsets = position.last_sent == offsets;
+            position.last_sent = offsets;
+
             // A session leaves out the partitions about which there is nothing new to say.
-            if self.plan.incremental && is_empty(&fetched) && previous_offsets == offsets {
+            if self.plan.incremental && is_empty(&fetched) && client_knows_offsets {
                 continue;
             }
 
@@ -89,7 +103,8 @@ impl FetchReader<'_> {
         ResponseContent { topics, leader_ids, record_bytes }
     }
 
-    /// The partitions that the session's next fetch reads. It starts behind the last one that was served, so that none starves.
+    /// The partitions that the session's next fetch reads. The list starts after the last partition that has returned records, and
+    /// wraps around, so that no partition starves.
     fn unfinished_partitions(&self, result: &ReadResult) -> impl Iterator<Item = FetchKey> {
         let count = result.partitions.len();
         let first = result.last_served.map_or(0, |at| at + 1);

@@ -16,7 +16,7 @@ use lockgate_auth::AuthorizedRequest;
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_log::header::is_transactional;
 use lockgate_log::store::{Offset, StoreError};
-use lockgate_log::{Acks, BadRecord, LogAppendInfo, LogError};
+use lockgate_log::{Acks, BadRecord, LogAppendInfo, LogError, Partition};
 use lockgate_services::Services;
 use lockgate_services::acknowledgement::advice::ProduceSample;
 use lockgate_services::clients::refused_batches::SentBatch;
@@ -39,16 +39,19 @@ pub(super) fn append(
     options: ProduceOptions,
     checks: &Checks,
 ) -> PendingProduce {
-    let ProduceOptions { acks, deadline, has_transactional_id } = options;
+    let ProduceOptions { acks: requested_acks, deadline, has_transactional_id } = options;
+    // A request with invalid acks appends nothing. It is treated as acks=1, so that it gets a response with the error.
+    let acks = match requested_acks.unwrap_or(Acks::Leader) {
+        // In a cluster, acks=1 also waits for the bucket: unflushed records are lost with their broker.
+        Acks::Leader if !services.cluster.membership.is_single_broker() => Acks::All,
+        acks => acks,
+    };
+
     let mut appender = BatchAppender {
         services,
         context,
-        acks: match acks.unwrap_or(Acks::Leader) {
-            // In a cluster, acks=1 also waits for the bucket: unflushed records are lost with their broker.
-            Acks::Leader if !services.cluster.membership.is_single_broker() => Acks::All,
-            acks => acks,
-        },
-        invalid_acks: acks.err(),
+        acks,
+        invalid_acks: requested_acks.err(),
         has_transactional_id,
         checks,
         undurable: Vec::new(),
@@ -76,17 +79,19 @@ struct BatchAppender<'a> {
     /// Set if the request's `acks` has an invalid value. Every partition then gets this error.
     invalid_acks: Option<ResponseError>,
     has_transactional_id: bool,
+    /// The results of the steps before the append: schema validation, transaction verification and back pressure.
     checks: &'a Checks,
     /// The appends that have to become durable before the response is sent.
     undurable: Vec<UndurableAppend>,
-    /// Leaders that the response refers to.
+    /// The ids of the brokers that the response names as the current leaders of partitions.
     leader_hints: Vec<i32>,
     /// How many more refused records fit into the response.
     record_errors_left: usize,
-    /// The partitions that the request has named so far.
+    /// The topic id and index of each partition that the request has named so far, to detect duplicates.
     seen: HashSet<(Uuid, i32)>,
     appended_bytes: u64,
-    /// Measures the request, for the choice between journal and bucket. `None` on a single broker.
+    /// Statistics of this request, from which the broker chooses whether a write is acknowledged once it is in the journal (on other
+    /// brokers) or in the bucket. `None` on a single broker.
     sample: Option<ProduceSample>,
 }
 
@@ -103,6 +108,7 @@ impl BatchAppender<'_> {
         responses
     }
 
+    /// Adds the errors of a response to the client's statistics, the metrics and the log.
     fn report_errors(&self, responses: &[TopicProduceResponse]) {
         for topic in responses {
             for partition in &topic.partition_responses {
@@ -123,7 +129,7 @@ impl BatchAppender<'_> {
         &mut self,
         image: &CatalogImage,
         data: &TopicProduceData,
-        position: usize,
+        topic_position: usize,
     ) -> Vec<PartitionProduceResponse> {
         let topic = match self.invalid_acks {
             Some(error) => Err(error),
@@ -132,12 +138,9 @@ impl BatchAppender<'_> {
 
         let mut responses = Vec::with_capacity(data.partition_data.len());
         for partition in &data.partition_data {
+            let position = ResponsePosition { topic: topic_position, partition: responses.len() };
             let response = match topic {
-                Ok(topic) => self.append_batch(
-                    topic,
-                    partition,
-                    ResponsePosition { topic: position, partition: responses.len() },
-                ),
+                Ok(topic) => self.append_batch(topic, partition, position),
                 Err(error) => partition_error(partition.index, error),
             };
 
@@ -167,8 +170,14 @@ impl BatchAppender<'_> {
                     .with_base_offset(appended.base_offset)
                     .with_log_append_time_ms(appended.log_append_time)
                     .with_log_start_offset(appended.log_start);
-                // A duplicate is acknowledged only when the original is durable.
-                if self.acks == Acks::All || (appended.duplicate && self.acks == Acks::Leader) {
+
+                let must_be_durable = match self.acks {
+                    Acks::All => true,
+                    // A duplicate is acknowledged only when the original is durable.
+                    Acks::Leader => appended.duplicate,
+                    Acks::None => false,
+                };
+                if must_be_durable {
                     self.undurable.push(UndurableAppend { position, appended });
                 }
                 response
@@ -203,6 +212,7 @@ impl BatchAppender<'_> {
             let message = "duplicate partition in the request";
             return Err(refused(ResponseError::InvalidRequest, message).into());
         }
+
         let partition = self.services.cluster.partition(topic, data.index)?;
         let Some(records) = data.records.clone().filter(|records| !records.is_empty()) else {
             return Err(refused(ResponseError::InvalidRecord, "the request has no records for this partition").into());
@@ -218,22 +228,18 @@ impl BatchAppender<'_> {
             .guard(topic.id, data.index)
             .map_err(|code| refused(code, "verification by the transaction coordinator failed"))?;
 
+        // The log has to know whether the producer will retry earlier batches, which this one must not overtake.
         let batch = sent_batch(topic.name.as_str(), topic.id, data);
         let earlier_batches = self.services.clients.refused_batches.earlier_than(batch);
+
         if let Some(sample) = &mut self.sample {
-            // With `acknowledge = "auto"`, this chooses journal or bucket for the batch.
+            // If the topic has `acknowledge = "auto"`, this chooses whether the batch waits for the journal or for the bucket.
             sample.route(self.services, topic, &partition, bytes);
         }
 
-        let appended = partition.append_verified(records, self.acks, guard, earlier_batches).map_err(|error| {
-            // Without a lease, the state that refused the batch may be out of date, so the lease's error takes precedence.
-            let error = match self.services.cluster.check_lease(topic, data.index, &self.context.leases) {
-                Ok(()) => error,
-                Err(lease_error) => lease_error,
-            };
-            let log_start = if has_log_start(&error) { partition.bounds().log_start } else { NO_LOG_START };
-            AppendError { error, log_start }
-        })?;
+        let appended = partition
+            .append_verified(records, self.acks, guard, earlier_batches)
+            .map_err(|error| self.append_error(topic, data.index, &partition, error))?;
 
         if !appended.duplicate {
             self.services.clients.refused_batches.note_appended(batch);
@@ -245,6 +251,17 @@ impl BatchAppender<'_> {
 
         self.count_appended(topic, data.index, bytes);
         Ok(appended)
+    }
+
+    /// Decides which error and log start offset the client gets when the log has refused its batch.
+    fn append_error(&self, topic: &Topic, index: i32, partition: &Partition, log_error: LogError) -> AppendError {
+        // Without a lease, the state that refused the batch may be out of date, so the lease's error takes precedence.
+        let error = match self.services.cluster.check_lease(topic, index, &self.context.leases) {
+            Ok(()) => log_error,
+            Err(lease_error) => lease_error,
+        };
+        let log_start = if has_log_start(&error) { partition.bounds().log_start } else { NO_LOG_START };
+        AppendError { error, log_start }
     }
 
     fn count_appended(&mut self, topic: &Topic, index: i32, bytes: u64) {
@@ -288,7 +305,7 @@ impl BatchAppender<'_> {
         errors
     }
 
-    /// Addresses of the leaders that the response refers to.
+    /// Takes the ids out of `leader_hints`, and returns the addresses of these brokers.
     fn leader_endpoints(&mut self) -> Vec<NodeEndpoint> {
         let leaders = std::mem::take(&mut self.leader_hints);
         self.context
@@ -349,6 +366,7 @@ fn topic_response(topic: &TopicProduceData) -> TopicProduceResponse {
     TopicProduceResponse::default().with_name(name.into()).with_topic_id(topic.topic_id)
 }
 
+/// The response for a topic whose partitions all get the same error.
 pub(super) fn refuse(topic: &TopicProduceData, error: ResponseError) -> TopicProduceResponse {
     let partitions = topic.partition_data.iter().map(|partition| partition_error(partition.index, error));
     topic_response(topic).with_partition_responses(partitions.collect())
@@ -360,5 +378,5 @@ fn partition_error(index: i32, error: ResponseError) -> PartitionProduceResponse
         .with_error_code(error.code())
         .with_base_offset(-1)
         .with_log_append_time_ms(-1)
-        .with_log_start_offset(-1)
+        .with_log_start_offset(NO_LOG_START)
 }

@@ -36,6 +36,7 @@ use self::back_pressure::BackPressure;
 use self::move_wait::MoveWait;
 use self::verification::{TransactionVerification, VerifiedPartitions};
 use crate::RequestContext;
+use crate::client_errors::{NO_DETAIL, NO_TOPIC};
 
 /// First version with topic ids instead of names.
 const TOPIC_IDS: i16 = 13;
@@ -47,7 +48,7 @@ pub struct PendingProduce {
     undurable: Vec<UndurableAppend>,
     acks: Acks,
     deadline: Instant,
-    /// Counts the request when it is dropped. `None` for a single broker.
+    /// Kept only for its `Drop`, which adds the request to the produce statistics. `None` on a single broker.
     _sample: Option<ProduceSample>,
 }
 
@@ -64,14 +65,16 @@ struct ResponsePosition {
 }
 
 impl PendingProduce {
-    /// Waits as long as the request's acks demand. `None` with acks=0.
+    /// Waits until the appends are as durable as the request's acks demand. Returns `None` with acks=0, which has no response.
     pub async fn response(mut self) -> Option<ProduceResponse> {
         for UndurableAppend { position, mut appended } in self.undurable {
             let code = match timeout_at(self.deadline, appended.wait_until_durable()).await {
                 Ok(Ok(())) => continue,
                 Ok(Err(error)) => error.code(),
-                Err(_) => ResponseError::RequestTimedOut,
+                Err(_timed_out) => ResponseError::RequestTimedOut,
             };
+
+            // The response was built as a success. Turn this partition's part into an error.
             let response = &mut self.response.responses[position.topic].partition_responses[position.partition];
             response.error_code = code.code();
             response.base_offset = -1;
@@ -80,11 +83,12 @@ impl PendingProduce {
         if self.acks == Acks::None { None } else { Some(self.response) }
     }
 
-    /// Tells the client for how long its connection is muted.
+    /// Tells the client for how long the broker reads no further requests from it, because it has exceeded a quota.
     pub fn set_throttle_time(&mut self, throttle_ms: i32) {
         self.response.throttle_time_ms = throttle_ms;
     }
 
+    /// Whether [`Self::response`] has no appends to wait for.
     pub fn is_ready(&self) -> bool {
         self.undurable.is_empty()
     }
@@ -99,8 +103,7 @@ impl PendingProduce {
 /// How far a produce request has come.
 pub enum ProduceProgress {
     Appended(PendingProduce),
-    /// Before the append, schema ids are validated, the coordinator of a new transaction is asked, a shard has to make room,
-    /// or a partition finishes its move.
+    /// A task waits for a partition's move, for the checks or for room in a shard, and then appends the batches.
     Waiting(AbortOnDropHandle<PendingProduce>),
 }
 
@@ -115,28 +118,37 @@ impl ProduceProgress {
 /// Appends all batches of a request, at once unless it has to wait for something.
 pub fn produce(services: &Arc<Services>, context: &RequestContext, request: ProduceRequest) -> ProduceProgress {
     let options = ProduceOptions::of(&request);
-    let mut authorized_request = match authorize(request, services.access(&context.session)) {
+    let authorized_request = match authorize(request, services.access(&context.session)) {
         Ok(authorized_request) => authorized_request,
         Err((refusal, request)) => {
-            let no_topic = "";
-            let no_message = "";
-            context.report_refused(services, no_topic, refusal.0, no_message);
+            context.report_refused(services, NO_TOPIC, refusal.0, NO_DETAIL);
             return ProduceProgress::Appended(refuse_request(&request, refusal.0, &options));
         }
     };
 
-    let Some(moves) =
-        MoveWait::of(services, authorized_request.access.image(), &authorized_request.request, context.version)
-    else {
-        return match check_and_append(services, context, authorized_request, options) {
-            Append::Done(appended) => ProduceProgress::Appended(appended),
-            Append::Deferred(deferred_append) => ProduceProgress::waiting_for(deferred_append),
-        };
-    };
+    let image = authorized_request.access.image();
+    if let Some(moves) = MoveWait::of(services, image, &authorized_request.request, context.version) {
+        return append_after_moves(services, context, authorized_request, options, moves);
+    }
 
+    match check_and_append(services, context, authorized_request, options) {
+        Append::Done(appended) => ProduceProgress::Appended(appended),
+        Append::Deferred(deferred_append) => ProduceProgress::waiting_for(deferred_append),
+    }
+}
+
+/// Spawns a task that waits for the moving partitions of a request, and then goes on with the remaining steps.
+fn append_after_moves(
+    services: &Arc<Services>,
+    context: &RequestContext,
+    mut authorized_request: AuthorizedRequest<ProduceRequest>,
+    options: ProduceOptions,
+    moves: MoveWait,
+) -> ProduceProgress {
     let services = Arc::clone(services);
     let mut context = context.clone();
     context.detach();
+
     ProduceProgress::waiting_for(async move {
         moves.wait(&services).await;
         // `access` carries a snapshot of the catalog. Renew it, so that the partitions are found in their new shards.
@@ -159,12 +171,14 @@ fn refuse_request(request: &ProduceRequest, error: ResponseError, options: &Prod
     }
 }
 
+/// Like [`ProduceProgress`], but the deferred work is not spawned yet, so that a caller that is a task already can await it.
 enum Append {
     Done(PendingProduce),
     /// The request first has to wait for checks, or for room in its shards.
     Deferred(BoxFuture<'static, PendingProduce>),
 }
 
+/// Steps 2 to 4: runs the checks and waits for room, if the request needs that, and appends its batches.
 fn check_and_append(
     services: &Arc<Services>,
     context: &RequestContext,
@@ -175,42 +189,69 @@ fn check_and_append(
     let verification =
         TransactionVerification::needed_for(&services.cluster, image, &authorized_request.request, context.version);
     let schema_batches = batches_to_validate(services, image, &authorized_request.request, context.version);
-    let has_checks = verification.is_some() || !schema_batches.is_empty();
-
-    // The checks take time, during which the room may change. So a request with checks asks for room only after them, below.
-    let mut back_pressure = if has_checks {
-        None
-    } else {
-        BackPressure::of(&services.cluster, image, &authorized_request.request, context.version)
-    };
-    if !has_checks && back_pressure.is_none() {
-        return Append::Done(append(services, context, authorized_request, options, &Checks::default()));
+    if verification.is_some() || !schema_batches.is_empty() {
+        return append_after_checks(services, context, authorized_request, options, verification, schema_batches);
     }
 
+    match BackPressure::of(&services.cluster, image, &authorized_request.request, context.version) {
+        Some(back_pressure) => {
+            append_after_back_pressure(services, context, authorized_request, options, back_pressure)
+        }
+        None => Append::Done(append(services, context, authorized_request, options, &Checks::default())),
+    }
+}
+
+fn append_after_checks(
+    services: &Arc<Services>,
+    context: &RequestContext,
+    authorized_request: AuthorizedRequest<ProduceRequest>,
+    options: ProduceOptions,
+    verification: Option<TransactionVerification>,
+    schema_batches: Vec<SchemaBatch>,
+) -> Append {
     let services = Arc::clone(services);
     let mut context = context.clone();
     context.detach();
+
     Append::Deferred(Box::pin(async move {
-        let mut checks = Checks::default();
-        if has_checks {
-            checks.schemas = services.schemas.validate(&services, schema_batches).await;
-            if let Some(verification) = verification {
-                checks.transactions = verification.ask_coordinator(&services).await;
-            }
-            back_pressure = BackPressure::of(
-                &services.cluster,
-                authorized_request.access.image(),
-                &authorized_request.request,
-                context.version,
-            );
-        }
-        if let Some(back_pressure) = back_pressure {
-            checks.full_shards = back_pressure.wait(options.deadline).await;
-        }
+        let schemas = services.schemas.validate(&services, schema_batches).await;
+        let transactions = match verification {
+            Some(verification) => verification.ask_coordinator(&services).await,
+            None => VerifiedPartitions::default(),
+        };
+
+        // Ask for room only now, because the shards may have filled up or drained during the checks.
+        let image = authorized_request.access.image();
+        let back_pressure = BackPressure::of(&services.cluster, image, &authorized_request.request, context.version);
+        let full_shards = match back_pressure {
+            Some(back_pressure) => back_pressure.wait(options.deadline).await,
+            None => Vec::new(),
+        };
+
+        let checks = Checks { schemas, transactions, full_shards };
         append(&services, &context, authorized_request, options, &checks)
     }))
 }
 
+fn append_after_back_pressure(
+    services: &Arc<Services>,
+    context: &RequestContext,
+    authorized_request: AuthorizedRequest<ProduceRequest>,
+    options: ProduceOptions,
+    back_pressure: BackPressure,
+) -> Append {
+    let services = Arc::clone(services);
+    let mut context = context.clone();
+    context.detach();
+
+    Append::Deferred(Box::pin(async move {
+        let full_shards = back_pressure.wait(options.deadline).await;
+        let checks = Checks { full_shards, ..Checks::default() };
+        append(&services, &context, authorized_request, options, &checks)
+    }))
+}
+
+/// The batches for topics that validate the schema ids in their records.
 fn batches_to_validate(
     services: &Services,
     image: &CatalogImage,
@@ -221,7 +262,8 @@ fn batches_to_validate(
     for data in &request.topic_data {
         let Ok(topic) = topic_of(image, data, version) else { continue };
         let strategies = schema_validation(&topic.configs, &services.topic_defaults(image));
-        if strategies.iter().all(Option::is_none) {
+        let validates_keys_or_values = strategies.iter().any(Option::is_some);
+        if !validates_keys_or_values {
             continue;
         }
 
@@ -245,6 +287,7 @@ struct Checks {
 
 /// The options of a request that apply to all of its partitions.
 struct ProduceOptions {
+    /// An error if the request has an invalid value.
     acks: Result<Acks, ResponseError>,
     deadline: Instant,
     has_transactional_id: bool,

@@ -66,6 +66,7 @@ impl MoveWait {
         let _ = timeout_at(deadline, self.wait_for_arrivals(services)).await;
     }
 
+    /// Waits until [`wait_time`] finds no reason to wait for any of the partitions.
     async fn wait_for_arrivals(&mut self, services: &Services) {
         let mut changes = services.cluster.catalog.watch();
         loop {
@@ -78,7 +79,8 @@ impl MoveWait {
             let has_running_move = self.partitions.iter().any(|id| image.moves.running.contains_key(id));
             if has_running_move {
                 // The end of a move is a change of the catalog.
-                if changes.changed().await.is_err() {
+                let is_catalog_closed = changes.changed().await.is_err();
+                if is_catalog_closed {
                     return;
                 }
             } else {
@@ -92,20 +94,29 @@ impl MoveWait {
 /// How much longer to wait for a partition that is moving from or to this broker, or has just arrived here.
 /// Returns `None` for any other partition, for one that is open, and when the time is up.
 fn wait_time(services: &Services, image: &CatalogImage, id: PartitionId) -> Option<Duration> {
-    let cluster = &services.cluster;
-    let is_own = |shard| cluster.membership.may_read(shard);
-    let since_ms = match image.moves.running.get(&id) {
-        Some(running_move) if is_own(running_move.from) || is_own(running_move.to) => running_move.started_ms,
-        Some(_) => return None,
-        None => image.moves.placed(id).filter(|placement| is_own(placement.shard))?.moved_ms,
-    };
-
+    let since_ms = local_move_time_ms(services, image, id)?;
     let remaining_time = time_left(&*services.clock, since_ms)?;
-    let is_open = cluster.logs.get(id).is_ok();
+    let is_open = services.cluster.logs.get(id).is_ok();
     if is_open { None } else { Some(remaining_time) }
 }
 
-/// What is left of [`MOVE_WAIT`] after `since_ms`. That time is from another broker's clock, and so may be in the future.
+/// When the partition's running move from or to this broker started, or else when the partition arrived here.
+/// Returns `None` if the partition has not moved, or if its move does not concern this broker.
+fn local_move_time_ms(services: &Services, image: &CatalogImage, id: PartitionId) -> Option<i64> {
+    // This broker may read only the shards that it owns.
+    let owns_shard = |shard| services.cluster.membership.may_read(shard);
+
+    if let Some(running_move) = image.moves.running.get(&id) {
+        let concerns_this_broker = owns_shard(running_move.from) || owns_shard(running_move.to);
+        return concerns_this_broker.then_some(running_move.started_ms);
+    }
+
+    let placement = image.moves.placed(id)?;
+    owns_shard(placement.shard).then_some(placement.moved_ms)
+}
+
+/// The rest of a [`MOVE_WAIT`] that began at `since_ms`, or `None` if it is over. `since_ms` comes from another broker's clock and
+/// may be in the future, so the distance in either direction counts.
 fn time_left(clock: &dyn Clock, since_ms: i64) -> Option<Duration> {
     let age = Duration::from_millis(clock.now_ms().abs_diff(since_ms));
     MOVE_WAIT.checked_sub(age)

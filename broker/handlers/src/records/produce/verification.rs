@@ -27,17 +27,17 @@ const ABORTABLE: i16 = 11;
 /// First version whose clients leave adding partitions to the broker.
 const IMPLICIT: i16 = 12;
 
-/// Topic id and partition index.
-type PartitionKey = (Uuid, i32);
-
-/// The coordinator's answer for each partition that it was asked about.
+/// The coordinator's answer for each partition that it was asked about: the guard to append with, or the error for the producer.
+/// A verified partition that needs no guard has no entry.
 #[derive(Default)]
-pub(crate) struct VerifiedPartitions(HashMap<PartitionKey, Result<Option<VerificationGuard>, ResponseError>>);
+pub(crate) struct VerifiedPartitions {
+    answers: HashMap<PartitionId, Result<VerificationGuard, ResponseError>>,
+}
 
 impl VerifiedPartitions {
-    /// The guard for the append. `None` when the transaction is already open in the partition, or the batch has none.
+    /// The guard for the append. `None` if the transaction is already open in the partition, or if the batch is not transactional.
     pub(crate) fn guard(&self, topic: Uuid, index: i32) -> Result<Option<VerificationGuard>, ResponseError> {
-        self.0.get(&(topic, index)).copied().unwrap_or(Ok(None))
+        self.answers.get(&PartitionId { topic, index }).copied().transpose()
     }
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct TransactionVerification {
     transactional_id: String,
     producer: ProducerIdAndEpoch,
     /// The value is the name of the topic, by which the coordinator knows it.
-    partitions: HashMap<PartitionKey, Arc<str>>,
+    partitions: HashMap<PartitionId, Arc<str>>,
     version: i16,
 }
 
@@ -73,7 +73,9 @@ impl TransactionVerification {
                 let header = partition.records.as_deref().and_then(|records| BatchHeader::parse(records).ok());
                 let Some(header) = header.filter(|header| header.attributes.transactional()) else { continue };
                 let batch_producer = (header.producer_id, header.producer_epoch);
-                // A request has one producer. Batches of others are not verified, so the log refuses them.
+
+                // The first transactional batch determines the request's producer. Batches of other producers are not verified,
+                // so the log refuses them.
                 let first_producer = *producer.get_or_insert(batch_producer);
                 if batch_producer != first_producer {
                     continue;
@@ -83,7 +85,8 @@ impl TransactionVerification {
                 // The log hands out a guard only if the transaction is not open in this partition yet.
                 let guard = log.begin_verification(header.producer_id, header.producer_epoch).unwrap_or(None);
                 if guard.is_some() {
-                    partitions.insert((topic.id, partition.index), Arc::from(topic.name.as_str()));
+                    let id = PartitionId { topic: topic.id, index: partition.index };
+                    partitions.insert(id, Arc::from(topic.name.as_str()));
                 }
             }
         }
@@ -94,48 +97,54 @@ impl TransactionVerification {
         Some(Self { transactional_id: transactional_id.to_string(), producer: producer?, partitions, version })
     }
 
+    /// Asks the coordinator whether the partitions belong to the transaction, or to add them to it.
     pub(crate) async fn ask_coordinator(self, services: &Services) -> VerifiedPartitions {
+        // `verify_transaction` decides when to read the guards, because the markers of the previous transaction change them.
         let read_guards = || Ok(self.begin_verifications(services));
         let answer = services.verify_transaction(self.verify_request(), &ConfirmedLeases::NONE, read_guards).await;
+        let (guards, missing_partitions) = match answer {
+            Ok(answer) => answer,
+            Err(error) => return self.refuse_all(produce_error(error, self.version)),
+        };
 
         let not_in_transaction = match self.version {
             ABORTABLE.. => ResponseError::TransactionAbortable,
             _ => ResponseError::InvalidTxnState,
         };
-        let mut results = HashMap::new();
-        for (&(topic_id, index), name) in &self.partitions {
-            let result = match &answer {
-                Ok((_, missing_partitions))
-                    if missing_partitions.get(name).is_some_and(|indexes| indexes.contains(&index)) =>
-                {
-                    Err(not_in_transaction)
-                }
-                Ok((guards, _)) => Ok(guards.get(&(topic_id, index)).copied().flatten()),
-                Err(error) => Err(produce_error(*error, self.version)),
-            };
-            results.insert((topic_id, index), result);
+        let mut answers = HashMap::new();
+        for (id, topic_name) in &self.partitions {
+            let is_missing = missing_partitions.get(topic_name).is_some_and(|indexes| indexes.contains(&id.index));
+            if is_missing {
+                answers.insert(*id, Err(not_in_transaction));
+            } else if let Some(guard) = guards.get(id) {
+                answers.insert(*id, Ok(*guard));
+            }
         }
-        VerifiedPartitions(results)
+        VerifiedPartitions { answers }
     }
 
-    /// Gets the current guard of each partition. It is `None` if the partition needs none any more, or is not available.
-    fn begin_verifications(&self, services: &Services) -> HashMap<PartitionKey, Option<VerificationGuard>> {
+    fn refuse_all(&self, error: ResponseError) -> VerifiedPartitions {
+        VerifiedPartitions { answers: self.partitions.keys().map(|id| (*id, Err(error))).collect() }
+    }
+
+    /// Gets the current guard of each partition. Leaves out the partitions that no longer need one, or are not available.
+    fn begin_verifications(&self, services: &Services) -> HashMap<PartitionId, VerificationGuard> {
         let (producer_id, producer_epoch) = self.producer;
         let mut guards = HashMap::with_capacity(self.partitions.len());
-        for &(topic, index) in self.partitions.keys() {
-            let guard = match services.cluster.logs.get(PartitionId { topic, index }) {
-                Ok(partition) => partition.begin_verification(producer_id, producer_epoch).unwrap_or(None),
-                Err(_) => None,
-            };
-            guards.insert((topic, index), guard);
+        for &id in self.partitions.keys() {
+            if let Ok(partition) = services.cluster.logs.get(id)
+                && let Ok(Some(guard)) = partition.begin_verification(producer_id, producer_epoch)
+            {
+                guards.insert(id, guard);
+            }
         }
         guards
     }
 
     fn verify_request(&self) -> VerifyPartitionsRequest {
         let mut partitions = TransactionPartitions::new();
-        for ((_, index), topic) in &self.partitions {
-            partitions.entry(Arc::clone(topic)).or_default().insert(*index);
+        for (id, topic_name) in &self.partitions {
+            partitions.entry(Arc::clone(topic_name)).or_default().insert(id.index);
         }
         let id = Arc::from(self.transactional_id.as_str());
         VerifyPartitionsRequest { id, producer: self.producer, partitions, add: self.version >= IMPLICIT }
