@@ -1,4 +1,4 @@
-//! What the services need from the console, which is a layer above them.
+//! The interface to the web console, which lives in a crate above this one.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The state of a running broker and the operations on it, with one module for each feature.
 //!
 //! Nothing here knows the version of a request. Kafka's handlers, the cluster, mirrors, the schema registry and the console
-//! all build on [`Services`]. Where it needs one of them, it defines a trait, and the server connects the two.
+//! all build on [`Services`]. To call one of those layers, this crate defines a trait, and the server supplies the implementation.
 
 pub mod access;
 pub mod acknowledgement;
@@ -72,7 +72,7 @@ pub struct Services {
     pub admin: AdminServices,
 }
 
-/// What the broker knows about its clients.
+/// Authentication, authorization and accounting of this broker's clients.
 pub struct ClientServices {
     pub authenticator: Arc<SaslAuthenticator>,
     pub authorizer: Authorizer,
@@ -82,13 +82,14 @@ pub struct ClientServices {
     pub missing_topics: MissingTopicLog,
     pub refused_batches: RefusedBatches,
     pub produce_load: Arc<ProduceLoad>,
+    /// The number of connections of each principal.
     pub connections: Arc<Holdings>,
-    /// Bytes of large requests.
+    /// The bytes that the large requests of each principal occupy.
     pub request_memory: Arc<Holdings>,
     pub traffic: usage::Traffic,
 }
 
-/// Changes by administrators.
+/// State for administrative requests.
 pub struct AdminServices {
     pub control: Arc<dyn ClusterControl>,
     /// Held by a single broker while it creates, grows or deletes topics, so that its partitions and its catalog stay consistent.

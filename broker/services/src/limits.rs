@@ -11,16 +11,16 @@ pub(crate) const MISSING_TOPICS_LOGGED: usize = 100;
 pub(crate) const PURGE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Pause after a purge has failed, which usually means a failover.
 pub(crate) const PURGE_RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// Deleted topics are purged when less than this is free above the reserve: what a fast disk writes between two checks.
+/// Deleted topics are purged when less than this is free above the reserve. A fast disk writes this much between two checks.
 pub(crate) const PURGE_HEADROOM_BYTES: u64 = 1 << 30;
 /// On a small disk, the headroom is at most the disk's size divided by this.
 pub(crate) const PURGE_HEADROOM_DIVISOR: u64 = 20;
 
-/// Topics whose produce requests are measured for advice at a time, each with about 200 bytes.
+/// The most topics whose produce requests are measured for advice on `acknowledge`. Each takes about 200 bytes.
 pub(crate) const MEASURED_TOPICS: usize = 10_000;
-/// Connections of a topic that are measured. Its producers are usually alike.
+/// The most connections that are measured for one topic. A few are enough, because a topic's producers are usually alike.
 pub(crate) const MEASURED_CONNECTIONS: usize = 4;
-/// Connections in a second that are checked for being held back by `acknowledge = "auto"`, each with about 200 bytes.
+/// The most connections that `acknowledge = "auto"` examines each second for lost throughput. Each takes about 200 bytes.
 pub(crate) const AUTO_CONNECTIONS: usize = 10_000;
 
 /// How long a reassignment waits for its brokers to get a data shard. Clients wait for 30 s.

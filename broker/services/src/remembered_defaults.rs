@@ -68,6 +68,19 @@ pub struct DefaultsLog {
 impl DefaultsLog {
     /// Logs what has changed since the last call. `file` has this broker's own defaults.
     pub fn observe(&mut self, image: &CatalogImage, file: &DefaultsSection) {
+        self.warn_of_shortened_defaults(image, file);
+        self.broker_configs = image.broker_configs.clone();
+
+        let now_in_force = in_force(image, slice::from_ref(file));
+        for default in &now_in_force {
+            if !self.in_force.contains(default) {
+                tracing::warn!("remembered topic default in force: {default}");
+            }
+        }
+        self.in_force = now_in_force;
+    }
+
+    fn warn_of_shortened_defaults(&self, image: &CatalogImage, file: &DefaultsSection) {
         for config in LifetimeConfig::ALL {
             if let Some(before) = config.remembered(&self.broker_configs)
                 && let Some(now) = config.remembered(&image.broker_configs)
@@ -80,15 +93,6 @@ impl DefaultsLog {
                 }
             }
         }
-        self.broker_configs = image.broker_configs.clone();
-
-        let in_force = in_force(image, slice::from_ref(file));
-        for default in &in_force {
-            if !self.in_force.contains(default) {
-                tracing::warn!("remembered topic default in force: {default}");
-            }
-        }
-        self.in_force = in_force;
     }
 }
 

@@ -60,6 +60,7 @@ pub trait SchemaService: Send + Sync {
     /// Checks that the records have registered schemas.
     fn validate<'a>(&'a self, services: &'a Services, batches: Vec<SchemaBatch>) -> BoxFuture<'a, SchemaRefusals>;
 
+    /// Reports the usage of the registry's limit, if it has one.
     fn usage(&self, _: &Namespaces, _with_holders: bool) -> Option<LimitUsage> {
         None
     }
@@ -99,10 +100,10 @@ pub async fn update_protection(services: &Services, name: &str) -> Result<(), To
         return Ok(());
     }
 
-    let mut reason = "timed out".to_owned();
+    let mut last_error = "timed out".to_owned();
     let retry_until_updated = async {
         while let Err(error) = services.schemas.update_catalog(services).await {
-            reason = error.to_string();
+            last_error = error.to_string();
             tokio::time::sleep(READ_RETRY_PAUSE).await;
         }
     };
@@ -110,7 +111,7 @@ pub async fn update_protection(services: &Services, name: &str) -> Result<(), To
 
     outcome.map_err(|_| {
         TopicError::Protected(format!(
-            "cannot change topic '{name}' before the schema registry has read it ({reason}); try again. \
+            "cannot change topic '{name}' before the schema registry has read it ({last_error}); try again. \
              {HOW_TO_OVERRIDE}"
         ))
     })
@@ -135,8 +136,8 @@ pub(crate) fn check_configs(
     topic: &Topic,
     configs: &BTreeMap<String, String>,
 ) -> Result<(), TopicError> {
-    let mut policies = list_items(configs.get(CLEANUP_POLICY).map_or("", String::as_str)).peekable();
-    let is_only_compacted = policies.peek().is_some() && policies.all(|policy| policy == COMPACT);
+    let policies: Vec<_> = list_items(configs.get(CLEANUP_POLICY).map_or("", String::as_str)).collect();
+    let is_only_compacted = !policies.is_empty() && policies.iter().all(|&policy| policy == COMPACT);
     if is_only_compacted {
         return Ok(());
     }

@@ -32,7 +32,8 @@ pub async fn admit(services: &Services, creations: &[AclCreation]) -> Vec<Result
     bindings
 }
 
-/// Whether the cluster may store ACLs of subjects. They need a feature, because earlier releases cannot read them.
+/// Whether the cluster may store ACLs of the schema registry's subjects. They need a cluster feature, because earlier releases
+/// cannot read them.
 fn supports_subject_acls(services: &Services) -> bool {
     services.cluster.membership.is_active(Feature::SubjectAcls)
 }
@@ -59,8 +60,6 @@ pub fn acls_by_namespace<'a>(image: &CatalogImage, acls: impl Iterator<Item = &'
 
 /// Parses a creation. A binding that could have no effect is refused.
 pub fn binding(creation: &AclCreation) -> Result<AclBinding, AclError> {
-    let invalid = |message: String| (ResponseError::InvalidRequest, message);
-    let invalid_code = |field: &str, code: i8| invalid(format!("Invalid {field} {code}."));
     let binding = AclBinding {
         resource_type: ResourceType::from_code(creation.resource_type)
             .ok_or_else(|| invalid_code("resource type", creation.resource_type))?,
@@ -81,6 +80,14 @@ pub fn binding(creation: &AclCreation) -> Result<AclBinding, AclError> {
         return Err(invalid(format!("The host `{}` is neither an IP address nor *.", binding.host)));
     }
     Ok(binding)
+}
+
+fn invalid(message: String) -> AclError {
+    (ResponseError::InvalidRequest, message)
+}
+
+fn invalid_code(field: &str, code: i8) -> AclError {
+    invalid(format!("Invalid {field} {code}."))
 }
 
 fn check_resource(binding: &AclBinding) -> Result<(), String> {

@@ -15,6 +15,10 @@ fn group_of(binding: &AclBinding) -> Option<&str> {
     binding.principal.strip_prefix(GROUP_TYPE)
 }
 
+fn is_valid_group_binding(entry: &Result<AclBinding, AclError>) -> bool {
+    entry.as_ref().is_ok_and(|binding| group_of(binding).is_some())
+}
+
 fn check(binding: &AclBinding) -> Result<(), AclError> {
     let Some(group) = group_of(binding) else { return Ok(()) };
     let message = match binding.permission {
@@ -32,22 +36,20 @@ fn check(binding: &AclBinding) -> Result<(), AclError> {
 impl ClusterServices {
     /// Replaces the bindings of groups that cannot be stored with their errors.
     pub(crate) async fn admit_group_acls(&self, bindings: &mut [Result<AclBinding, AclError>]) {
-        // The feature is requested once, and only for a valid binding.
-        let mut activation = None;
-        for entry in bindings {
-            let Ok(binding) = entry else { continue };
-            if group_of(binding).is_none() {
-                continue;
+        for entry in bindings.iter_mut() {
+            if let Ok(binding) = entry
+                && let Err(error) = check(binding)
+            {
+                *entry = Err(error);
             }
-            if let Err(invalid) = check(binding) {
-                *entry = Err(invalid);
-                continue;
-            }
+        }
 
-            if activation.is_none() {
-                activation = Some(self.require_feature(Feature::GroupAcls).await);
-            }
-            if let Some(Err(error)) = &activation {
+        // Invalid bindings alone must not activate the feature.
+        if !bindings.iter().any(is_valid_group_binding) {
+            return;
+        }
+        if let Err(error) = self.require_feature(Feature::GroupAcls).await {
+            for entry in bindings.iter_mut().filter(|entry| is_valid_group_binding(entry)) {
                 *entry = Err((error.code, error.reason.clone()));
             }
         }

@@ -37,12 +37,13 @@ pub fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
         }
     }
 
-    if let Some(address) = entity.get(&EntityType::Ip) {
+    if let Some(ip_name) = entity.get(&EntityType::Ip) {
         if entity.len() > 1 {
             let message = "Invalid quota entity combination, IP entity should not be combined with User or ClientId";
             return Err(message.to_owned());
         }
-        if let Some(address) = address
+        // An entity without a name is the default for all addresses.
+        if let Some(address) = ip_name
             && address.parse::<IpAddr>().is_err()
         {
             return Err(format!("{address} is not a valid IP or resolvable host."));
@@ -69,8 +70,8 @@ pub fn records(image: &CatalogImage, entity: &QuotaEntity, ops: &[OpData]) -> Re
         };
         let value = if op.remove { None } else { Some(QuotaValue(check_value(key, op.value)?)) };
 
-        let current = image.quotas.get(entity).and_then(|values| values.get(&key)).copied();
-        if current != value {
+        let current_value = image.quotas.get(entity).and_then(|values| values.get(&key)).copied();
+        if current_value != value {
             records.push(CatalogRecord::ClientQuota { entity: entity.clone(), key, value });
         }
     }

@@ -1,4 +1,4 @@
-//! What acknowledges the records of a topic: its config `acknowledge`, or the setting `cluster.acknowledge`.
+//! Decides when a topic's records are acknowledged, by its config `acknowledge` or else the setting `cluster.acknowledge`.
 //!
 //! With `bucket`, a producer gets its response when the bucket has the records. With `journal`, it gets the response as soon as
 //! other brokers (the journal's members) have a copy. With `auto`, the leader switches between the two depending on the load.
@@ -21,17 +21,22 @@ use crate::topics::TopicError;
 /// The synonym under which DescribeConfigs shows the default.
 pub const SETTING: &str = "cluster.acknowledge";
 
+fn is_cluster(config: &Config) -> bool {
+    config.cluster.url.is_some()
+}
+
+/// Whether topics without a config of their own use the journal, always or with `auto`.
 pub fn is_journal_default(config: &Config) -> bool {
-    config.cluster.url.is_some() && config.cluster.acknowledge != Acknowledgement::Bucket
+    is_cluster(config) && config.cluster.acknowledge != Acknowledgement::Bucket
 }
 
-/// Whether topics may have a journal. If the default is the bucket, the operator has to bound the wait for lost journal
-/// members first: otherwise one topic could keep all others of its shard offline forever.
+/// Whether topics may have a journal. If the default is the bucket, the operator has to set `journal_wait_ms` first. Without that
+/// limit, a shard could wait forever for lost journal members, and keep the topics that use the bucket offline too.
 pub fn allows_journals(config: &Config) -> bool {
-    is_journal_default(config) || (config.cluster.url.is_some() && config.cluster.journal_wait_ms.is_some())
+    is_journal_default(config) || (is_cluster(config) && config.cluster.journal_wait_ms.is_some())
 }
 
-/// Whether the journal acknowledges the topic's records on this broker. Internal topics have no config of their own.
+/// Whether the journal acknowledges the topic's records on this broker. Internal topics always follow the default.
 pub fn is_journaled(config: &Config, topic: &Topic) -> bool {
     allows_journals(config) && wants_journal(&topic.configs).unwrap_or_else(|| is_journal_default(config))
 }
@@ -48,7 +53,7 @@ pub(crate) fn is_auto(config: &Config, topic: &Topic) -> bool {
 /// config. Tools that copy topics skip such configs, which matters because Apache Kafka would refuse this one.
 pub fn file_defaults(config: &Config) -> BTreeMap<String, String> {
     let mut defaults = config.topic_defaults.clone();
-    if config.cluster.url.is_some() {
+    if is_cluster(config) {
         let value = match config.cluster.acknowledge {
             Acknowledgement::Bucket => BUCKET,
             Acknowledgement::Journal => JOURNAL,
@@ -113,23 +118,27 @@ pub(crate) fn check_change(
 ) -> Result<(), TopicError> {
     let Some(value) = after.get(NAME) else { return Ok(()) };
     // A single broker ignores the config, and a value that is stored already has passed these checks.
-    if config.cluster.url.is_none() || before.get(NAME) == Some(value) {
+    if !is_cluster(config) || before.get(NAME) == Some(value) {
         return Ok(());
     }
 
-    let refuse =
-        |reason: &str| Err(TopicError::Config(format!("Invalid value {value} for configuration {NAME}: {reason}")));
     if value != BUCKET && !allows_journals(config) {
-        return refuse(
+        return Err(invalid_value(
+            value,
             "the cluster has no journals; set `cluster.journal_wait_ms` on all brokers, for example to 120000, and \
              restart them one by one",
-        );
+        ));
     }
     if !image.has_format(Feature::DataObjects) {
-        return refuse(
+        return Err(invalid_value(
+            value,
             "brokers of an earlier release would ignore it; upgrade all brokers, and retry when the cluster has \
              switched to format 5, 15 minutes after the last upgrade",
-        );
+        ));
     }
     Ok(())
+}
+
+fn invalid_value(value: &str, reason: &str) -> TopicError {
+    TopicError::Config(format!("Invalid value {value} for configuration {NAME}: {reason}"))
 }

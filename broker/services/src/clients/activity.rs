@@ -1,4 +1,4 @@
-//! The counters of one client. Its connections hold them, so that a request that succeeds only adds to atomics.
+//! The counters and the latest error of one client. Its connections share them, and count a successful request without a lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -20,7 +20,9 @@ const API_KEY_SLOTS: usize = 100;
 pub enum Count {
     Connects,
     Requests,
+    /// Bytes of requests.
     Received,
+    /// Bytes of responses.
     Sent,
     ThrottledMs,
     Errors,
@@ -28,6 +30,7 @@ pub enum Count {
 
 #[derive(Debug)]
 pub struct ClientActivity {
+    /// Indexed by [`Count`].
     pub(super) counts: [AtomicU64; CLIENT_COUNTS.len()],
     /// Requests by their API key.
     requests: [AtomicU64; API_KEY_SLOTS],
@@ -78,6 +81,7 @@ impl ClientActivity {
         *self.latest_error.lock() = Some(LatestError { at: Instant::now(), summary, resource, name, detail });
     }
 
+    /// Returns all counters by name, and the number of requests for each API that the client has used.
     pub(super) fn counts(&self) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
         for (name, count) in CLIENT_COUNTS.iter().zip(&self.counts) {

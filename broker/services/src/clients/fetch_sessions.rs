@@ -63,7 +63,7 @@ pub struct FetchKey {
     pub index: i32,
 }
 
-/// Where the client reads a partition, and what the last response told it.
+/// The client's position in a partition, and the state of that partition in the session.
 #[derive(Clone, Debug)]
 pub struct FetchPosition {
     pub offset: Offset,
@@ -72,6 +72,7 @@ pub struct FetchPosition {
     pub last_fetched_epoch: i32,
     /// High watermark and log start offset in the last response.
     pub last_sent: Option<(Offset, Offset)>,
+    /// Whether the partition has a subscription that has not completed yet.
     pub is_subscribed: bool,
 }
 
@@ -97,7 +98,8 @@ struct FetchSession {
     principal: Principal,
     next_epoch: i32,
     partitions: IndexMap<FetchKey, FetchPosition>,
-    /// Partitions that the next fetch reads, in this order: those that the last fetch left over, then those that the client named.
+    /// Partitions that the next fetch reads even if they have not changed. First come those that had more to read after the
+    /// last fetch, then those that the new request names.
     unfinished: IndexSet<FetchKey>,
     /// `None` while a fetch is using the subscriptions, or if the last fetch did not hand them back.
     subscriptions: Option<Subscriptions>,
@@ -119,6 +121,7 @@ pub struct FetchPlan {
     pub incremental: bool,
     /// Whether the plan has all partitions of its session.
     pub is_full: bool,
+    /// The session's `next_epoch` when the plan was made. If the session has another one later, a newer request has arrived.
     next_epoch: i32,
     catalog_version: u64,
 }
@@ -202,9 +205,9 @@ impl FetchSessions {
         NO_SESSION
     }
 
-    /// Records what the response tells about each partition of the plan, and which ones the next fetch reads.
+    /// Copies the outcome of a fetch back into its session. `unfinished` has the partitions that the next fetch has to read again.
     pub fn record_response(&self, plan: &FetchPlan, unfinished: IndexSet<FetchKey>, subscriptions: Subscriptions) {
-        let SessionTable { by_id, bytes } = &mut *self.sessions.lock();
+        let SessionTable { by_id, bytes: total_bytes } = &mut *self.sessions.lock();
         let Some(session) = by_id.get_mut(&plan.session_id) else { return };
 
         // If the client has already sent its next request, that request has made new subscriptions. Do not overwrite its state.
@@ -220,7 +223,7 @@ impl FetchSessions {
 
         if is_latest {
             session.unfinished = unfinished;
-            session.subscriptions = (*bytes <= MAX_SUBSCRIBED_BYTES).then_some(subscriptions);
+            session.subscriptions = if *total_bytes <= MAX_SUBSCRIBED_BYTES { Some(subscriptions) } else { None };
         }
     }
 
@@ -233,9 +236,12 @@ impl FetchSessions {
             *counts.entry(session.principal.shared()).or_default() += 1;
             *bytes.entry(session.principal.shared()).or_default() += session.bytes as u64;
         }
+
+        let SharedLimit(max_sessions) = COUNT_LIMIT;
+        let SharedLimit(max_bytes) = MEMORY_LIMIT;
         [
-            limit("fetch_sessions", table.by_id.len() as u64, Some(COUNT_LIMIT.0), largest(counts)),
-            limit("fetch_session_bytes", table.bytes as u64, Some(MEMORY_LIMIT.0), largest(bytes)),
+            limit("fetch_sessions", table.by_id.len() as u64, Some(max_sessions), largest(counts)),
+            limit("fetch_session_bytes", table.bytes as u64, Some(max_bytes), largest(bytes)),
         ]
     }
 
@@ -249,8 +255,9 @@ impl FetchSessions {
 }
 
 impl FetchPlan {
-    fn add(&mut self, key: &FetchKey, session: &IndexMap<FetchKey, FetchPosition>) {
-        if let Some(position) = session.get(key) {
+    /// Copies a partition from the session into the plan, unless the plan has it already.
+    fn add(&mut self, key: &FetchKey, session_partitions: &IndexMap<FetchKey, FetchPosition>) {
+        if let Some(position) = session_partitions.get(key) {
             self.partitions.entry(key.clone()).or_insert_with(|| position.clone());
         }
     }
@@ -315,7 +322,8 @@ impl FetchSession {
         for topic in &request.forgotten_topics_data {
             for &index in &topic.partitions {
                 let key = FetchKey { name: topic.topic.0.clone(), id: topic.topic_id, index };
-                if self.partitions.swap_remove(&key).is_some() {
+                let removed_position = self.partitions.swap_remove(&key);
+                if removed_position.is_some() {
                     self.bytes -= estimated_bytes(&key);
                 }
             }
@@ -330,6 +338,7 @@ impl FetchSession {
                     position.last_sent = old_position.last_sent;
                     position.is_subscribed = old_position.is_subscribed;
                 }
+                // A full session ignores further partitions.
                 None if self.partitions.len() >= limits::PARTITIONS_PER_FETCH => continue,
                 None => self.bytes += estimated_bytes(&key),
             }
@@ -400,30 +409,37 @@ impl SessionTable {
         session.update(request);
         self.bytes += session.bytes;
 
-        let is_over_limit = !self.has_room(principal, 0, 0);
-        if is_over_limit {
-            // The lookup below then fails. On that error, the client continues without a session or starts a new one.
+        // The session's growth is already counted, so no further bytes are needed.
+        if !self.has_memory(principal, 0) {
+            // On this error, the client continues without a session or starts a new one.
             self.remove(id);
+            return Err(ResponseError::FetchSessionIdNotFound);
         }
         self.by_id.get_mut(&id).ok_or(ResponseError::FetchSessionIdNotFound)
     }
 
-    /// Whether the limits allow the principal this many more sessions and bytes.
-    fn has_room(&self, principal: &Principal, sessions: usize, bytes: usize) -> bool {
-        let own_sessions = || self.by_id.values().filter(|session| session.principal == *principal);
-        if !COUNT_LIMIT.admits(self.by_id.len() as u64, sessions as u64, || Some(own_sessions().count() as u64)) {
-            return false;
-        }
+    /// Whether the limits allow the principal one more session of this size.
+    fn has_room(&self, principal: &Principal, session_bytes: usize) -> bool {
+        let session_count = self.by_id.len() as u64;
+        COUNT_LIMIT.admits(session_count, 1, || Some(self.sessions_of(principal).count() as u64))
+            && self.has_memory(principal, session_bytes)
+    }
 
-        // The growth of an existing session is already in `self.bytes`, and `bytes` is then 0. To treat new and grown
-        // sessions alike, ask the limit whether it would admit the last byte of the total.
-        let before_last_byte = (self.bytes + bytes).saturating_sub(1) as u64;
-        MEMORY_LIMIT.admits(before_last_byte, 1, || {
-            let own_bytes: usize = own_sessions().map(|session| session.bytes).sum();
-            Some((own_bytes + bytes) as u64)
+    /// Whether the sessions are within the memory limit if the principal gets `further_bytes`.
+    fn has_memory(&self, principal: &Principal, further_bytes: usize) -> bool {
+        // `admits` always accepts an increase of 0, even beyond the limit. So ask it about the last byte of the new total.
+        let total_before_last_byte = (self.bytes + further_bytes).saturating_sub(1) as u64;
+        MEMORY_LIMIT.admits(total_before_last_byte, 1, || {
+            let own_bytes: usize = self.sessions_of(principal).map(|session| session.bytes).sum();
+            Some((own_bytes + further_bytes) as u64)
         })
     }
 
+    fn sessions_of(&self, principal: &Principal) -> impl Iterator<Item = &FetchSession> {
+        self.by_id.values().filter(move |session| session.principal == *principal)
+    }
+
+    /// Removes the session if it belongs to the principal.
     fn end(&mut self, id: i32, principal: &Principal) {
         if self.by_id.get(&id).is_some_and(|session| session.principal == *principal) {
             self.remove(id);
@@ -449,22 +465,12 @@ impl SessionTable {
         }
 
         let now = Instant::now();
-        while !self.has_room(principal, 1, bytes) {
-            let oldest = self.by_id.iter().min_by_key(|(_, session)| session.last_used);
-            match oldest {
-                Some((&id, session)) if now.duration_since(session.last_used) >= MIN_EVICTION_AGE => self.remove(id),
-                _ => return NO_SESSION,
-            }
+        while !self.has_room(principal, bytes) {
+            let Some(old_id) = self.evictable_session(now) else { return NO_SESSION };
+            self.remove(old_id);
         }
 
-        let mut random = rand::rng();
-        let id = loop {
-            let id = random.random_range(1..i32::MAX);
-            if !self.by_id.contains_key(&id) {
-                break id;
-            }
-        };
-
+        let id = self.unused_id();
         let session = FetchSession {
             bytes,
             principal: principal.clone(),
@@ -478,6 +484,22 @@ impl SessionTable {
         self.bytes += bytes;
         self.by_id.insert(id, session);
         id
+    }
+
+    /// The id of the least recently used session, if it is old enough to be evicted.
+    fn evictable_session(&self, now: Instant) -> Option<i32> {
+        let (&id, session) = self.by_id.iter().min_by_key(|(_, session)| session.last_used)?;
+        if now.duration_since(session.last_used) >= MIN_EVICTION_AGE { Some(id) } else { None }
+    }
+
+    fn unused_id(&self) -> i32 {
+        let mut random = rand::rng();
+        loop {
+            let id = random.random_range(1..i32::MAX);
+            if !self.by_id.contains_key(&id) {
+                return id;
+            }
+        }
     }
 }
 

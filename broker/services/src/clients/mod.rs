@@ -1,4 +1,4 @@
-//! What the broker remembers about its clients between their requests.
+//! State that the broker keeps for its clients between their requests.
 
 pub mod activity;
 pub mod fetch_sessions;

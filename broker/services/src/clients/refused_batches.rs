@@ -4,8 +4,8 @@
 //! the refused batch could never be written, because its sequence would be too low. So the produce handler notes each refusal
 //! here, and asks before each append whether the retry of an earlier batch is still outstanding.
 //!
-//! Clients retry from their oldest batch on. So a batch whose sequence is not above the last refused sequence starts a round
-//! of retries, and no earlier batch is outstanding.
+//! Clients retry their oldest batch first. So if a batch's sequence is not above the last refused sequence, the client has gone
+//! back to start a *round of retries*, and normally no earlier batch is outstanding.
 //!
 //! This state is not kept by the partition, which may not exist yet, or by the connection, because the client may reconnect.
 
@@ -25,6 +25,8 @@ use uuid::Uuid;
 const REORDER_WINDOW: Duration = Duration::from_secs(10);
 /// The most entries in one generation, one for each producer and partition. Both generations take 7 MiB at most.
 const MAX_ENTRIES: usize = 50_000;
+/// The topic name of a batch whose request has an unknown topic id.
+const UNKNOWN_TOPIC: &str = "";
 
 /// A batch as the client has addressed it.
 #[derive(Clone, Copy)]
@@ -48,6 +50,7 @@ struct BatchKey {
 /// The refused batches of one producer in one partition.
 #[derive(Clone, Copy)]
 struct Refusals {
+    /// Nil if the topic did not exist when the batch was refused.
     topic_id: Uuid,
     /// The sequence of the batch that was refused most recently.
     last_sequence: i32,
@@ -60,14 +63,16 @@ impl Refusals {
     /// Whether the retry of a batch before `sequence` is still expected. A batch for a deleted topic of the same name does
     /// not count, because another broker may have written it to that topic.
     fn awaits_lower_than(&self, sequence: i32, topic_id: Uuid) -> bool {
+        let may_be_same_topic = self.topic_id.is_nil() || self.topic_id == topic_id;
         is_before(self.lowest_sequence, sequence)
             && self.lowest_refused_at.elapsed() < REORDER_WINDOW
-            && (self.topic_id.is_nil() || self.topic_id == topic_id)
+            && may_be_same_topic
     }
 }
 
 /// Compares sequences, which wrap around after `i32::MAX`: `later` has to be ahead by less than half of the range.
 fn is_before(earlier: i32, later: i32) -> bool {
+    // The mask clears the sign bit, which gives the distance modulo 2^31.
     let distance = later.wrapping_sub(earlier) & i32::MAX;
     distance > 0 && distance <= i32::MAX / 2
 }
@@ -85,6 +90,14 @@ impl Generations {
     fn get(&self, key: u64) -> Option<Refusals> {
         self.current.get(&key).or_else(|| self.previous.get(&key)).copied()
     }
+
+    fn rotate_if_due(&mut self) {
+        let is_full = self.current.len() >= MAX_ENTRIES;
+        if is_full || self.rotated_at.is_none_or(|rotated_at| rotated_at.elapsed() >= RETRY_WINDOW) {
+            self.previous = std::mem::take(&mut self.current);
+            self.rotated_at = Some(Instant::now());
+        }
+    }
 }
 
 #[derive(Default)]
@@ -100,8 +113,8 @@ impl RefusedBatches {
     pub fn earlier_than(&self, batch: SentBatch<'_>) -> EarlierBatches {
         let Some(BatchKey { key, sequence }) = self.key_if_any(batch) else { return EarlierBatches::Unknown };
         // The client may have sent its earlier batches with the id of a deleted topic of this name. The broker could not resolve
-        // that id, so it has noted those refusals under an empty topic name.
-        let key_without_topic = self.key(SentBatch { topic: "", ..batch }).map(|batch_key| batch_key.key);
+        // that id, so it has noted those refusals under `UNKNOWN_TOPIC`.
+        let key_without_topic = self.key(SentBatch { topic: UNKNOWN_TOPIC, ..batch }).map(|batch_key| batch_key.key);
 
         self.update(|entries| match entries.get(key) {
             // This batch follows a refused batch, whose retry has to come first.
@@ -110,11 +123,13 @@ impl RefusedBatches {
             Some(refusals) if refusals.awaits_lower_than(sequence, batch.topic_id) => EarlierBatches::Pending,
             // This batch starts a round of retries.
             Some(_) => EarlierBatches::Completed,
+            // An earlier batch was refused for its unknown topic id.
             None if key_without_topic.is_some_and(|key| entries.get(key).is_some()) => EarlierBatches::Pending,
             None => EarlierBatches::Unknown,
         })
     }
 
+    /// Records a refusal, so that the producer's later batches wait for the retry.
     pub fn note_refused(&self, batch: SentBatch<'_>) {
         let Some(BatchKey { key, sequence }) = self.key(batch) else { return };
         self.update(|entries| {
@@ -133,6 +148,7 @@ impl RefusedBatches {
         });
     }
 
+    /// Forgets the refusals of the batch's producer in this partition.
     pub fn note_appended(&self, batch: SentBatch<'_>) {
         if let Some(BatchKey { key, .. }) = self.key_if_any(batch) {
             self.update(|entries| {
@@ -157,10 +173,7 @@ impl RefusedBatches {
     /// Expires old entries, then runs `change` under the same lock. Lookups also go through here, so that they trigger the expiry too.
     fn update<T>(&self, change: impl FnOnce(&mut Generations) -> T) -> T {
         let entries = &mut *self.generations.lock();
-        if entries.current.len() >= MAX_ENTRIES || entries.rotated_at.is_none_or(|at| at.elapsed() >= RETRY_WINDOW) {
-            entries.previous = std::mem::take(&mut entries.current);
-            entries.rotated_at = Some(Instant::now());
-        }
+        entries.rotate_if_due();
 
         let result = change(entries);
 

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::activity::{ClientActivity, Count};
 use crate::Services;
-use crate::usage::peers::Query;
+use crate::usage::peers::{PeerAnswers, Query};
 
 /// How long a client is listed after its last connection.
 const DEPARTED_TIME: Duration = Duration::from_secs(3_600);
@@ -26,7 +26,7 @@ const DEPARTED_TIME: Duration = Duration::from_secs(3_600);
 const SWEEP_CLIENTS: usize = 2_000;
 const SHOWN_REBALANCES: usize = 10;
 
-/// Its lock is taken when a connection begins or ends, and not for a request.
+/// The clients of this broker. The lock is taken when a connection begins or ends, but not for each request.
 #[derive(Default)]
 pub struct ClientRegistry(Mutex<Clients>);
 
@@ -51,14 +51,14 @@ struct Client {
 impl Clients {
     /// Forgets the clients that departed before `cutoff`. Without a cutoff, every departure counts as recent.
     fn forget_departed(&mut self, cutoff: Option<Instant>) {
-        self.by_name.retain(|_, client| {
-            let has_left_recently = match (client.left, cutoff) {
-                (Some(left_at), Some(cutoff)) => left_at > cutoff,
-                (Some(_), None) => true,
-                (None, _) => false,
-            };
-            !client.connections.is_empty() || has_left_recently
-        });
+        self.by_name.retain(|_, client| !client.connections.is_empty() || client.has_left_after(cutoff));
+    }
+}
+
+impl Client {
+    fn has_left_after(&self, cutoff: Option<Instant>) -> bool {
+        let Some(left_at) = self.left else { return false };
+        cutoff.is_none_or(|cutoff| left_at > cutoff)
     }
 }
 
@@ -80,7 +80,7 @@ impl ClientRegistry {
         client.activity.clone()
     }
 
-    /// Removes a connection that has ended, or that counts under another name from now on.
+    /// Removes a connection that has ended, or, with `is_renamed`, one that counts under another [`ClientName`] from now on.
     pub fn remove(&self, name: &ClientName, id: ConnectionId, is_renamed: bool) {
         let clients = &mut self.0.lock().by_name;
         let Some(client) = clients.get_mut(name) else { return };
@@ -113,10 +113,11 @@ impl Services {
         }
 
         let query = Query::Clients(request.clone());
-        let (peer_responses, missing_brokers) = self.ask_peers::<ClientsResponse>(access.session(), &query).await;
+        let PeerAnswers { answers, missing_brokers } =
+            self.ask_peers::<ClientsResponse>(access.session(), &query).await;
         // This broker comes last, because the caller may be closing its own connection.
         let mut all = ClientsResponse { missing_brokers, ..self.own_clients(access, &request) };
-        for response in peer_responses {
+        for response in answers {
             all.clients.extend(response.clients);
             all.disconnected += response.disconnected;
             all.rebalances.extend(response.rebalances);

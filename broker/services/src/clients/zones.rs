@@ -11,11 +11,14 @@ use lockgate_monitoring::metrics::{ClientZone, ZoneTraffic};
 
 use crate::Services;
 
-/// The replicas that clients see for a partition without a leader. The leader of a classic group starts a rebalance when
-/// their racks change, so they stay in the zone of the last leader.
+/// Kafka's value for a client that names no rack.
+const NO_RACK: &str = "";
+
+/// The replicas that clients see for a partition without a leader. If possible, this is a broker in the zone of the last leader,
+/// because a classic consumer group rebalances when the racks of a partition's replicas change.
 pub fn replicas_without_leader(membership: &Membership, topic: &Topic, index: i32) -> Vec<BrokerId> {
-    let in_zone = topic.shard(index).and_then(|shard| membership.broker_in_zone_of(shard));
-    match in_zone.or_else(|| membership.replica_without_leader(index)) {
+    let broker_in_zone = topic.shard(index).and_then(|shard| membership.broker_in_zone_of(shard));
+    match broker_in_zone.or_else(|| membership.replica_without_leader(index)) {
         Some(id) => vec![BrokerId(id)],
         None => Vec::new(),
     }
@@ -27,8 +30,7 @@ pub fn count_produced(services: &Services, session: &Session, bytes: u64) {
         && bytes > 0
     {
         // Unlike fetches, produce requests do not name the client's rack.
-        let no_rack = "";
-        traffic.count_produced(&client_zone(services, traffic, session, no_rack), bytes);
+        traffic.count_produced(&client_zone(services, traffic, session, NO_RACK), bytes);
     }
 }
 
@@ -43,13 +45,13 @@ fn client_zone(services: &Services, traffic: &ZoneTraffic, session: &Session, ra
     if let Some(zone) = ZoneSubnet::zone_of(subnets, session.host) {
         return ClientZone::Named(Arc::clone(zone));
     }
-    if rack.is_empty() {
+    if rack == NO_RACK {
         return ClientZone::Unknown;
     }
 
     // A rack counts as a zone only if the settings or one of the brokers name it.
-    let mut configured = std::iter::once(traffic.broker_zone()).chain(subnets.iter().map(|subnet| &subnet.zone));
-    if let Some(zone) = configured.find(|zone| zone.as_ref() == rack) {
+    let mut configured_zones = std::iter::once(traffic.broker_zone()).chain(subnets.iter().map(|subnet| &subnet.zone));
+    if let Some(zone) = configured_zones.find(|zone| zone.as_ref() == rack) {
         return ClientZone::Named(Arc::clone(zone));
     }
     if let Some(view) = services.cluster.membership.view()

@@ -18,13 +18,20 @@ use lockgate_cluster_state::Feature;
 use super::ClusterServices;
 use crate::control::{ControlError, invalid};
 
+/// The outcome of an attempt to activate a feature.
+enum ActivationOutcome {
+    Usable,
+    /// The feature is held, or a broker does not support it.
+    Refused,
+}
+
 impl ClusterServices {
     /// Activates a feature before its first use, and switches to its format. It does nothing the second time.
     pub async fn require_feature(&self, feature: Feature) -> Result<(), ControlError> {
         let is_for_groups = matches!(feature, Feature::ShareGroups | Feature::StreamsGroups);
         match self.activate(feature).await {
-            Ok(true) => Ok(()),
-            Ok(false) => {
+            Ok(ActivationOutcome::Usable) => Ok(()),
+            Ok(ActivationOutcome::Refused) => {
                 let code = if is_for_groups { UnsupportedVersion } else { InvalidRequest };
                 let is_held = self.catalog.image().broker_settings.holds(feature);
                 Err(ControlError { code, reason: refusal_reason(feature, is_held) })
@@ -72,13 +79,13 @@ impl ClusterServices {
         Ok(held_features)
     }
 
-    /// Returns whether the feature is usable afterwards. It is not if a broker does not support it, or if it is held.
-    async fn activate(&self, feature: Feature) -> Result<bool, ChangeError<Infallible>> {
+    /// Runs those steps of the activation that are still needed.
+    async fn activate(&self, feature: Feature) -> Result<ActivationOutcome, ChangeError<Infallible>> {
         if self.is_usable(feature) {
-            return Ok(true);
+            return Ok(ActivationOutcome::Usable);
         }
         if !self.membership.is_active(feature) && self.catalog.image().broker_settings.holds(feature) {
-            return Ok(false);
+            return Ok(ActivationOutcome::Refused);
         }
 
         if !self.membership.is_active(feature) {
@@ -88,7 +95,7 @@ impl ClusterServices {
 
         // The request is withdrawn in any case, so that a failed attempt does not activate the feature later.
         self.switch_format_and_withdraw_request(feature).await?;
-        Ok(self.is_usable(feature))
+        Ok(if self.is_usable(feature) { ActivationOutcome::Usable } else { ActivationOutcome::Refused })
     }
 
     /// A feature with a format is usable once the cluster has that format. Any other feature only has to be active.
@@ -99,8 +106,12 @@ impl ClusterServices {
     async fn store_request(&self, feature: Feature) -> Result<(), ChangeError<Infallible>> {
         let change = self.catalog.change(|image| {
             // No request is needed if another caller has switched the format in the meantime.
-            let is_wanted = !image.has_format(feature);
-            Ok((request_records(image, feature, is_wanted), ()))
+            let records = if image.has_format(feature) {
+                withdrawal_records(image, feature)
+            } else {
+                request_records(image, feature)
+            };
+            Ok((records, ()))
         });
         change.await
     }
@@ -114,8 +125,7 @@ impl ClusterServices {
             }
             let switches_format = !records.is_empty();
 
-            let is_wanted = false;
-            records.extend(request_records(image, feature, is_wanted));
+            records.extend(withdrawal_records(image, feature));
             Ok((records, switches_format))
         });
 
@@ -127,12 +137,20 @@ impl ClusterServices {
     }
 }
 
-/// The records that make all brokers want a feature, or that withdraw this request.
-fn request_records(image: &CatalogImage, feature: Feature, is_wanted: bool) -> Vec<CatalogRecord> {
-    if image.requested_features.contains(&feature) == is_wanted {
+/// The records that make all brokers want a feature. There are none if the request is stored already.
+fn request_records(image: &CatalogImage, feature: Feature) -> Vec<CatalogRecord> {
+    if image.requested_features.contains(&feature) {
         return Vec::new();
     }
-    Vec::from_iter(CatalogRecord::request_for(feature, is_wanted))
+    Vec::from_iter(CatalogRecord::request_for(feature, /* is_requested */ true))
+}
+
+/// The records that withdraw the request for a feature, if one is stored.
+fn withdrawal_records(image: &CatalogImage, feature: Feature) -> Vec<CatalogRecord> {
+    if !image.requested_features.contains(&feature) {
+        return Vec::new();
+    }
+    Vec::from_iter(CatalogRecord::request_for(feature, /* is_requested */ false))
 }
 
 fn refusal_reason(feature: Feature, is_held: bool) -> String {

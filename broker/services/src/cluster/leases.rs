@@ -7,6 +7,8 @@
 //! owned the shard earlier. So a request waits once for the leases that cover the moment of its arrival, and passes that proof,
 //! its [`ConfirmedLeases`], to each check.
 
+use std::sync::Arc;
+
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Topic;
 use lockgate_cluster_state::view::ConfirmedLeases;
@@ -14,14 +16,21 @@ use lockgate_log::LogError;
 
 use super::{ClusterServices, CoordinatorKey, is_in_other_shard};
 
+/// The lease that the coordinator of one group or transaction needs.
+enum CoordinatorLease {
+    /// A single broker needs no lease.
+    NotNeeded,
+    /// The lease of the internal partition that stores the coordinator's state.
+    OfPartition { topic: Arc<Topic>, index: i32 },
+}
+
 impl ClusterServices {
-    /// Waits for the leases that cover this moment. It returns at once unless leases arrive late.
+    /// Waits for the leases of all shards that cover this moment. It returns at once unless leases arrive late.
     pub async fn confirm_leases(&self) -> ConfirmedLeases {
-        let all_shards = |_| true;
-        self.membership.confirm(all_shards).await
+        self.membership.confirm(|_shard| true).await
     }
 
-    /// Checks that this broker still leads a partition, so that clients may be told what was read from it, errors included.
+    /// Checks that this broker still leads a partition. Only then may the result of a read, even an error, be sent to a client.
     /// `topic` has to be the one that was passed to [`Self::partition`]: it names the shard that was read.
     pub fn check_lease(&self, topic: &Topic, index: i32, leases: &ConfirmedLeases) -> Result<(), LogError> {
         if self.membership.is_single_broker() {
@@ -53,19 +62,29 @@ impl ClusterServices {
         key: CoordinatorKey<'_>,
         leases: &'a ConfirmedLeases,
     ) -> Result<impl Fn() -> Result<(), ResponseError> + use<'a>, ResponseError> {
-        // A single broker needs no lease, so it has no partition to check.
-        let state_partition = if self.membership.is_single_broker() {
-            None
-        } else {
-            Some(self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?)
-        };
+        let needed_lease = self.coordinator_lease(key)?;
+        self.check_coordinator_lease(&needed_lease, leases)?;
+        Ok(move || self.check_coordinator_lease(&needed_lease, leases))
+    }
 
-        let check = move || {
-            let Some((topic, index)) = &state_partition else { return Ok(()) };
-            if self.has_state_lease(topic, *index, leases) { Ok(()) } else { Err(ResponseError::NotCoordinator) }
+    fn coordinator_lease(&self, key: CoordinatorKey<'_>) -> Result<CoordinatorLease, ResponseError> {
+        if self.membership.is_single_broker() {
+            return Ok(CoordinatorLease::NotNeeded);
+        }
+        let (topic, index) = self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?;
+        Ok(CoordinatorLease::OfPartition { topic, index })
+    }
+
+    fn check_coordinator_lease(
+        &self,
+        needed_lease: &CoordinatorLease,
+        leases: &ConfirmedLeases,
+    ) -> Result<(), ResponseError> {
+        let may_answer = match needed_lease {
+            CoordinatorLease::NotNeeded => true,
+            CoordinatorLease::OfPartition { topic, index } => self.has_state_lease(topic, *index, leases),
         };
-        check()?;
-        Ok(check)
+        if may_answer { Ok(()) } else { Err(ResponseError::NotCoordinator) }
     }
 
     /// Runs `call`, and checks before and after it that this broker is the coordinator of `key`.

@@ -73,22 +73,23 @@ impl ClusterServices {
     /// Waits until the feature is active, or until [`FEATURE_TIMEOUT`]; the caller has to check which. It can take that long because
     /// a new controller first gives all brokers the time to register.
     pub(crate) async fn wait_for_feature(&self, feature: Feature) {
-        let activated = async {
+        let activation = async {
             while !self.membership.is_active(feature) {
                 tokio::time::sleep(FEATURE_CHECK_INTERVAL).await;
             }
         };
-        let _ = tokio::time::timeout(FEATURE_TIMEOUT, activated).await;
+        let _ = tokio::time::timeout(FEATURE_TIMEOUT, activation).await;
     }
 
-    /// A partition that the catalog has and this broker leads. Check the lease before returning what was read from it, see
-    /// [`Self::check_lease`].
+    /// Returns a partition that the catalog has and this broker leads. After reading from it, call [`Self::check_lease`] before
+    /// sending the result to a client.
     pub fn partition(&self, topic: &Topic, index: i32) -> Result<Arc<Partition>, LogError> {
-        // LogManager may have partitions that are being created, or were left by a change that failed.
+        // The catalog decides which partitions exist. `logs` may also have some that are being created, or that a failed change left.
         if !(0..topic.partitions).contains(&index) {
             return Err(LogError::UnknownPartition);
         }
         match self.logs.get(topic.partition_id(index)) {
+            // The partition exists but is not open here, so the client has to look for its leader.
             Err(LogError::UnknownPartition) if !self.membership.is_single_broker() => Err(LogError::NotLeader),
             // The partition has moved, and `topic` names another shard than the open log. The caller would check the wrong lease.
             Ok(partition) if is_in_other_shard(&partition, topic, index) => Err(LogError::NotLeader),
@@ -105,10 +106,11 @@ impl ClusterServices {
             return self.membership.leader_of(topic.shard(index), epoch);
         };
 
-        // A moved partition adds an offset to the epoch of its shard, so that its leader epoch never goes back.
+        // The leader epoch of a moved partition is the epoch of its shard plus an offset, so that it never goes back.
+        // `membership` knows only the epochs of shards: subtract the offset for the lookup, and add it to the result.
         let open_partition = self.logs.get(id).ok().filter(|partition| partition.shard() == Some(placement.shard));
-        let writer_epoch = open_partition.map(|partition| partition.leader_epoch() - placement.epoch_offset);
-        let owner = self.membership.leader_of(Some(placement.shard), writer_epoch)?;
+        let shard_epoch = open_partition.map(|partition| partition.leader_epoch() - placement.epoch_offset);
+        let owner = self.membership.leader_of(Some(placement.shard), shard_epoch)?;
         Some(Leader { epoch: owner.epoch.checked_add(placement.epoch_offset)?, ..owner })
     }
 
@@ -123,7 +125,7 @@ impl ClusterServices {
     }
 
     /// The leader that a response names along with NOT_LEADER_OR_FOLLOWER. In a cluster it is never this broker. A single broker
-    /// names itself, because it opens the partition again.
+    /// names itself: it will reopen the partition, so the client should retry here.
     pub fn leader_hint(&self, topic: &Topic, index: i32) -> Option<Leader> {
         if self.membership.is_single_broker() {
             return Some(Leader { id: self.membership.id(), epoch: UNKNOWN_LEADER_EPOCH });
@@ -158,7 +160,7 @@ impl ClusterServices {
     }
 
     /// Whether partitions of a coordinator's topic are moving between brokers or shards: they have no leader, or this broker
-    /// is still opening them. No broker lists their groups or transactions now.
+    /// is still opening them. Meanwhile, their groups or transactions are missing from the listings of all brokers.
     pub fn has_moving_partitions(&self, kind: CoordinatorKind) -> bool {
         if self.membership.is_single_broker() {
             return false;

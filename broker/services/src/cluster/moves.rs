@@ -1,16 +1,16 @@
-//! Starts moves of partitions. Any broker can store their intent in the catalog; the controller does the rest.
+//! Starts moves of partitions. Any broker can store a planned move in the catalog, and the controller then carries it out.
 //!
 //! A *move* takes a partition from one shard to another, and thereby to the broker that owns the new shard. A broker without a
 //! shard has to get one first: see [`ClusterServices::provide_shards`]. The *view* lists the brokers and the owner of each shard.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::moves::{MovePlan, MoveRefusal, MoveRequest};
-use lockgate_catalog::{CatalogError, CatalogImage, ChangeError};
+use lockgate_catalog::{CatalogError, CatalogImage, CatalogRecord, ChangeError};
 use lockgate_cluster_state::{BrokerId, Feature, View};
 use lockgate_log::store::PartitionId;
 use thiserror::Error;
@@ -49,8 +49,17 @@ impl MoveError {
 
 /// The outcome of the catalog change in [`ClusterServices::plan_moves`].
 struct Planned<T> {
+    /// The return value of the caller's `decide`.
     result: T,
+    /// Whether these are the cluster's first moves, which also switch the catalog to the format that has moves.
     switches_format: bool,
+}
+
+impl<T> Planned<T> {
+    fn new(result: T, image_before: &CatalogImage, records: &[CatalogRecord]) -> Self {
+        let switches_format = !image_before.has_format(Feature::PartitionMoves) && !records.is_empty();
+        Self { result, switches_format }
+    }
 }
 
 impl ClusterServices {
@@ -69,23 +78,24 @@ impl ClusterServices {
         requests: &[MoveRequest],
         now_ms: i64,
     ) -> Result<Vec<Result<(), MoveRefusal>>, MoveError> {
-        let start_move = self.admit_moves(requests.iter().map(|request| request.partition).collect()).await;
-        self.plan_moves(now_ms, |_, plan| requests.iter().map(|request| start_move(plan, request)).collect()).await
+        let partitions = requests.iter().map(|request| request.partition).collect();
+        let damage_by_partition = self.logs.immovable(partitions).await;
+
+        let planning = self.plan_moves(now_ms, |_image, plan| {
+            requests.iter().map(|request| start_unless_damaged(plan, request, &damage_by_partition)).collect()
+        });
+        planning.await
     }
 
-    /// Finds out which of these partitions are damaged, and returns a function to use in place of [`MovePlan::start`].
-    /// That function refuses the damaged partitions, because their moves would never end.
+    /// Returns a replacement for [`MovePlan::start`] that refuses the damaged partitions among `ids`.
     ///
-    /// There are two steps because the search for damage is asynchronous, and the code that builds a plan cannot wait.
+    /// Call this before [`Self::plan_moves`]: the search for damage is asynchronous, so it cannot run inside `decide`.
     pub async fn admit_moves(
         &self,
         ids: Vec<PartitionId>,
     ) -> impl Fn(&mut MovePlan, &MoveRequest) -> Result<(), MoveRefusal> {
         let damage_by_partition = self.logs.immovable(ids).await;
-        move |plan, request| match damage_by_partition.get(&request.partition) {
-            Some(reason) => Err(MoveRefusal::Damaged(reason.clone())),
-            None => plan.start(request),
-        }
+        move |plan, request| start_unless_damaged(plan, request, &damage_by_partition)
     }
 
     /// Lets `decide` fill a plan, stores the plan, and returns the result of `decide`.
@@ -101,9 +111,8 @@ impl ClusterServices {
             let mut plan = MovePlan::new(image, now_ms);
             let result = decide(image, &mut plan);
             let records = plan.into_records();
-            // A cluster's first move also switches the catalog to the format that has moves.
-            let switches_format = !image.has_format(Feature::PartitionMoves) && !records.is_empty();
-            Ok::<_, Infallible>((records, Planned { result, switches_format }))
+            let outcome = Planned::new(result, image, &records);
+            Ok::<_, Infallible>((records, outcome))
         });
 
         let outcome = change.await.map_err(|ChangeError::Catalog(error)| error)?;
@@ -131,6 +140,7 @@ impl ClusterServices {
             let all_shards_have_owners = view.shards.len() >= shard_count as usize;
             if all_shards_have_owners {
                 let is_overdue = !has_added_shards && started.elapsed() >= JOIN_TIME;
+                // The shards that are enough for the last broker in the queue also serve the brokers before it.
                 let new_shards =
                     brokers_without_shard.iter().map(|id| shards_to_add(&view, *id, is_overdue)).max().unwrap_or(0);
                 if new_shards > 0 {
@@ -144,31 +154,62 @@ impl ClusterServices {
     }
 }
 
+/// Adds a move to the plan. A damaged partition is refused, because its move would never end.
+fn start_unless_damaged(
+    plan: &mut MovePlan,
+    request: &MoveRequest,
+    damage_by_partition: &HashMap<PartitionId, String>,
+) -> Result<(), MoveRefusal> {
+    match damage_by_partition.get(&request.partition) {
+        Some(reason) => Err(MoveRefusal::Damaged(reason.clone())),
+        None => plan.start(request),
+    }
+}
+
 /// Returns how many shards have to be added so that `broker` gets one, or 0 if none should be added now.
 /// `is_overdue` means that the broker has not got an existing shard within [`JOIN_TIME`].
 fn shards_to_add(view: &View, broker: BrokerId, is_overdue: bool) -> u32 {
-    let is_controller = |id: BrokerId| view.controller_id == Some(id);
-    let eligible_brokers: Vec<_> =
-        view.brokers.iter().filter(|(_, state)| !state.draining).map(|(id, _)| *id).collect();
-    if !eligible_brokers.contains(&broker) {
+    let queue = queue_for_new_shards(view);
+    let Some(brokers_ahead) = queue.iter().position(|&id| id == broker) else {
+        // The broker has left or is draining.
+        return 0;
+    };
+
+    // Shards are never removed, so prefer to wait for an existing one.
+    if may_get_existing_shard(view, broker) && !is_overdue {
         return 0;
     }
 
-    // Shards are never removed, so none is added while an even spread of the existing ones may still give the broker one.
-    // The controller owns shard 0, and is therefore the last to get a data shard.
-    let shards_needed = if is_controller(broker) { eligible_brokers.len() } else { eligible_brokers.len() - 1 };
-    if view.shards.len() >= shards_needed && !is_overdue {
-        return 0;
-    }
+    // Each broker ahead in the queue takes one new shard before this broker gets its own.
+    brokers_ahead as u32 + 1
+}
 
-    // New shards go to the brokers without one in the order of their ids, again with the controller last.
-    // So it takes a shard for each broker in that queue, up to and including this one.
-    let waiting_brokers = eligible_brokers.into_iter().filter(|&id| !has_shard(view, id));
-    if is_controller(broker) {
-        waiting_brokers.count() as u32
+/// The brokers without a data shard, in the order in which they get new shards: by id, but with the controller last, because
+/// it already owns the catalog's shard.
+fn queue_for_new_shards(view: &View) -> Vec<BrokerId> {
+    let mut queue: Vec<_> = eligible_brokers(view).filter(|&id| !has_shard(view, id)).collect();
+    if let Some(position) = queue.iter().position(|&id| view.controller_id == Some(id)) {
+        let controller = queue.remove(position);
+        queue.push(controller);
+    }
+    queue
+}
+
+/// Whether an even spread of the existing data shards gives one to this broker.
+fn may_get_existing_shard(view: &View, broker: BrokerId) -> bool {
+    let broker_count = eligible_brokers(view).count();
+    if view.controller_id == Some(broker) {
+        // The controller is served last, so there has to be a shard for every broker.
+        view.shards.len() >= broker_count
     } else {
-        waiting_brokers.filter(|&id| id <= broker && !is_controller(id)).count() as u32
+        // A shard for every broker except the controller is enough.
+        view.shards.len() >= broker_count - 1
     }
+}
+
+/// The brokers that accept shards, in the order of their ids.
+fn eligible_brokers(view: &View) -> impl Iterator<Item = BrokerId> {
+    view.brokers.iter().filter(|(_, broker)| !broker.draining).map(|(&id, _)| id)
 }
 
 fn has_shard(view: &View, broker: BrokerId) -> bool {

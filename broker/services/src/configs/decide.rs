@@ -1,7 +1,7 @@
 //! Validates the edits of one resource's configs, and turns them into catalog records.
 //!
-//! Each kind of resource has a `change_*` function with the same steps: apply the edits to a copy of the stored configs, validate
-//! the result as a whole, and return records for what differs. With `replace`, the edits start from an empty set of configs.
+//! Topics, groups and the brokers' defaults go through the same steps: apply the edits to a copy of the stored configs, validate
+//! the result as a whole, and return records for the differences. With `replace`, the edits start from an empty set of configs.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +30,21 @@ struct KnownConfig {
     stored_name: &'static str,
 }
 
+/// The values that a resource has before the edits. An append or subtract starts from them.
+struct EffectiveValues<'a> {
+    own_configs: &'a BTreeMap<String, String>,
+    defaults: &'a TopicDefaults<'a>,
+}
+
+impl EffectiveValues<'_> {
+    fn get(&self, definition: &ConfigDefinition) -> &str {
+        match self.own_configs.get(definition.name) {
+            Some(value) => value,
+            None => self.defaults.value_of(definition),
+        }
+    }
+}
+
 /// The catalog records of an alteration.
 pub(super) fn decide_change(
     image: &CatalogImage,
@@ -44,26 +59,39 @@ pub(super) fn decide_change(
     }
 
     match find_resource(image, node_id, alteration.resource_type, &alteration.resource_name)? {
-        Resource::Topic(topic) if topics::is_internal(topic.name.as_str()) => {
-            if only_deletes(alteration, &TOPIC_THROTTLES) {
-                return Ok(Vec::new());
-            }
-            let message = format!("cannot change the configs of internal topic '{}'", topic.name);
-            Err((ResponseError::InvalidRequest, message))
-        }
+        Resource::Topic(topic) if topics::is_internal(topic.name.as_str()) => change_internal_topic(&topic, alteration),
         Resource::Topic(topic) => change_topic(image, config, &topic, edits, alteration.replace),
-        Resource::Broker if only_deletes(alteration, &BROKER_THROTTLES) => Ok(Vec::new()),
-        Resource::Broker if edits.iter().any(|(name, _)| BROKER_THROTTLES.contains(&name.as_str())) => {
-            let message = "replication cannot be throttled, because a reassignment copies no records; omit --throttle";
-            Err((ResponseError::InvalidRequest, message.to_owned()))
-        }
-        Resource::Broker => {
-            let message = "these configs are cluster-wide: change them with an empty broker name".to_owned();
-            Err((ResponseError::InvalidRequest, message))
-        }
+        Resource::Broker => change_one_broker(alteration, edits),
         Resource::BrokerDefaults => change_broker_defaults(image, config, edits, alteration.replace),
         Resource::Group(group) => change_group(image, config, access, &group, edits, alteration.replace),
     }
+}
+
+/// Refuses all edits except the deletion of throttles, which has no effect.
+fn change_internal_topic(topic: &Topic, alteration: &ConfigAlteration) -> Result<Vec<CatalogRecord>, ConfigsError> {
+    if only_deletes(alteration, &TOPIC_THROTTLES) {
+        return Ok(Vec::new());
+    }
+    let message = format!("cannot change the configs of internal topic '{}'", topic.name);
+    Err((ResponseError::InvalidRequest, message))
+}
+
+/// Refuses all edits except the deletion of throttles, which has no effect.
+fn change_one_broker(
+    alteration: &ConfigAlteration,
+    edits: &[(String, ConfigEdit)],
+) -> Result<Vec<CatalogRecord>, ConfigsError> {
+    if only_deletes(alteration, &BROKER_THROTTLES) {
+        return Ok(Vec::new());
+    }
+
+    let edits_throttle = edits.iter().any(|(name, _)| BROKER_THROTTLES.contains(&name.as_str()));
+    let message = if edits_throttle {
+        "replication cannot be throttled, because a reassignment copies no records; omit --throttle"
+    } else {
+        "these configs are cluster-wide: change them with an empty broker name"
+    };
+    Err((ResponseError::InvalidRequest, message.to_owned()))
 }
 
 fn change_topic(
@@ -74,11 +102,9 @@ fn change_topic(
     replace: bool,
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let defaults = image.config_defaults(&config.topic_defaults);
-    let current = if replace { &BTreeMap::new() } else { &topic.configs };
-    let effective_value = |definition: &ConfigDefinition| {
-        topic.configs.get(definition.name).map_or_else(|| defaults.value_of(definition), String::as_str)
-    };
-    let configs = apply_edits(current, edits, known_topic_config, effective_value, ResponseError::InvalidConfig)?;
+    let base_configs = if replace { &BTreeMap::new() } else { &topic.configs };
+    let old_values = EffectiveValues { own_configs: &topic.configs, defaults: &defaults };
+    let configs = apply_edits(base_configs, edits, known_topic_config, &old_values, ResponseError::InvalidConfig)?;
 
     topic_config::validate_together(&configs, &defaults).map_err(invalid)?;
     acknowledgement::check_change(config, image, &topic.configs, &configs)?;
@@ -99,17 +125,17 @@ fn change_broker_defaults(
     replace: bool,
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let defaults = image.config_defaults(&config.topic_defaults);
-    let mut current = BTreeMap::clone(&image.broker_configs);
+    let mut base_configs = BTreeMap::clone(&image.broker_configs);
     if replace {
-        // Clear only what clients can set. The map also has values that brokers store for themselves.
-        current.retain(|name, _| find_dynamic(name).is_none());
+        // Clear only the configs that clients can set. The map also has values that brokers store for themselves.
+        base_configs.retain(|name, _| find_dynamic(name).is_none());
     }
-    let effective_value = |definition: &ConfigDefinition| defaults.value_of(definition);
-    let configs = apply_edits(&current, edits, dynamic, effective_value, ResponseError::InvalidRequest)?;
+    let old_values = EffectiveValues { own_configs: &BTreeMap::new(), defaults: &defaults };
+    let configs = apply_edits(&base_configs, edits, dynamic, &old_values, ResponseError::InvalidRequest)?;
 
+    // The new defaults have to be valid for a topic without configs of its own.
     let new_defaults = TopicDefaults { dynamic: &configs, ..defaults };
-    let no_topic_configs = BTreeMap::new();
-    topic_config::validate_together(&no_topic_configs, &new_defaults).map_err(invalid)?;
+    topic_config::validate_together(&BTreeMap::new(), &new_defaults).map_err(invalid)?;
     group_config::validate_streams_defaults(&configs, image, config.groups.session_timeouts()).map_err(invalid)?;
     namespaces::check_new_defaults(image, &defaults, &new_defaults)?;
 
@@ -127,11 +153,9 @@ fn change_group(
     let defaults = image.config_defaults(&config.topic_defaults);
     let no_configs = BTreeMap::new();
     let old_configs = image.group_configs.get(group).unwrap_or(&no_configs);
-    let current = if replace { &no_configs } else { old_configs };
-    let effective_value = |definition: &ConfigDefinition| {
-        current.get(definition.name).map_or_else(|| defaults.value_of(definition), String::as_str)
-    };
-    let mut configs = apply_edits(current, edits, known_group_config, effective_value, ResponseError::InvalidConfig)?;
+    let base_configs = if replace { &no_configs } else { old_configs };
+    let old_values = EffectiveValues { own_configs: base_configs, defaults: &defaults };
+    let mut configs = apply_edits(base_configs, edits, known_group_config, &old_values, ResponseError::InvalidConfig)?;
 
     let default_times = config.groups.consumer_times();
     let session_timeouts = config.groups.session_timeouts();
@@ -149,6 +173,7 @@ fn change_group(
     }))
 }
 
+/// Whether the alteration deletes some of these configs, and does nothing else.
 fn only_deletes(alteration: &ConfigAlteration, names: &[&str]) -> bool {
     let Ok(edits) = &alteration.edits else { return false };
     !alteration.replace
@@ -199,27 +224,35 @@ fn dynamic(name: &str) -> Result<KnownConfig, ConfigsError> {
     Err(invalid(format!("Unknown broker config name: {name}")))
 }
 
-/// The catalog records that change one set of configs to another.
+/// The catalog records that change one set of configs to another. `record` gets a name and its new value, or `None` for a deletion.
 fn changed_records(
     old: &BTreeMap<String, String>,
     new: &BTreeMap<String, String>,
     record: impl Fn(String, Option<String>) -> CatalogRecord,
 ) -> Vec<CatalogRecord> {
-    let deleted = old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name, None));
-    let set = new.iter().filter(|(name, value)| old.get(*name) != Some(value)).map(|(name, value)| (name, Some(value)));
-    deleted.chain(set).map(|(name, value)| record(name.clone(), value.cloned())).collect()
+    let mut records = Vec::new();
+    for name in old.keys() {
+        if !new.contains_key(name) {
+            records.push(record(name.clone(), None));
+        }
+    }
+    for (name, value) in new {
+        if old.get(name) != Some(value) {
+            records.push(record(name.clone(), Some(value.clone())));
+        }
+    }
+    records
 }
 
-/// Returns `current` with the edits applied. `effective_value` gives the value, own or default, that an append or subtract
-/// starts from.
-fn apply_edits<'a>(
-    current: &BTreeMap<String, String>,
+/// Returns `base_configs` with the edits applied. `look_up` finds a config by its name in the request.
+fn apply_edits(
+    base_configs: &BTreeMap<String, String>,
     edits: &[(String, ConfigEdit)],
     look_up: impl Fn(&str) -> Result<KnownConfig, ConfigsError>,
-    effective_value: impl Fn(&ConfigDefinition) -> &'a str,
+    old_values: &EffectiveValues<'_>,
     invalid_value_code: ResponseError,
 ) -> Result<BTreeMap<String, String>, ConfigsError> {
-    let mut configs = current.clone();
+    let mut configs = base_configs.clone();
     for (index, (name, edit)) in edits.iter().enumerate() {
         if edits[..index].iter().any(|(earlier_name, _)| earlier_name == name) {
             return Err((ResponseError::InvalidRequest, format!("Error due to duplicate config keys: {name}")));
@@ -241,8 +274,8 @@ fn apply_edits<'a>(
                 let verb = if matches!(edit, ConfigEdit::Append(_)) { "append" } else { "subtract" };
                 return Err(invalid(format!("Config value {verb} is not allowed for config key: {name}")));
             }
-            ConfigEdit::Append(items) => append_items(effective_value(definition), items),
-            ConfigEdit::Subtract(items) => subtract_items(effective_value(definition), items),
+            ConfigEdit::Append(items) => append_items(old_values.get(definition), items),
+            ConfigEdit::Subtract(items) => subtract_items(old_values.get(definition), items),
         };
 
         topic_config::check_value(name, definition.kind, definition.valid, &value)

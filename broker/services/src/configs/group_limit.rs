@@ -70,7 +70,10 @@ pub(crate) async fn check(
 
         match services.has_group(&alteration.resource_name, leases).await {
             Ok(true) => added_groups += 1,
-            Ok(false) => alteration.edits = Err(refusal(limit().0, "groups that do not exist")),
+            Ok(false) => {
+                let SharedLimit(max_groups) = limit();
+                alteration.edits = Err(refusal(max_groups, "groups that do not exist"));
+            }
             Err(reason) => {
                 let message = format!("cannot check whether the group exists ({reason}); try again");
                 alteration.edits = Err((ResponseError::RequestTimedOut, message));
@@ -93,30 +96,36 @@ pub(crate) fn admit(
     before: &Configs,
     after: &mut Configs,
 ) -> Result<(), ConfigsError> {
+    // The holder does not count as a config. Without other configs it is not stored, so that the group leaves the catalog.
     after.remove(HOLDER_CONFIG);
-    let groups = image.group_configs.len() as u64;
-    let SharedLimit(max_groups) = SharedLimit::fixed(MAX_GROUPS_WITH_CONFIGS);
-    let gets_first_configs = before.is_empty() && !after.is_empty();
-    if gets_first_configs && groups >= max_groups {
-        return Err(refusal(max_groups, "further groups"));
+    if after.is_empty() {
+        return Ok(());
     }
 
-    // A group keeps its holder. A new group gets one only if so many groups have configs that the principals' shares matter.
-    let holder = if before.is_empty() && groups >= limit().little() {
-        Some(access.session().principal.as_str())
-    } else {
-        holder_of(before)
-    };
-    // A group whose last real config is deleted loses its holder too, so that its entry leaves the catalog.
-    if let Some(holder) = holder
-        && !after.is_empty()
-    {
+    let holder = if before.is_empty() { admit_new_group(image, access)? } else { holder_of(before) };
+    if let Some(holder) = holder {
         after.insert(HOLDER_CONFIG.to_owned(), holder.to_owned());
     }
     Ok(())
 }
 
-fn refusal(limit: u64, which: &str) -> ConfigsError {
+/// Checks the hard limit for a group that gets its first configs. Returns the holder to store for it, if any.
+fn admit_new_group<'a>(image: &CatalogImage, access: &'a Access) -> Result<Option<&'a str>, ConfigsError> {
+    let group_count = image.group_configs.len() as u64;
+    let SharedLimit(max_groups) = SharedLimit::fixed(MAX_GROUPS_WITH_CONFIGS);
+    if group_count >= max_groups {
+        return Err(refusal(max_groups, "further groups"));
+    }
+
+    // `little` is the number of groups that one principal may have even at the limit. While all principals together have fewer,
+    // no holder is stored.
+    if group_count < limit().little() {
+        return Ok(None);
+    }
+    Ok(Some(access.session().principal.as_str()))
+}
+
+fn refusal(limit: u64, refused_groups: &str) -> ConfigsError {
     let advice = "delete unused ones with `lockgate limit free --group-configs`";
-    (ResponseError::PolicyViolation, format!("{limit} groups have configs, so {which} get none; {advice}"))
+    (ResponseError::PolicyViolation, format!("{limit} groups have configs, so {refused_groups} get none; {advice}"))
 }

@@ -106,30 +106,7 @@ pub async fn alter(
     refuse_duplicates(&mut alterations);
     check_before_change(services, access, leases, &mut alterations, validate_only).await;
 
-    let change = services.cluster.catalog.change(|image| {
-        let mut records = Vec::new();
-        let mut results = Vec::with_capacity(alterations.len());
-        for alteration in &alterations {
-            let node_id = services.cluster.membership.id();
-            match decide_change(image, &services.config, node_id, access, alteration) {
-                Ok(new_records) => {
-                    records.extend(new_records);
-                    results.push(Ok(()));
-                }
-                Err(error) => results.push(Err(error)),
-            }
-        }
-        if validate_only {
-            records.clear();
-        }
-        Ok::<_, Infallible>((records, results))
-    });
-    let results: Vec<Result<(), ConfigsError>> = match change.await {
-        Ok(results) => results,
-        Err(ChangeError::Catalog(error)) => {
-            vec![Err((error.code(), error.to_string())); alterations.len()]
-        }
-    };
+    let results = decide_and_store(services, access, &alterations, validate_only).await;
     if validate_only {
         return results;
     }
@@ -146,6 +123,40 @@ pub async fn alter(
     results
 }
 
+/// Validates each alteration against the newest catalog, and stores the valid ones unless `validate_only` is set.
+async fn decide_and_store(
+    services: &Services,
+    access: &Access,
+    alterations: &[ConfigAlteration],
+    validate_only: bool,
+) -> Vec<Result<(), ConfigsError>> {
+    let change = services.cluster.catalog.change(|image| {
+        let mut records = Vec::new();
+        let mut results = Vec::with_capacity(alterations.len());
+        for alteration in alterations {
+            let node_id = services.cluster.membership.id();
+            match decide_change(image, &services.config, node_id, access, alteration) {
+                Ok(new_records) => {
+                    records.extend(new_records);
+                    results.push(Ok(()));
+                }
+                Err(error) => results.push(Err(error)),
+            }
+        }
+        if validate_only {
+            records.clear();
+        }
+        Ok::<_, Infallible>((records, results))
+    });
+
+    match change.await {
+        Ok(results) => results,
+        Err(ChangeError::Catalog(error)) => {
+            vec![Err((error.code(), error.to_string())); alterations.len()]
+        }
+    }
+}
+
 /// Runs the asynchronous checks, which cannot be part of the catalog change. A failed check replaces the edits with its error.
 async fn check_before_change(
     services: &Services,
@@ -154,6 +165,7 @@ async fn check_before_change(
     alterations: &mut [ConfigAlteration],
     validate_only: bool,
 ) {
+    // Find out whether the schema registry uses a topic, which restricts its configs.
     for alteration in
         alterations.iter_mut().filter(|alteration| alteration.resource_type == TOPIC && alteration.edits.is_ok())
     {
@@ -162,6 +174,7 @@ async fn check_before_change(
         }
     }
 
+    // A user who lets a group copy records into its dead letter topic has to be allowed to read those records.
     for alteration in alterations.iter_mut().filter(|alteration| alteration.resource_type == GROUP) {
         if dead_letters::chooses_copies(access.image(), alteration)
             && let Err(error) = services.check_copied_topics(access, leases, &alteration.resource_name).await
@@ -170,6 +183,7 @@ async fn check_before_change(
         }
     }
 
+    // `acknowledge = "auto"` activates a cluster feature, which a mere validation must not do.
     if !validate_only {
         acknowledgement::admit_alterations(services, alterations).await;
     }
@@ -202,14 +216,13 @@ fn audit_text(alteration: &ConfigAlteration, has_succeeded: bool) -> String {
         _ => format!("Cluster:{}", if name.is_empty() { CLUSTER_NAME } else { name }),
     };
 
-    for (name, edit) in alteration.edits.as_deref().unwrap_or_default() {
-        text += &match edit {
-            _ if !has_succeeded => format!(" {name}"),
-            ConfigEdit::Set(value) => format!(" {name}={value}"),
-            ConfigEdit::Append(value) => format!(" {name}+={value}"),
-            ConfigEdit::Subtract(value) => format!(" {name}-={value}"),
-            ConfigEdit::Delete => format!(" -{name}"),
-        };
+    for (config, edit) in alteration.edits.as_deref().unwrap_or_default() {
+        text.push(' ');
+        if has_succeeded {
+            text += &edit_text(config, edit);
+        } else {
+            text += config;
+        }
     }
     if alteration.replace {
         text += " (replaces all)";
@@ -217,6 +230,16 @@ fn audit_text(alteration: &ConfigAlteration, has_succeeded: bool) -> String {
     text
 }
 
+fn edit_text(config: &str, edit: &ConfigEdit) -> String {
+    match edit {
+        ConfigEdit::Set(value) => format!("{config}={value}"),
+        ConfigEdit::Append(value) => format!("{config}+={value}"),
+        ConfigEdit::Subtract(value) => format!("{config}-={value}"),
+        ConfigEdit::Delete => format!("-{config}"),
+    }
+}
+
+/// Refuses all alterations of a resource that the request names more than once.
 fn refuse_duplicates(alterations: &mut [ConfigAlteration]) {
     let mut seen = HashSet::new();
     let mut duplicates = HashSet::new();

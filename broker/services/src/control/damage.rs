@@ -1,4 +1,4 @@
-//! Checks and repairs of the bucket, in a tagged field of DescribeCluster.
+//! Serves the commands that check and repair the bucket. Clients send them in a tagged field of DescribeCluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,13 +27,14 @@ pub async fn respond(
 
 /// The shards that are offline because they are damaged, with the reasons.
 pub async fn offline_shards(services: &Services, view: &View) -> BTreeMap<u32, String> {
+    // An offline shard has no owner, so the status is needed only if an owner is missing.
     let all_shards_have_owners = view.shards.len() >= services.cluster.catalog.image().data_shards as usize;
     if all_shards_have_owners {
         return BTreeMap::new();
     }
 
-    let status = services.admin.control.status().await.unwrap_or_default();
-    let Ok(status) = serde_json::from_slice::<ClusterStatus>(&status) else { return BTreeMap::new() };
+    let status_json = services.admin.control.status().await.unwrap_or_default();
+    let Ok(status) = serde_json::from_slice::<ClusterStatus>(&status_json) else { return BTreeMap::new() };
     status
         .damage
         .into_iter()

@@ -1,4 +1,4 @@
-//! Restore points, in a tagged field of DescribeCluster.
+//! Serves the commands that create, list and delete restore points. Clients send them in a tagged field of DescribeCluster.
 
 use std::sync::Arc;
 

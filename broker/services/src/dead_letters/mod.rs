@@ -96,7 +96,7 @@ impl Services {
             return false;
         };
 
-        // The author may have left a group of users since, so rights from owning a namespace through such a group do not count.
+        // The stored groups of the author's token may be out of date. So ignore the namespaces that the author owns only through them.
         let access = self.access(&Arc::new(author.into_session())).without_ownership_through_groups();
         access.allows(Operation::Read, ResourceType::Topic, source_topic)
     }
@@ -130,15 +130,19 @@ fn check_writable(image: &CatalogImage, name: &str) -> Result<(), String> {
 /// Whether the edits set the dead letter topic or switch on copies, even if they repeat the stored values.
 /// `config` is the group's state after the edits.
 fn is_chosen(edits: &[(String, ConfigEdit)], config: &DeadLetterConfig) -> bool {
-    let is_set = |wanted: &str| edits.iter().any(|(name, edit)| name == wanted && matches!(edit, ConfigEdit::Set(_)));
-    is_set(DEAD_LETTER_TOPIC) || (config.copies_records && is_set(DEAD_LETTER_COPIES))
+    sets_config(edits, DEAD_LETTER_TOPIC) || (config.copies_records && sets_config(edits, DEAD_LETTER_COPIES))
+}
+
+fn sets_config(edits: &[(String, ConfigEdit)], config_name: &str) -> bool {
+    edits.iter().any(|(name, edit)| name == config_name && matches!(edit, ConfigEdit::Set(_)))
 }
 
 /// Whether an alteration of a group switches on copies, or chooses their topic.
 pub(crate) fn chooses_copies(image: &CatalogImage, alteration: &ConfigAlteration) -> bool {
     let Ok(edits) = &alteration.edits else { return false };
 
-    // Work out the configs after the edits. The dead letter configs are not lists, so list edits need not be applied.
+    // Work out the configs after the edits. Append and subtract are valid only for lists, which the dead letter configs are not,
+    // so their results do not matter here.
     let mut configs = match image.group_configs.get(alteration.resource_name.as_str()) {
         Some(stored_configs) if !alteration.replace => stored_configs.clone(),
         _ => BTreeMap::new(),
@@ -161,32 +165,36 @@ pub fn admit(
     edits: &[(String, ConfigEdit)],
     configs: &mut BTreeMap<String, String>,
 ) -> Result<(), ConfigsError> {
-    let config = DeadLetterConfig::of(configs);
-    let has_copies = config.as_ref().is_some_and(|config| config.copies_records);
+    let dead_letters = DeadLetterConfig::of(configs);
+    let has_copies = dead_letters.as_ref().is_some_and(|dead_letters| dead_letters.copies_records);
     if !has_copies {
         configs.remove(AUTHOR_CONFIG);
     }
-    let Some(config) = config else { return Ok(()) };
-    if !is_chosen(edits, &config) {
+
+    // Edits of other configs need no right on the dead letter topic, and keep the author.
+    let Some(dead_letters) = dead_letters else { return Ok(()) };
+    if !is_chosen(edits, &dead_letters) {
         return Ok(());
     }
 
-    if !access.allows(Operation::Write, ResourceType::Topic, &config.topic) {
+    let topic = &dead_letters.topic;
+    if !access.allows(Operation::Write, ResourceType::Topic, topic) {
         let message =
             format!("setting {DEAD_LETTER_TOPIC} or {DEAD_LETTER_COPIES} needs Write on the dead letter topic");
         return Err((ResponseError::TopicAuthorizationFailed, message));
     }
-    check_writable(image, &config.topic).map_err(|message| (ResponseError::InvalidConfig, message))?;
+    check_writable(image, topic).map_err(|message| (ResponseError::InvalidConfig, message))?;
 
-    if config.copies_records {
-        if !access.without_ownership_through_groups().allows(Operation::Write, ResourceType::Topic, &config.topic) {
+    if has_copies {
+        if !access.without_ownership_through_groups().allows(Operation::Write, ResourceType::Topic, topic) {
             let message = format!(
                 "{DEAD_LETTER_COPIES} would outlast your membership in the group that owns the namespace; set it as an \
                  owner that is a user"
             );
             return Err((ResponseError::TopicAuthorizationFailed, message));
         }
-        configs.insert(AUTHOR_CONFIG.to_owned(), serde_json::json!(CopyAuthor::of(access.session())).to_string());
+        let author = CopyAuthor::of(access.session());
+        configs.insert(AUTHOR_CONFIG.to_owned(), serde_json::json!(author).to_string());
     }
     Ok(())
 }

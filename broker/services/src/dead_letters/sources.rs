@@ -29,7 +29,7 @@ impl Services {
         leases: &ConfirmedLeases,
         group: &str,
     ) -> Result<(), ConfigsError> {
-        // Before this format, no share group exists.
+        // A cluster that has never activated share groups has no such group, and so no topics to check.
         if !self.cluster.catalog.image().has_format(Feature::ShareGroups) {
             return Ok(());
         }
@@ -67,6 +67,7 @@ impl Services {
         Ok(if is_allowed { Bytes::from_static(MAY_READ) } else { Bytes::new() })
     }
 
+    /// Whether the user may read all topics in which the group has offsets. Fails unless this broker is the group's coordinator.
     async fn may_read_topics_of(&self, access: &Access, leases: &ConfirmedLeases, group: &str) -> Result<bool, String> {
         let offsets =
             self.cluster.as_coordinator(CoordinatorKey::Group(group), leases, self.groups.share_offsets(group)).await;

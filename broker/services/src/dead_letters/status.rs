@@ -11,7 +11,6 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::share_config::{DEAD_LETTER_TOPIC, DeadLetterConfig};
-use lockgate_catalog::topic_config::log_config;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
@@ -20,6 +19,7 @@ use super::{DeadLetterTopicError, new_topic_configs};
 use crate::Services;
 use crate::cluster::{CoordinatorKey, LeaderLocation};
 use crate::control::{ControlError, to_json};
+use crate::namespaces::CheckStage;
 use crate::peers::{PeerApi, RelayedRequest};
 use crate::topics::TopicAdmission;
 
@@ -62,37 +62,42 @@ fn groups_sending_to(image: &CatalogImage, is_affected_topic: impl Fn(&String) -
 
 /// The catalog as it is after the change.
 fn image_after(image: &CatalogImage, check: DeadLetterCheck) -> CatalogImage {
-    let mut after = image.clone();
+    let mut new_image = image.clone();
     match check {
         DeadLetterCheck::Group { name: group, configs } => {
             for (name, value) in configs {
-                after.apply(&CatalogRecord::GroupConfig { group: group.clone(), name, value });
+                new_image.apply(&CatalogRecord::GroupConfig { group: group.clone(), name, value });
             }
         }
         DeadLetterCheck::Brokers { configs } => {
             for (name, value) in configs {
-                after.apply(&CatalogRecord::BrokerConfig { name, value });
+                new_image.apply(&CatalogRecord::BrokerConfig { name, value });
             }
         }
         DeadLetterCheck::Topic { name, configs } => {
             if let Some(topic) = image.topic(&name) {
-                let mut topic = Topic::clone(topic);
-                for (name, value) in configs {
-                    match value {
-                        Some(value) => topic.configs.insert(name, value),
-                        None => topic.configs.remove(&name),
-                    };
-                }
-                after.apply(&CatalogRecord::Topic(topic));
+                new_image.apply(&CatalogRecord::Topic(with_changed_configs(topic, configs)));
             }
         }
         DeadLetterCheck::DeletedTopics(names) => {
             for topic in names.iter().filter_map(|name| image.topic(name)) {
-                after.apply(&CatalogRecord::TopicDeleted { id: topic.id });
+                new_image.apply(&CatalogRecord::TopicDeleted { id: topic.id });
             }
         }
     }
-    after
+    new_image
+}
+
+/// Returns a copy of the topic with these configs set. A value of `None` deletes its config.
+fn with_changed_configs(topic: &Topic, configs: impl IntoIterator<Item = (String, Option<String>)>) -> Topic {
+    let mut topic = topic.clone();
+    for (name, value) in configs {
+        match value {
+            Some(value) => topic.configs.insert(name, value),
+            None => topic.configs.remove(&name),
+        };
+    }
+    topic
 }
 
 impl Services {
@@ -113,11 +118,10 @@ impl Services {
         }
     }
 
-    /// Says why its namespace would refuse the automatic creation of this dead letter topic, if it would.
+    /// Returns the reason if the rules or limits of a namespace would prevent the automatic creation of this dead letter topic.
     fn topic_creation_problem(&self, image: &CatalogImage, name: &str) -> Option<String> {
         let partitions = self.config.default_partitions.unsigned_abs().into();
-        let is_final = false;
-        let mut admission = TopicAdmission::new(self, image, is_final);
+        let mut admission = TopicAdmission::new(self, image, CheckStage::Preliminary);
         match admission.admit_to_namespace(name, partitions, Some(&new_topic_configs())) {
             Ok(()) => None,
             Err(error) => Some(format!("the dead letter topic cannot be created: {error}")),
@@ -125,8 +129,7 @@ impl Services {
     }
 
     fn is_compacted(&self, image: &CatalogImage, topic: &Topic) -> bool {
-        let is_internal = false;
-        log_config(&topic.configs, &self.topic_defaults(image), is_internal).cleanup.compact
+        topic.log_config(&self.topic_defaults(image)).cleanup.compact
     }
 
     /// Returns a warning for each group whose dead letters would wait after the planned change, sorted and without duplicates.
@@ -174,6 +177,7 @@ impl Services {
                 let letters = answer.and_then(|json| Ok(serde_json::from_slice(&json)?));
                 letters.map_err(|error| error.to_string())
             }
+            // Without a coordinator, the local call fails with the reason.
             LeaderLocation::ThisBroker | LeaderLocation::Unavailable => {
                 self.stored_waiting_letters(access, leases, &group).await
             }
@@ -202,7 +206,7 @@ impl Services {
         let offsets =
             self.cluster.as_coordinator(CoordinatorKey::Group(group), leases, self.groups.share_offsets(group)).await;
         let image = access.image();
-        let reason = match dead_letter_topic_of(image, group) {
+        let problem = match dead_letter_topic_of(image, group) {
             Some(topic) if !access.sees_topic(&topic) => {
                 Some("hidden without Describe on the dead letter topic".to_owned())
             }
@@ -217,7 +221,7 @@ impl Services {
                 && let Some(topic) = image.topic_names.get(&offset.topic)
                 && access.sees_topic(topic.as_str())
             {
-                let reason = reason.as_deref().unwrap_or(OTHER_REASON).to_owned();
+                let reason = problem.as_deref().unwrap_or(OTHER_REASON).to_owned();
                 letters.push(WaitingLetters { topic: topic.to_string(), partition: offset.partition, records, reason });
             }
         }

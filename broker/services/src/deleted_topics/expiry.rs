@@ -17,7 +17,7 @@ use crate::control::ControlError;
 use crate::limits::{PURGE_CHECK_INTERVAL, PURGE_HEADROOM_BYTES, PURGE_HEADROOM_DIVISOR, PURGE_RETRY_PAUSE};
 use crate::{Services, topics};
 
-/// Runs on every broker, but purges only while the broker is the controller. `clock` has to be the clock that retention uses,
+/// Runs on every broker, but purges only while the broker is the controller. `clock` has to be the clock by which records expire,
 /// so that a wrong system time on one broker purges nothing early.
 pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>) {
     let catalog = &services.cluster.catalog;
@@ -31,9 +31,8 @@ pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>
             continue;
         }
 
-        if catalog.leads()
-            && let Err(error) = purge_due(&services, &*clock).await
-        {
+        let is_controller = catalog.leads();
+        if is_controller && let Err(error) = purge_due(&services, &*clock).await {
             tracing::warn!(reason = error.reason, "deleted topic not purged, retrying");
             tokio::time::sleep(PURGE_RETRY_PAUSE).await;
         }
@@ -44,9 +43,9 @@ pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>
 async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), ControlError> {
     let cluster = &services.cluster;
     let now_ms = clock.expiry_now_ms();
-    for retained in cluster.catalog.image().retained.values() {
-        if retained.deletion.purge_ms <= now_ms {
-            finish(&services.cluster, retained, "grace period").await?;
+    for deleted_topic in cluster.catalog.image().retained.values() {
+        if deleted_topic.deletion.purge_ms <= now_ms {
+            finish(cluster, deleted_topic, "grace period").await?;
         }
     }
 
@@ -63,11 +62,11 @@ async fn purge_for_disk_space(cluster: &ClusterServices, reserve_bytes: u64) -> 
         return Ok(());
     }
 
-    let mut sizes = HashMap::new();
-    for (id, bytes) in cluster.logs.sizes() {
-        *sizes.entry(id.topic).or_default() += bytes;
+    let mut bytes_by_topic = HashMap::new();
+    for (partition, bytes) in cluster.logs.sizes() {
+        *bytes_by_topic.entry(partition.topic).or_default() += bytes;
     }
-    for retained in oldest_with(&cluster.catalog.image(), &sizes, bytes_to_free) {
+    for retained in oldest_with(&cluster.catalog.image(), &bytes_by_topic, bytes_to_free) {
         finish(cluster, retained, "disk space").await?;
         tracing::warn!(topic = %retained.topic.name, "deleted topic purged early: the data volume is almost full");
     }
@@ -106,18 +105,18 @@ fn oldest_with<'a>(
     sizes: &HashMap<Uuid, u64>,
     mut bytes_to_free: u64,
 ) -> Vec<&'a RetainedTopic> {
-    let mut oldest: Vec<_> = image.retained.values().collect();
-    oldest.sort_by_key(|retained| retained.deletion.deleted_ms);
+    let mut candidates: Vec<_> = image.retained.values().collect();
+    candidates.sort_by_key(|candidate| candidate.deletion.deleted_ms);
 
-    let mut chosen = Vec::new();
-    for retained in oldest {
-        let size = sizes.get(&retained.topic.id).copied().unwrap_or(0);
+    let mut chosen_topics = Vec::new();
+    for candidate in candidates {
+        let size = sizes.get(&candidate.topic.id).copied().unwrap_or(0);
         if bytes_to_free > 0 && size > 0 {
-            chosen.push(retained);
+            chosen_topics.push(candidate);
             bytes_to_free = bytes_to_free.saturating_sub(size);
         }
     }
-    chosen
+    chosen_topics
 }
 
 /// Removes a deleted topic from the catalog, and returns it. In a cluster, the owners of its shards then delete its partitions.
@@ -138,8 +137,7 @@ pub(super) async fn purge(
     let entry = change.await?;
 
     if cluster.membership.is_single_broker() {
-        let first_partition = 0;
-        topics::delete_partitions(cluster, &entry.topic, first_partition).await;
+        topics::delete_partitions(cluster, &entry.topic, topics::FIRST_PARTITION).await;
     }
     tracing::info!(topic = %entry.topic.name, %id, cause, "deleted topic purged");
     Ok(entry)

@@ -1,4 +1,4 @@
-//! Lists, restores and purges deleted topics in their grace period, in a tagged field of DescribeCluster.
+//! Lists, restores and purges deleted topics in their grace period. Clients send these commands in a tagged field of DescribeCluster.
 //!
 //! During that period a topic is *retained* with its records. A *restore* brings it back, and a *purge* removes it for good.
 //! Both need Alter on the cluster, except that owners of a namespace have limited rights on its topics: see [`authorize`].
@@ -19,8 +19,16 @@ use uuid::Uuid;
 pub use self::expiry::purge_deleted_topics;
 use crate::cluster::ClusterServices;
 use crate::control::{ControlError, invalid};
+use crate::namespaces::CheckStage;
 use crate::topics::{self, TopicError};
 use crate::{Services, configs};
+
+/// An action on a deleted topic that has to be authorized.
+#[derive(Clone, Copy)]
+enum Action<'a> {
+    Restore { new_name: Option<&'a TopicName> },
+    Purge,
+}
 
 /// Carries out the request, and returns the topics that it concerned.
 pub async fn respond(
@@ -42,23 +50,23 @@ pub async fn respond(
 fn list(services: &Services, access: &Access) -> Vec<DeletedTopicStatus> {
     access.audit().log_read(access.session(), "ListDeletedTopics");
 
-    let mut all: Vec<_> = services.cluster.catalog.image().retained.values().map(status).collect();
-    all.retain(|topic| {
+    let mut statuses: Vec<_> = services.cluster.catalog.image().retained.values().map(status).collect();
+    statuses.retain(|topic| {
         access.allows_on_cluster(Operation::Alter)
             || access.allows_as_owner(Operation::Describe, &[(ResourceType::Topic, &topic.name)])
     });
-    all.sort_by(|a, b| (&a.name, a.deleted_ms).cmp(&(&b.name, b.deleted_ms)));
-    all
+    statuses.sort_by(|a, b| a.name.cmp(&b.name).then(a.deleted_ms.cmp(&b.deleted_ms)));
+    statuses
 }
 
 async fn purge(services: &Services, access: &Access, id: &str) -> Result<DeletedTopicStatus, ControlError> {
     let id = parse_id(id)?;
-    let new_name = None;
-    let name = authorize(access, access.image(), id, Operation::Delete, new_name)?.topic.name.clone();
+    let name = authorize(access, access.image(), id, Action::Purge)?.topic.name.clone();
 
     let cluster = services.cluster.clone();
     let access = access.clone();
     finish(services, async move {
+        // The authorization holds for this name only. Meanwhile, the topic may have been restored under another one and deleted again.
         let entry = expiry::purge(&cluster, id, "request", |retained| retained.topic.name == name).await?;
         let purged_topic = status(&entry);
         let resource = format!("Topic:{} with id {}", purged_topic.name, purged_topic.id);
@@ -78,13 +86,12 @@ async fn restore(
     let new_name = new_name.map(TopicName::parse).transpose().map_err(TopicError::from)?;
 
     let image = services.cluster.catalog.image();
-    let deleted_topic = &authorize(access, &image, id, Operation::Create, new_name.as_ref())?.topic;
+    let deleted_topic = &authorize(access, &image, id, Action::Restore { new_name: new_name.as_ref() })?.topic;
     if let Some(new_name) = &new_name
         && *new_name != deleted_topic.name
     {
         let renamed_topic = Topic { name: new_name.clone(), ..Topic::clone(deleted_topic) };
-        let is_final = true;
-        let mut admission = topics::TopicAdmission::new(services, &image, is_final);
+        let mut admission = topics::TopicAdmission::new(services, &image, CheckStage::Final);
         admission.admit_renamed(&renamed_topic, deleted_topic.name.as_str())?;
     }
 
@@ -104,11 +111,13 @@ async fn restore_and_audit(
 ) -> Result<DeletedTopicStatus, ControlError> {
     let change = cluster.catalog.change(|image| {
         // Authorize again, because the catalog may have changed since the caller's check.
-        let retained = authorize(access, image, id, Operation::Create, new_name.as_ref())?;
+        let retained = authorize(access, image, id, Action::Restore { new_name: new_name.as_ref() })?;
         let name = new_name.clone().unwrap_or_else(|| retained.topic.name.clone());
         topics::check_name_is_free(image, &name)?;
         let topic = Topic { name: name.clone(), ..Topic::clone(&retained.topic) };
-        Ok::<_, ControlError>((vec![CatalogRecord::Topic(topic)], (status(retained), name)))
+        let records = vec![CatalogRecord::Topic(topic)];
+        let old_status = status(retained);
+        Ok::<_, ControlError>((records, (old_status, name)))
     });
     let (old_status, name) = change.await?;
 
@@ -119,14 +128,13 @@ async fn restore_and_audit(
     Ok(DeletedTopicStatus { name: name.to_string(), ..old_status })
 }
 
-/// Finds a deleted topic that the session may restore (Create) or purge (Delete). The owner of a namespace gets the same error
+/// Finds a deleted topic, if the session may do the action on it. The owner of a namespace gets the same error
 /// for an unknown id as for another owner's topic, and so cannot probe for ids.
 fn authorize<'a>(
     access: &Access,
     image: &'a CatalogImage,
     id: Uuid,
-    operation: Operation,
-    new_name: Option<&TopicName>,
+    action: Action<'_>,
 ) -> Result<&'a RetainedTopic, ControlError> {
     if access.allows_on_cluster(Operation::Alter) {
         return find(image, id);
@@ -134,22 +142,37 @@ fn authorize<'a>(
 
     // An unknown id gets the empty name, which is in no namespace.
     let name = image.retained.get(&id).map_or("", |retained| retained.topic.name.as_str());
-    let may_purge = image.namespaces.of(ResourceType::Topic, name).is_some_and(|namespace| namespace.owners_may_purge);
-    let refused_case = if !access.allows_as_owner(operation, &[(ResourceType::Topic, name)]) {
-        "a topic with a Deny, or outside of your namespaces,"
-    } else if new_name.is_some_and(|new| new.as_str() != name) {
-        "another name"
-    } else if operation == Operation::Delete && !may_purge {
-        "a purge in a namespace without owners_may_purge"
-    } else {
-        return find(image, id);
-    };
+    let Err(refused_case) = check_owner_rights(access, image, name, action) else { return find(image, id) };
 
     access.log_denied(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
     Err(ControlError {
         code: ResponseError::ClusterAuthorizationFailed,
         reason: format!("{refused_case} needs Alter on the cluster"),
     })
+}
+
+/// Checks whether owning a namespace is enough for the action. The error names the case that owners are not allowed.
+fn check_owner_rights(
+    access: &Access,
+    image: &CatalogImage,
+    topic_name: &str,
+    action: Action<'_>,
+) -> Result<(), &'static str> {
+    let operation = match action {
+        Action::Restore { .. } => Operation::Create,
+        Action::Purge => Operation::Delete,
+    };
+    if !access.allows_as_owner(operation, &[(ResourceType::Topic, topic_name)]) {
+        return Err("a topic with a Deny, or outside of your namespaces,");
+    }
+
+    let may_purge =
+        image.namespaces.of(ResourceType::Topic, topic_name).is_some_and(|namespace| namespace.owners_may_purge);
+    match action {
+        Action::Restore { new_name: Some(new_name) } if new_name.as_str() != topic_name => Err("another name"),
+        Action::Purge if !may_purge => Err("a purge in a namespace without owners_may_purge"),
+        Action::Restore { .. } | Action::Purge => Ok(()),
+    }
 }
 
 /// Completes a change and its audit entry even if the client disconnects.

@@ -1,4 +1,4 @@
-//! What groups need from the broker beyond their coordinator.
+//! Operations on groups that need the state of the cluster as well as the group coordinator.
 
 mod share_broker;
 
@@ -27,12 +27,16 @@ impl Services {
     /// librdkafka waits forever for a coordinator that has left, and looks up the new one only when a connection opens or closes.
     /// So a client looks stuck if, for several checks in a row, a broker has left lately and the group has a coordinator again.
     pub async fn wait_for_stalled_offset_commit(&self, group: &str) {
-        let mut checks = 0;
-        while checks < STALL_CHECKS {
+        let mut checks_in_a_row = 0;
+        while checks_in_a_row < STALL_CHECKS {
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;
             let has_coordinator = self.cluster.coordinator_of(CoordinatorKey::Group(group)).is_some();
-            let may_have_left = self.cluster.membership.had_departure_within(REMEMBERED_COORDINATOR);
-            checks = if has_coordinator && may_have_left { checks + 1 } else { 0 };
+            let has_broker_left = self.cluster.membership.had_departure_within(REMEMBERED_COORDINATOR);
+            if has_coordinator && has_broker_left {
+                checks_in_a_row += 1;
+            } else {
+                checks_in_a_row = 0;
+            }
         }
     }
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Topic;
-use lockgate_catalog::topic_config::log_config;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::store::PartitionId;
 use lockgate_log::{Acks, LogError, Partition};
@@ -48,10 +47,13 @@ impl Broker for Services {
         leases: &'a ConfirmedLeases,
     ) -> BoxFuture<'a, Result<SharePeerResponse, ResponseError>> {
         Box::pin(async move {
-            match (self.cluster.coordinator_location(CoordinatorKey::Group(group)), &self.cluster.peers) {
-                (LeaderLocation::ThisBroker, _) => self.answer_share_request(request, leases).await,
-                (LeaderLocation::Peer(address), Some(peers)) => peers.exchange_share(address, request).await,
-                _ => Err(ResponseError::CoordinatorNotAvailable),
+            match self.cluster.coordinator_location(CoordinatorKey::Group(group)) {
+                LeaderLocation::ThisBroker => self.answer_share_request(request, leases).await,
+                LeaderLocation::Peer(address) => {
+                    let peers = self.cluster.peers.as_ref().ok_or(ResponseError::CoordinatorNotAvailable)?;
+                    peers.exchange_share(address, request).await
+                }
+                LeaderLocation::Unavailable => Err(ResponseError::CoordinatorNotAvailable),
             }
         })
     }
@@ -60,11 +62,12 @@ impl Broker for Services {
         self.may_copy_dead_letters(group, source_topic)
     }
 
+    /// Returns the dead letter topic and its `max.message.bytes`.
     fn dead_letter_target(self: Arc<Self>, name: &str) -> BoxFuture<'_, Result<(Arc<Topic>, usize), TopicRefusal>> {
         Box::pin(async move {
             let topic = self.find_or_create_dead_letter_topic(name).await?;
-            let is_internal = false;
-            let config = log_config(&topic.configs, &self.topic_defaults(&self.cluster.catalog.image()), is_internal);
+            let image = self.cluster.catalog.image();
+            let config = topic.log_config(&self.topic_defaults(&image));
             Ok((topic, config.max_message_bytes))
         })
     }
@@ -73,15 +76,16 @@ impl Broker for Services {
         Box::pin(async move {
             let cluster = &self.cluster;
             let partition = target.partition_id(index);
-            match (cluster.leader_location(target, index), &cluster.peers) {
-                (LeaderLocation::Peer(address), Some(peers)) => {
+            match cluster.leader_location(target, index) {
+                LeaderLocation::Peer(address) => {
+                    let peers = cluster.peers.as_ref().ok_or(ResponseError::LeaderNotAvailable)?;
                     match peers.exchange_share(address, SharePeerRequest::DeadLetters { partition, batch }).await? {
                         SharePeerResponse::DeadLettersStored => Ok(()),
                         _ => Err(ResponseError::UnknownServerError),
                     }
                 }
-                (LeaderLocation::ThisBroker, _) => self.append_dead_letters(partition, batch).await,
-                _ => Err(ResponseError::LeaderNotAvailable),
+                LeaderLocation::ThisBroker => self.append_dead_letters(partition, batch).await,
+                LeaderLocation::Unavailable => Err(ResponseError::LeaderNotAvailable),
             }
         })
     }
@@ -132,14 +136,15 @@ impl Services {
         };
         let services = Arc::clone(self);
         let session = lockgate_auth::Session::internal("Broker:dead-letters", "broker");
-        let validate_only = false;
-        let create = async move { create_topics(&services, &session, vec![new_topic], validate_only).await };
+        let create = async move {
+            create_topics(&services, &session, vec![new_topic], /* validate_only */ false).await
+        };
 
         // The creation runs in a task of its own, because it must not be cancelled halfway.
         let mut results = self.admin.running_changes.spawn(create).await.unwrap_or_default();
         match results.pop() {
             Some(result) => result.map_err(|error| format!("cannot create the topic: {error}").into()),
-            // The task has failed.
+            // There is no result only if the task has panicked or was cancelled.
             None => Err(DeadLetterTopicError::Missing.into()),
         }
     }
@@ -157,8 +162,8 @@ impl Services {
         }
 
         let bytes = batch.len() as u64;
-        let mut appended = partition.append(batch, Acks::All).map_err(|error| error.code())?;
+        let mut pending_append = partition.append(batch, Acks::All).map_err(|error| error.code())?;
         self.metrics.count_produced(topic.name.as_str(), bytes);
-        appended.wait_until_durable().await.map_err(|error| error.code())
+        pending_append.wait_until_durable().await.map_err(|error| error.code())
     }
 }

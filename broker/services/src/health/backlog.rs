@@ -30,6 +30,7 @@ const CONCURRENT_READS: usize = 16;
 /// The cache is emptied at this size, which is about 7 MiB.
 const MAX_CACHED: usize = 100_000;
 
+/// The next record from each position that was asked for.
 pub(super) type TimestampCache = Mutex<HashMap<(PartitionId, Offset), NextRecord>>;
 
 /// The first record that a consumer would get from some offset on.
@@ -39,8 +40,15 @@ pub(super) enum NextRecord {
         offset: Offset,
         timestamp: i64,
     },
-    /// There are only markers, aborted records and gaps below this high watermark.
+    /// Up to this high watermark, there are only transaction markers, aborted records and gaps.
     NoneBelow(Offset),
+}
+
+/// The broker that is asked for the backlog of a position.
+#[derive(PartialEq, Eq, Hash)]
+enum Source {
+    ThisBroker,
+    Peer(Address),
 }
 
 /// The high watermarks of this broker's partitions at one time.
@@ -49,15 +57,26 @@ struct Watermarks {
     ends: HashMap<PartitionId, Offset>,
 }
 
-/// The last two samples of the high watermarks, which show what records have arrived lately. This keeps backfilled records,
+/// The last two samples of the high watermarks. A record above a sample has arrived after it. This keeps backfilled records,
 /// whose timestamps are old, from looking as if they had waited long for their consumers.
 #[derive(Default)]
 pub(super) struct Arrivals {
+    /// Waits are measured from this sample.
     earlier: Option<Watermarks>,
+    /// The newest sample, which replaces `earlier` when the next one is taken.
     later: Option<Watermarks>,
 }
 
 impl Arrivals {
+    /// How long a record has waited: the age of its timestamp, unless it is known to have arrived later. `None` without an age.
+    fn estimate_wait(&self, partition: PartitionId, offset: Offset, age_ms: Option<u64>) -> Option<Duration> {
+        let age = Duration::from_millis(age_ms?);
+        match self.longest_wait(partition, offset) {
+            Some(longest_wait) => Some(age.min(longest_wait)),
+            None => Some(age),
+        }
+    }
+
     /// An upper bound for the time since a record was appended. `None` unless it arrived after the earlier sample.
     fn longest_wait(&self, partition: PartitionId, offset: Offset) -> Option<Duration> {
         let earlier = self.earlier.as_ref()?;
@@ -67,7 +86,7 @@ impl Arrivals {
 }
 
 impl Services {
-    /// Called at regular intervals. Records count as new until the second call after their arrival.
+    /// Samples the high watermarks. It has to be called at regular intervals.
     pub fn note_arrivals(&self) {
         let sample = Watermarks { at: Instant::now(), ends: self.cluster.logs.high_watermarks() };
         let mut arrivals = self.admin.health.arrivals.lock();
@@ -92,30 +111,10 @@ impl Services {
         positions: &[ReadPosition],
         is_visible: impl Fn(&str) -> bool,
     ) -> Vec<Option<Backlog>> {
-        let image = self.cluster.catalog.image();
-        // Group the indexes of `positions` by the peer to ask. `None` stands for this broker.
-        let mut by_leader: HashMap<Option<Address>, Vec<usize>> = HashMap::new();
-        for (index, position) in positions.iter().enumerate() {
-            let Some(topic) = image.topic(&position.topic) else { continue };
-            if !is_visible(&position.topic) {
-                continue;
-            }
-            let peer = match self.cluster.leader_location(topic, position.partition) {
-                LeaderLocation::Peer(address) => Some(address),
-                LeaderLocation::ThisBroker | LeaderLocation::Unavailable => None,
-            };
-            by_leader.entry(peer).or_default().push(index);
-        }
-
-        let queries = by_leader.into_iter().map(|(peer, indexes)| async move {
-            let leader_positions = indexes.iter().map(|index| positions[*index].clone()).collect();
-            let leader_backlogs = match peer {
-                Some(address) => {
-                    self.ask_health(address, &Query::Backlogs(leader_positions), PEER_TIMEOUT).await.unwrap_or_default()
-                }
-                None => self.own_backlogs(leader_positions).await,
-            };
-            indexes.into_iter().zip(leader_backlogs)
+        let queries = self.indexes_by_source(positions, is_visible).into_iter().map(|(source, indexes)| async move {
+            let source_positions = indexes.iter().map(|index| positions[*index].clone()).collect();
+            let source_backlogs = self.backlogs_from(source, source_positions).await;
+            indexes.into_iter().zip(source_backlogs)
         });
 
         let mut backlogs = vec![None; positions.len()];
@@ -123,6 +122,38 @@ impl Services {
             backlogs[index] = backlog;
         }
         backlogs
+    }
+
+    /// Groups the indexes of `positions` by the broker to ask. Positions in unknown or invisible topics are left out.
+    fn indexes_by_source(
+        &self,
+        positions: &[ReadPosition],
+        is_visible: impl Fn(&str) -> bool,
+    ) -> HashMap<Source, Vec<usize>> {
+        let image = self.cluster.catalog.image();
+        let mut indexes: HashMap<Source, Vec<usize>> = HashMap::new();
+        for (index, position) in positions.iter().enumerate() {
+            let Some(topic) = image.topic(&position.topic) else { continue };
+            if !is_visible(&position.topic) {
+                continue;
+            }
+            let source = match self.cluster.leader_location(topic, position.partition) {
+                LeaderLocation::Peer(address) => Source::Peer(address),
+                LeaderLocation::ThisBroker | LeaderLocation::Unavailable => Source::ThisBroker,
+            };
+            indexes.entry(source).or_default().push(index);
+        }
+        indexes
+    }
+
+    /// Asks one broker. The result is shorter than `positions` if the broker runs out of time or does not answer.
+    async fn backlogs_from(&self, source: Source, positions: Vec<ReadPosition>) -> Vec<Option<Backlog>> {
+        match source {
+            Source::ThisBroker => self.own_backlogs(positions).await,
+            Source::Peer(address) => {
+                self.ask_health(address, &Query::Backlogs(positions), PEER_TIMEOUT).await.unwrap_or_default()
+            }
+        }
     }
 
     /// Reads the backlogs in order. If [`READ_TIME`] runs out, the result is shorter than `positions`.
@@ -151,11 +182,10 @@ impl Services {
 
         // A negative timestamp means that the record has none.
         let age_ms = if timestamp < 0 { None } else { Some((self.clock.now_ms() - timestamp).max(0) as u64) };
-        let longest_wait =
-            self.admin.health.arrivals.lock().longest_wait(partition.id(), offset).unwrap_or(Duration::MAX);
+        let wait = self.admin.health.arrivals.lock().estimate_wait(partition.id(), offset, age_ms);
         Some(Backlog {
             log_start,
-            seconds: age_ms.map(|age_ms| Duration::from_millis(age_ms).min(longest_wait).as_secs()),
+            seconds: wait.map(|wait| wait.as_secs()),
             retention_used: partition.retention_used(offset, age_ms.unwrap_or(0)),
             next_offset: Some(offset),
         })
@@ -165,11 +195,11 @@ impl Services {
     async fn next_record(&self, partition: &Partition, from: Offset) -> Option<NextRecord> {
         let bounds = partition.bounds();
         let key = (partition.id(), from);
-        let cached = self.admin.health.timestamps.lock().get(&key).copied();
-        match cached {
-            Some(NextRecord::Found { .. }) => return cached,
+        let cache_entry = self.admin.health.timestamps.lock().get(&key).copied();
+        match cache_entry {
+            Some(NextRecord::Found { .. }) => return cache_entry,
             // "No record" is valid only until the high watermark moves.
-            Some(NextRecord::NoneBelow(end)) if end == bounds.high_watermark => return cached,
+            Some(NextRecord::NoneBelow(watermark)) if watermark == bounds.high_watermark => return cache_entry,
             Some(NextRecord::NoneBelow(_)) | None => {}
         }
 

@@ -59,13 +59,16 @@ fn own_session() -> Session {
 impl Services {
     /// The cluster's status as JSON, with the problems of each broker.
     pub async fn cluster_status(&self) -> Result<Bytes, ControlError> {
-        let status = self.admin.control.status().await.map_err(|error| match self.admin.health.bucket_problem() {
-            Some(problem) => ControlError { reason: format!("the controller is unavailable, and {problem}"), ..error },
-            None => error,
-        })?;
+        let status_json =
+            self.admin.control.status().await.map_err(|error| match self.admin.health.bucket_problem() {
+                Some(problem) => {
+                    ControlError { reason: format!("the controller is unavailable, and {problem}"), ..error }
+                }
+                None => error,
+            })?;
 
         // Keep the status as untyped JSON: parsing it into a struct would drop the fields that a newer controller adds.
-        let mut status: Value = serde_json::from_slice(&status).unwrap_or_default();
+        let mut status: Value = serde_json::from_slice(&status_json).unwrap_or_default();
         if let Some(Value::Array(brokers)) = status.get_mut("brokers") {
             join_all(brokers.iter_mut().map(|broker| self.add_problems(broker))).await;
         }
@@ -81,6 +84,7 @@ impl Services {
                     vec![BrokerProblem::new("silent", "the broker did not answer in time".to_owned())]
                 })
             }
+            // The entry is this broker's own. A single broker has no address.
             _ => self.admin.health.problems.lock().clone(),
         };
         broker["problems"] = json!(problems);
@@ -97,7 +101,7 @@ impl Services {
         match answer {
             Ok(items) => Some(items),
             Err(PeerFailure::Refused(_)) => Some(Vec::new()),
-            Err(_) => None,
+            Err(PeerFailure::NoResponse(_) | PeerFailure::InvalidResponse(_)) => None,
         }
     }
 

@@ -15,6 +15,7 @@ use lockgate_auth::{Access, Session};
 use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic};
 use lockgate_common::extensions::{MirrorRequest, MirrorStatus};
+use uuid::Uuid;
 
 use crate::control::ControlError;
 use crate::namespaces::Rules;
@@ -39,6 +40,7 @@ pub async fn create_mirrored_topics(
     new_topics: Vec<(NewTopic, TopicMirror)>,
     validate_only: bool,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
+    // The audit log attributes all topics to the mirror of the first one.
     let mirror_name = new_topics.first().map_or("", |(_, origin)| &origin.mirror_name);
     let session = mirror_session(mirror_name);
     let topics_with_origins = new_topics.into_iter().map(|(topic, origin)| (topic, Some(origin))).collect();
@@ -76,14 +78,7 @@ impl Services {
     ) -> Result<T, ChangeError<E>> {
         let change = self.cluster.catalog.change(|image| {
             let (records, result) = decide(image)?;
-            let mut changed_topics = Vec::new();
-            for record in &records {
-                if let CatalogRecord::Topic(topic) = record
-                    && image.topic_by_id(topic.id).is_some()
-                {
-                    changed_topics.push(topic.id);
-                }
-            }
+            let changed_topics = changed_topic_ids(image, &records);
             Ok((records, (result, changed_topics)))
         });
         let (result, changed_topics) = change.await?;
@@ -93,6 +88,19 @@ impl Services {
         }
         Ok(result)
     }
+}
+
+/// The ids of the existing topics that these records replace.
+fn changed_topic_ids(image: &CatalogImage, records: &[CatalogRecord]) -> Vec<Uuid> {
+    let mut ids = Vec::new();
+    for record in records {
+        if let CatalogRecord::Topic(topic) = record
+            && image.topic_by_id(topic.id).is_some()
+        {
+            ids.push(topic.id);
+        }
+    }
+    ids
 }
 
 pub(crate) fn check_own_configs(topic: &Topic) -> Result<(), TopicError> {
@@ -112,7 +120,7 @@ pub(crate) fn check_deletion(topic: &Topic) -> Result<(), TopicError> {
     match topic.mirror.as_ref().map(|origin| &origin.state) {
         // Deleting a stopped topic is the way to copy it again from the start.
         Some(TopicMirrorState::Stopped { .. }) => Ok(()),
-        // The topic is failing over. With a damaged partition that never ends, so deletion has to stay possible.
+        // The topic is failing over. A damaged partition keeps a failover from ending, so deletion has to stay possible.
         Some(TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver }) => Ok(()),
         _ => refuse(topic, "delete", "end that first with `lockgate mirror failover` for this topic"),
     }

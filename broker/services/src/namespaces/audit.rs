@@ -18,19 +18,28 @@ pub(super) fn differences(Changed { before, after }: &Changed) -> Vec<String> {
 }
 
 fn settings_of(namespace: Option<&StoredNamespace>) -> BTreeSet<String> {
-    let root_path = "";
     match namespace {
-        Some(namespace) => settings(root_path, &json!(status(namespace).namespace)),
+        Some(namespace) => settings(&[], &json!(status(namespace).namespace)),
         None => BTreeSet::new(),
     }
 }
 
-/// Flattens JSON to lines such as `limits.partitions=10`. `path` has a dot before each name, and the first dot is dropped.
-fn settings(path: &str, value: &Value) -> BTreeSet<String> {
+/// Flattens JSON to lines such as `limits.partitions=10`. `path` has the names of the fields that lead to `value`.
+fn settings(path: &[&str], value: &Value) -> BTreeSet<String> {
     match value {
-        Value::Object(fields) => fields.iter().flat_map(|(name, it)| settings(&format!("{path}.{name}"), it)).collect(),
+        Value::Object(fields) => {
+            let mut lines = BTreeSet::new();
+            for (name, field) in fields {
+                let mut field_path = path.to_vec();
+                field_path.push(name);
+                lines.extend(settings(&field_path, field));
+            }
+            lines
+        }
         Value::Array(items) => items.iter().flat_map(|item| settings(path, item)).collect(),
         Value::Null | Value::Bool(false) => BTreeSet::new(),
-        _ => [format!("{}={value}", &path[1..])].into(),
+        Value::Bool(true) | Value::Number(_) | Value::String(_) => {
+            BTreeSet::from([format!("{}={value}", path.join("."))])
+        }
     }
 }

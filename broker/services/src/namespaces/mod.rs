@@ -16,7 +16,7 @@ use lockgate_common::extensions::{Identity, Namespace, NamespaceRequest, Namespa
 use lockgate_common::features::Feature;
 use lockgate_config::Config;
 
-pub(crate) use self::rules::{Rules, check_new_defaults, enforce};
+pub(crate) use self::rules::{CheckStage, Rules, check_new_defaults, enforce};
 use crate::Services;
 use crate::control::ControlError;
 
@@ -210,6 +210,7 @@ fn list(
     }
 
     if statuses.is_empty() {
+        // An owner gets the same error for a missing namespace as for that of another owner.
         if !sees_all {
             return Err(crate::usage::denial(access, "namespaces"));
         }
@@ -221,11 +222,12 @@ fn list(
 }
 
 fn status(StoredNamespace { spec, dead_letter_prefix, owners_may_purge }: &StoredNamespace) -> NamespaceStatus {
+    // `owners_may_purge` is stored beside the spec. Responses show it inside the spec, and only if it is set.
     let namespace = Namespace { owners_may_purge: owners_may_purge.then_some(true), ..spec.clone() };
     NamespaceStatus { namespace, dead_letter_prefix: dead_letter_prefix.clone(), ..Default::default() }
 }
 
-/// Builds a set with only this namespace. Its lookups show what is inside a namespace that the catalog does not (yet) have.
+/// Builds a set with only this namespace, so that resources can be matched against a namespace that is not in the catalog.
 fn alone(namespace: &StoredNamespace) -> Namespaces {
     let mut namespaces = Namespaces::default();
     namespaces.insert(namespace);
@@ -252,10 +254,9 @@ fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNames
     let rules = Rules::new(namespace);
     let defaults = services.topic_defaults(image);
 
-    // ACLs are not counted here, so their limit is never reported as exceeded.
-    let acl_count = 0;
+    // Pass 0 for the number of ACLs: their limit is never reported as a violation.
     let exceeded_limits = services
-        .namespace_limits(namespace, namespace.partitions(image), acl_count)
+        .namespace_limits(namespace, namespace.partitions(image), 0)
         .into_iter()
         .filter(|limit| limit.max.is_some_and(|max| limit.used > max))
         .map(|limit| format!("{}: {}", limit.name, limit.text()));
@@ -264,7 +265,7 @@ fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNames
     limited(exceeded_limits.chain(broken_rules))
 }
 
-/// Describes what exists already inside a new namespace, and so comes under the control of its owners.
+/// Lists the existing resources inside a new namespace, which come under the control of its owners.
 async fn taken_over(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
     let (subjects, outside_references) = services.schemas.contents_of(&alone(namespace));
     let counts = services.count_prefix(&namespace.spec.prefix).await;
@@ -278,9 +279,7 @@ async fn taken_over(services: &Services, image: &CatalogImage, namespace: &Store
         ("references to subjects outside, for which readers now need rights of their own", outside_references),
     ] {
         if !names.is_empty() {
-            let first = names[..names.len().min(NAMES_IN_LINE)].join(", ");
-            let rest = if names.len() > NAMES_IN_LINE { ", …" } else { "" };
-            lines.push(format!("{kind} ({}): {first}{rest}", names.len()));
+            lines.push(names_line(kind, &names));
         }
     }
 
@@ -296,6 +295,13 @@ async fn taken_over(services: &Services, image: &CatalogImage, namespace: &Store
         lines.push(format!("ACL: {acl}"));
     }
     lines
+}
+
+/// Returns a line such as `topics (2): a, b`, with at most [`NAMES_IN_LINE`] names.
+fn names_line(kind: &str, names: &[String]) -> String {
+    let first_names = names[..names.len().min(NAMES_IN_LINE)].join(", ");
+    let ellipsis = if names.len() > NAMES_IN_LINE { ", …" } else { "" };
+    format!("{kind} ({}): {first_names}{ellipsis}", names.len())
 }
 
 pub fn identity(access: &Access) -> Identity {

@@ -17,6 +17,19 @@ use crate::topics::TopicError;
 
 type Configs = BTreeMap<String, String>;
 
+/// A config with this value has no limit, as in Kafka.
+const UNLIMITED: i64 = -1;
+/// The distance of a value that is not in its rule's `one_of`. All such values are equally wrong.
+const MAX_DISTANCE: u64 = u64::MAX;
+
+/// A change is checked more than once. In a namespace with `report_only`, only the final check logs its violations.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CheckStage {
+    Preliminary,
+    /// The last check before the change is stored.
+    Final,
+}
+
 /// A topic's own configs, and the defaults for the others.
 #[derive(Clone, Copy)]
 struct Effective<'a> {
@@ -33,8 +46,9 @@ impl Effective<'_> {
 
 /// How a value misses its rule.
 struct Deviation {
-    /// How far a number is outside of its range, or `u64::MAX` for a value that is not among the allowed ones.
+    /// How far a number is outside of its range, or [`MAX_DISTANCE`].
     distance: u64,
+    /// The rule in words, such as "at least 5".
     expected: String,
 }
 
@@ -50,9 +64,9 @@ impl<'a> Rules<'a> {
     /// Compiles the namespace's patterns. Errors are ignored, because the patterns were checked before they were stored.
     pub(crate) fn new(namespace: &'a StoredNamespace) -> Self {
         let topics = &namespace.spec.topics;
-        let compile = |pattern: &String| compile_whole(pattern).ok();
-        let name = topics.name_pattern.as_ref().and_then(compile);
-        Self { namespace, name, exempt: topics.exempt.iter().filter_map(compile).collect() }
+        let name = topics.name_pattern.as_ref().and_then(|pattern| compile_whole(pattern).ok());
+        let exempt = topics.exempt.iter().filter_map(|pattern| compile_whole(pattern).ok()).collect();
+        Self { namespace, name, exempt }
     }
 
     /// Returns all violations of a topic.
@@ -93,8 +107,7 @@ impl<'a> Rules<'a> {
         let before = Effective { own: &topic.configs, defaults };
         let after = Effective { own: configs, defaults };
         let violations = Rules::new(namespace).of_configs(name, Some(before), after);
-        let is_final = true;
-        enforce(namespace, violations, is_final)
+        enforce(namespace, violations, CheckStage::Final)
     }
 
     /// Returns the name that the rules apply to, or `None` if the topic is exempt.
@@ -114,16 +127,16 @@ impl<'a> Rules<'a> {
         if is_exempt { None } else { Some(name_to_check) }
     }
 
-    /// Returns the violations of the rules for configs, without an allowance for earlier values.
+    /// Returns the violations of the rules for configs by a new topic, which has no earlier configs.
     fn of_new_configs(&self, topic: &str, configs: Effective<'_>) -> Vec<String> {
-        let before = None;
-        self.of_configs(topic, before, configs)
+        self.of_configs(topic, None, configs)
     }
 
     /// Returns the violations of the rules for configs. A value that was wrong `before` may stay, or come closer to its rule.
     fn of_configs(&self, topic: &str, before: Option<Effective<'_>>, after: Effective<'_>) -> Vec<String> {
         let mut violations = Vec::new();
-        if self.subject_to_rules(topic).is_none() {
+        let is_exempt = self.subject_to_rules(topic).is_none();
+        if is_exempt {
             return violations;
         }
 
@@ -133,7 +146,8 @@ impl<'a> Rules<'a> {
             let Some(Deviation { distance, expected }) = deviation(rule, &value) else { continue };
             if let Some(before) = before {
                 let old_value = before.value_of(config);
-                if old_value == value || deviation(rule, &old_value).is_some_and(|old| distance < old.distance) {
+                let has_come_closer = deviation(rule, &old_value).is_some_and(|old| distance < old.distance);
+                if old_value == value || has_come_closer {
                     continue;
                 }
             }
@@ -149,23 +163,26 @@ impl<'a> Rules<'a> {
 fn deviation(ConfigRule { min, max, one_of }: &ConfigRule, value: &str) -> Option<Deviation> {
     let is_allowed_value = one_of.is_empty() || one_of.iter().any(|allowed| item_set(allowed) == item_set(value));
     if !is_allowed_value {
-        return Some(Deviation { distance: u64::MAX, expected: format!("one of {:?}", Vec::from_iter(one_of)) });
+        return Some(Deviation { distance: MAX_DISTANCE, expected: format!("one of {:?}", Vec::from_iter(one_of)) });
     }
 
-    // Only numbers have a range. In Kafka's configs, -1 means unlimited.
-    let number = match value.parse().ok()? {
-        -1 => i64::MAX,
-        number => number,
+    let number = match value.parse() {
+        Ok(UNLIMITED) => i64::MAX,
+        Ok(number) => number,
+        // Only numbers have a range.
+        Err(_) => return None,
     };
-    match (*min, *max) {
-        (Some(min), _) if number < min => {
-            Some(Deviation { distance: number.abs_diff(min), expected: format!("at least {min}") })
-        }
-        (_, Some(max)) if number > max => {
-            Some(Deviation { distance: number.abs_diff(max), expected: format!("at most {max}") })
-        }
-        _ => None,
+    if let Some(min) = *min
+        && number < min
+    {
+        return Some(Deviation { distance: number.abs_diff(min), expected: format!("at least {min}") });
     }
+    if let Some(max) = *max
+        && number > max
+    {
+        return Some(Deviation { distance: number.abs_diff(max), expected: format!("at most {max}") });
+    }
+    None
 }
 
 /// The items of a comma-separated value, for a comparison that ignores order and case.
@@ -173,9 +190,12 @@ fn item_set(value: &str) -> BTreeSet<String> {
     topic_config::list_items(value).map(str::to_ascii_lowercase).collect()
 }
 
-/// Turns violations into an error. A namespace with `report_only` logs them instead, but only if `is_final` says that the change
-/// is about to be stored: a change is checked more than once.
-pub(crate) fn enforce(namespace: &StoredNamespace, violations: Vec<String>, is_final: bool) -> Result<(), TopicError> {
+/// Turns violations into an error. A namespace with `report_only` accepts them, and logs them in the final check.
+pub(crate) fn enforce(
+    namespace: &StoredNamespace,
+    violations: Vec<String>,
+    stage: CheckStage,
+) -> Result<(), TopicError> {
     if violations.is_empty() {
         return Ok(());
     }
@@ -185,7 +205,7 @@ pub(crate) fn enforce(namespace: &StoredNamespace, violations: Vec<String>, is_f
     if !namespace.spec.report_only {
         return Err(TopicError::Protected(format!("{violation} (rule of namespace '{prefix}')")));
     }
-    if is_final {
+    if stage == CheckStage::Final {
         tracing::warn!(namespace = prefix, violation, "namespace rule violated");
     }
     Ok(())
@@ -194,19 +214,18 @@ pub(crate) fn enforce(namespace: &StoredNamespace, violations: Vec<String>, is_f
 /// Refuses defaults of the cluster that would take a topic further from its rules.
 pub(crate) fn check_new_defaults(
     image: &CatalogImage,
-    before: &TopicDefaults<'_>,
-    after: &TopicDefaults<'_>,
+    old_defaults: &TopicDefaults<'_>,
+    new_defaults: &TopicDefaults<'_>,
 ) -> Result<(), TopicError> {
     for namespace in image.namespaces.iter().filter(|namespace| !namespace.spec.topics.configs.is_empty()) {
         let rules = Rules::new(namespace);
         for topic in namespace.topics(image) {
-            let before = Effective { own: &topic.configs, defaults: before };
-            let after = Effective { own: &topic.configs, defaults: after };
+            let before = Effective { own: &topic.configs, defaults: old_defaults };
+            let after = Effective { own: &topic.configs, defaults: new_defaults };
             let violations = rules.of_configs(topic.name.as_str(), Some(before), after);
             // One topic is enough to refuse the change, or to report it.
             if !violations.is_empty() {
-                let is_final = true;
-                enforce(namespace, violations, is_final)?;
+                enforce(namespace, violations, CheckStage::Final)?;
                 break;
             }
         }

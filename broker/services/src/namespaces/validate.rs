@@ -72,12 +72,18 @@ pub(super) fn is_known_owner(config: &Config, image: &CatalogImage, owner: &str)
     if kind == "Group" {
         return issuers.any(|issuer| issuer.groups_claim.is_some());
     }
+    // An issuer without a prefix matches every name, so it says nothing about this user.
     image.users.contains_key(name) || issuers.any(|issuer| !issuer.prefix.is_empty())
 }
 
 /// Whether one prefix begins with the other. `.` and `_` count as the same, because topic names may not differ only in these.
-fn overlap(a: &str, b: &str) -> bool {
-    a.bytes().zip(b.bytes()).all(|(a, b)| a == b || matches!((a, b), (b'.' | b'_', b'.' | b'_')))
+fn overlap(one: &str, other: &str) -> bool {
+    // `zip` stops at the end of the shorter prefix.
+    one.bytes().zip(other.bytes()).all(|(a, b)| a == b || (is_separator(a) && is_separator(b)))
+}
+
+fn is_separator(byte: u8) -> bool {
+    matches!(byte, b'.' | b'_')
 }
 
 fn check(spec: &Namespace) -> Result<(), String> {
@@ -125,11 +131,22 @@ fn is_valid_owner(owner: &str) -> bool {
 fn check_rule(name: &str, ConfigRule { min, max, one_of }: &ConfigRule) -> Result<(), String> {
     let config = topic_config::find(name).ok_or("topics have no such config")?;
     let is_number = matches!(config.kind, ConfigType::Int | ConfigType::Short | ConfigType::Long);
-    match (min, max) {
-        (None, None) if one_of.is_empty() => Err("it needs min, max or one_of".to_owned()),
-        (Some(_), _) | (_, Some(_)) if !is_number => Err("min and max are for whole numbers; use one_of".to_owned()),
-        (Some(min), Some(max)) if min > max => Err("min is greater than max".to_owned()),
-        (Some(-1), _) | (_, Some(-1)) => Err("-1 counts as unlimited; leave min or max out instead".to_owned()),
-        _ => one_of.iter().try_for_each(|value| topic_config::validate(name, value)),
+    let has_range = min.is_some() || max.is_some();
+
+    if !has_range && one_of.is_empty() {
+        return Err("it needs min, max or one_of".to_owned());
     }
+    if has_range && !is_number {
+        return Err("min and max are for whole numbers; use one_of".to_owned());
+    }
+    if let Some(min) = min
+        && let Some(max) = max
+        && min > max
+    {
+        return Err("min is greater than max".to_owned());
+    }
+    if *min == Some(-1) || *max == Some(-1) {
+        return Err("-1 counts as unlimited; leave min or max out instead".to_owned());
+    }
+    one_of.iter().try_for_each(|value| topic_config::validate(name, value))
 }

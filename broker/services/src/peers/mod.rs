@@ -1,4 +1,4 @@
-//! What brokers of a cluster ask of each other to answer clients. `cluster::rpc` carries it.
+//! The requests that brokers of a cluster send each other in order to answer clients. `cluster::rpc` transports them.
 
 mod queries;
 
@@ -14,10 +14,10 @@ use crate::schemas::{SchemaLogRequest, SchemaLogResponse};
 
 pub use self::queries::{PeerApi, PeerQuery};
 
-/// A request that a client has sent to another broker.
+/// A client's request that one broker passes on to another.
 #[derive(Clone, Debug)]
 pub struct RelayedRequest {
-    /// The client's session at that broker.
+    /// The client's session at the broker that it is connected to.
     pub session: Session,
     /// The key is a plain number, because the other broker may have another release with more APIs.
     pub api_key: i16,
@@ -31,7 +31,7 @@ pub enum PeerFailure {
     /// The request may have been carried out all the same.
     #[error("{0}")]
     NoResponse(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The text is that broker's own.
+    /// The other broker has answered with this error message.
     #[error("{0}")]
     Refused(String),
     #[error("invalid answer: {0}")]

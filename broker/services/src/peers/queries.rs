@@ -15,6 +15,7 @@ use crate::control::to_json;
 
 /// Defines [`PeerApi`] from rows of the form `Name = key;` or `Name = key open_to_clients;`.
 macro_rules! peer_apis {
+    // These two helper rules turn the optional word at the end of a row into a bool.
     (@open) => { false };
     (@open open_to_clients) => { true };
     ($($(#[$doc:meta])* $name:ident = $key:literal $($open:ident)?;)*) => {
@@ -51,7 +52,7 @@ peer_apis! {
     WaitingLetters = 10_013 open_to_clients;
     /// The usage of limits and namespaces.
     Usage = 10_017;
-    /// A broker's problems, and the backlogs in its partitions. Its answer checks that a broker has asked.
+    /// A broker's problems, and the backlogs in its partitions. The receiver checks that the sender is a broker.
     Health = 10_021;
     /// Whether the session may read all topics of a share group. The body is the group's id.
     CopiedTopics = 10_048 open_to_clients;

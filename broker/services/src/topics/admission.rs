@@ -3,6 +3,7 @@
 //! A topic's *holder* is the principal that created it. Beyond the cluster's limit there is a small *reserve* for holders with few
 //! partitions, so that one principal cannot lock out all others.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::OnceLock;
 
@@ -13,7 +14,7 @@ use lockgate_common::limits::PARTITIONS_PER_BROKER;
 
 use super::TopicError;
 use crate::Services;
-use crate::namespaces::{NAMES_IN_LINE, Rules, enforce};
+use crate::namespaces::{CheckStage, NAMES_IN_LINE, Rules, enforce};
 
 /// The limit of partitions in the cluster: as many as the remaining brokers can serve when one broker fails.
 pub(crate) fn partition_limit(brokers: usize) -> SharedLimit {
@@ -36,9 +37,8 @@ pub(crate) fn partitions_by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
 pub(crate) struct TopicAdmission<'a> {
     services: &'a Services,
     image: &'a CatalogImage,
-    /// Whether this is the last check before the change is stored. Only that check logs violations in `report_only` namespaces.
-    is_final: bool,
-    /// The partitions that were admitted so far, which `image` does not have.
+    stage: CheckStage,
+    /// The number of partitions that were admitted so far, which `image` does not have.
     added: u64,
     /// The number of partitions of each holder. It is counted only when the limit is reached.
     held: OnceLock<HashMap<&'a str, u64>>,
@@ -53,18 +53,17 @@ struct NamespaceState<'a> {
 }
 
 impl<'a> TopicAdmission<'a> {
-    pub(crate) fn new(services: &'a Services, image: &'a CatalogImage, is_final: bool) -> Self {
-        Self { services, image, is_final, added: 0, held: OnceLock::new(), namespaces: HashMap::new() }
+    pub(crate) fn new(services: &'a Services, image: &'a CatalogImage, stage: CheckStage) -> Self {
+        Self { services, image, stage, added: 0, held: OnceLock::new(), namespaces: HashMap::new() }
     }
 
     pub(crate) fn admit_topic(&mut self, topic: &Topic) -> Result<(), TopicError> {
         self.admit(topic, topic.partitions, Some(&topic.configs))
     }
 
-    /// Admits further partitions of an existing topic.
+    /// Admits further partitions of an existing topic. Its name and configs are not checked again.
     pub(crate) fn admit_partitions(&mut self, topic: &Topic, new_partitions: i32) -> Result<(), TopicError> {
-        let configs_to_check = None;
-        self.admit(topic, new_partitions, configs_to_check)
+        self.admit(topic, new_partitions, None)
     }
 
     /// Admits a deleted topic that is restored under another name. Its partitions kept counting while it was deleted, so they
@@ -76,6 +75,7 @@ impl<'a> TopicAdmission<'a> {
         self.admit_to_namespace(topic.name.as_str(), new_partitions.into(), Some(&topic.configs))
     }
 
+    /// Checks the limit of the cluster, then calls [`Self::admit_to_namespace`], and counts the partitions as added.
     fn admit(
         &mut self,
         topic: &Topic,
@@ -115,7 +115,8 @@ impl<'a> TopicAdmission<'a> {
             return true;
         }
 
-        // The limit shrinks when a broker leaves, so the cluster may be beyond the reserve although nobody has used it.
+        // The limit shrinks when a broker leaves, so the existing partitions alone may exceed limit and reserve. Holders with few
+        // partitions may still add some in that case.
         limit.admits_after_failover(by_holder.values().copied(), own_partitions, self.added + new_partitions)
     }
 
@@ -150,14 +151,14 @@ impl<'a> TopicAdmission<'a> {
 
             // Name the largest deleted topics, because purging them would make room.
             let mut deleted_topics = Vec::from_iter(namespace.deleted_topics(image));
-            deleted_topics.sort_by_key(|topic| -topic.partitions);
+            deleted_topics.sort_by_key(|topic| Reverse(topic.partitions));
             for topic in deleted_topics.iter().take(NAMES_IN_LINE) {
                 violations
                     .push(format!("deleted topic '{}' holds {} until it is purged", topic.name, topic.partitions));
             }
         }
 
-        enforce(namespace, violations, self.is_final)?;
+        enforce(namespace, violations, self.stage)?;
         *partition_count += new_partitions;
         Ok(())
     }

@@ -16,15 +16,22 @@ use lockgate_log::LogError;
 use uuid::Uuid;
 
 use super::{
-    NewTopic, TopicAdmission, TopicError, assign_shards, check_topic_partitions, delete_partitions, is_internal,
-    lock_topic_changes, partitions_from, wait_for_own_partitions,
+    FIRST_PARTITION, NewTopic, TopicAdmission, TopicError, assign_shards, check_topic_partitions, delete_partitions,
+    is_internal, lock_topic_changes, partitions_from, wait_for_own_partitions,
 };
+use crate::namespaces::CheckStage;
 use crate::{Services, acknowledgement};
 
 /// Kafka's values for "let the broker choose".
 const DEFAULT_PARTITIONS: i32 = -1;
 const DEFAULT_REPLICATION_FACTOR: i16 = -1;
-const FIRST_PARTITION: i32 = 0;
+
+/// A partition that a single broker could not create.
+struct PartitionFailure {
+    /// The position of the partition's topic in the request.
+    topic_position: usize,
+    error: LogError,
+}
 
 /// Creates topics for a session, with audit entries. An error of one topic does not affect the others.
 pub async fn create_topics(
@@ -86,10 +93,10 @@ async fn create(
 
 /// Creates the partitions of a single broker. If one fails, its topic is replaced with the error and loses all its partitions.
 async fn create_on_disk(services: &Services, topics: &mut [Result<Arc<Topic>, TopicError>]) {
-    for (position, error) in create_partitions(services, topics).await {
+    for PartitionFailure { topic_position, error } in create_partitions(services, topics).await {
         // Several partitions of a topic may fail. Only the first failure finds the topic here, and cleans up.
-        let previous = std::mem::replace(&mut topics[position], Err(TopicError::Log(error)));
-        if let Ok(topic) = previous {
+        let previous_result = std::mem::replace(&mut topics[topic_position], Err(TopicError::Log(error)));
+        if let Ok(topic) = previous_result {
             delete_partitions(&services.cluster, &topic, FIRST_PARTITION).await;
         }
     }
@@ -104,8 +111,7 @@ fn validate_topics(
     let stored_image = services.cluster.catalog.image();
     // This working copy also gets the topics that have passed so far.
     let mut image = CatalogImage::clone(&stored_image);
-    let is_final = false;
-    let mut admission = TopicAdmission::new(services, &stored_image, is_final);
+    let mut admission = TopicAdmission::new(services, &stored_image, CheckStage::Preliminary);
     let mut collision_keys = CollisionKeys::new(&image, new_topics.iter().map(|(topic, _)| topic.name.as_str()));
 
     let mut topics = Vec::with_capacity(new_topics.len());
@@ -137,7 +143,7 @@ fn choose_shards(services: &Services, image: &CatalogImage, topic: &Topic) -> Re
 /// Adds the valid topics to the catalog in one change. If that change refuses a topic, a single broker deletes its partitions again.
 async fn record_topics(
     services: &Services,
-    topics: Vec<Result<Arc<Topic>, TopicError>>,
+    mut topics: Vec<Result<Arc<Topic>, TopicError>>,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
     let valid_topics: Vec<_> = topics.iter().flatten().cloned().collect();
     let change =
@@ -146,37 +152,30 @@ async fn record_topics(
         Ok(errors_by_id) => errors_by_id,
         // The result of the change is unknown, so the partitions stay. The next start sets them aside if their topics do not exist.
         Err(ChangeError::Catalog(error)) => {
-            return topics
-                .into_iter()
-                .map(|result| result.and_then(|_| Err(TopicError::Catalog(error.clone()))))
-                .collect();
+            for result in topics.iter_mut().filter(|result| result.is_ok()) {
+                *result = Err(TopicError::Catalog(error.clone()));
+            }
+            return topics;
         }
     };
 
-    let mut results = Vec::with_capacity(topics.len());
-    for result in topics {
-        let Ok(topic) = &result else {
-            results.push(result);
-            continue;
-        };
-
-        match errors_by_id.remove(&topic.id) {
-            Some(error) => {
-                if services.cluster.membership.is_single_broker() {
-                    delete_partitions(&services.cluster, topic, FIRST_PARTITION).await;
-                }
-                results.push(Err(error));
+    for result in &mut topics {
+        let Ok(topic) = result else { continue };
+        let refusal = errors_by_id.remove(&topic.id);
+        if let Some(error) = refusal {
+            if services.cluster.membership.is_single_broker() {
+                delete_partitions(&services.cluster, topic, FIRST_PARTITION).await;
             }
-            None => results.push(result),
+            *result = Err(error);
         }
     }
 
-    for topic in results.iter().flatten() {
+    for topic in topics.iter().flatten() {
         for (name, value) in &topic.configs {
             crate::configs::warn_of_tiered_storage(&services.cluster, topic.name.as_str(), name, value);
         }
     }
-    results
+    topics
 }
 
 /// Returns the records of the topics that can still be created, and the errors of the others. Another request may have taken
@@ -187,8 +186,7 @@ fn decide_records(
     topics: &[Arc<Topic>],
 ) -> (Vec<CatalogRecord>, HashMap<Uuid, TopicError>) {
     let collision_keys = CollisionKeys::new(image, topics.iter().map(|topic| topic.name.as_str()));
-    let is_final = true;
-    let mut admission = TopicAdmission::new(services, image, is_final);
+    let mut admission = TopicAdmission::new(services, image, CheckStage::Final);
 
     let mut records = Vec::new();
     let mut errors_by_id = HashMap::new();
@@ -248,8 +246,8 @@ fn validate_topic(
         *value = topic_config::find(key).map_or_else(String::new, |config| topic_config::normalize(config.kind, value));
     }
     topic_config::validate_together(&request.configs, &services.topic_defaults(image)).map_err(TopicError::Config)?;
-    let previous_configs = BTreeMap::new();
-    acknowledgement::check_change(&services.config, image, &previous_configs, &request.configs)?;
+    // A new topic is checked like a change from no configs.
+    acknowledgement::check_change(&services.config, image, &BTreeMap::new(), &request.configs)?;
 
     let id = Uuid::new_v4();
     let mirror = origin.map(Box::new);
@@ -295,29 +293,27 @@ fn may_collide(name: &str) -> bool {
     name.contains(['.', '_'])
 }
 
-/// Creates the partitions of all topics concurrently, because each waits for the disk. For each partition that fails, returns the
-/// position of its topic in `topics`, and the error.
-async fn create_partitions(services: &Services, topics: &[Result<Arc<Topic>, TopicError>]) -> Vec<(usize, LogError)> {
+/// Creates the partitions of all topics concurrently, because each waits for the disk.
+async fn create_partitions(services: &Services, topics: &[Result<Arc<Topic>, TopicError>]) -> Vec<PartitionFailure> {
     let mut partitions = Vec::new();
-    for (position, topic) in topics.iter().enumerate() {
-        if let Ok(topic) = topic {
-            partitions
-                .extend(partitions_from(services, topic, FIRST_PARTITION).map(|(id, config)| (position, id, config)));
+    for (topic_position, topic) in topics.iter().enumerate() {
+        let Ok(topic) = topic else { continue };
+        for (id, config) in partitions_from(services, topic, FIRST_PARTITION) {
+            partitions.push((topic_position, id, config));
         }
     }
 
-    let may_create = true;
     let mut openings = stream::iter(partitions)
-        .map(|(position, id, config)| async move {
-            let result = services.cluster.logs.open(id, config, may_create).await;
-            (position, result)
+        .map(|(topic_position, id, config)| async move {
+            let result = services.cluster.logs.open(id, config, /* create */ true).await;
+            result.map_err(|error| PartitionFailure { topic_position, error })
         })
         .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
 
     let mut failures = Vec::new();
-    while let Some((position, result)) = openings.next().await {
-        if let Err(error) = result {
-            failures.push((position, error));
+    while let Some(result) = openings.next().await {
+        if let Err(failure) = result {
+            failures.push(failure);
         }
     }
     failures

@@ -11,7 +11,7 @@ use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic};
 use lockgate_common::features::Feature;
 use uuid::Uuid;
 
-use super::{TopicError, is_internal, lock_topic_changes};
+use super::{FIRST_PARTITION, TopicError, is_internal, lock_topic_changes};
 use crate::cluster::ClusterServices;
 use crate::{Services, mirrors, schemas};
 
@@ -36,10 +36,10 @@ pub async fn delete_topics(
         }
     }
 
-    for ids in prepared_ids.chunks(TOPICS_PER_CHANGE) {
+    for chunk in prepared_ids.chunks(TOPICS_PER_CHANGE) {
         let _lock = lock_topic_changes(services).await;
-        let removals = remove_from_catalog(services, ids, session, grace_ms).await;
-        for (id, removal) in ids.iter().zip(removals) {
+        let removals = remove_from_catalog(services, chunk, session, grace_ms).await;
+        for (id, removal) in chunk.iter().zip(removals) {
             if let Ok(topic) = &removal {
                 clean_up(services, topic, grace_ms).await;
             }
@@ -55,8 +55,8 @@ async fn clean_up(services: &Services, topic: &Topic, grace_ms: u64) {
         // The owners of the shards delete the partitions. Only remember the shards, in case the topic is recreated.
         services.admin.former_shards.add(&topic.name, &topic.shards);
     } else if grace_ms == 0 {
-        let first_partition = 0;
-        delete_partitions(&services.cluster, topic, first_partition).await;
+        // Without a grace period there is no later purge, so delete the partitions now.
+        delete_partitions(&services.cluster, topic, FIRST_PARTITION).await;
     }
 }
 
@@ -68,7 +68,7 @@ async fn prepare_deletion(services: &Services, id: Uuid, grace_ms: u64) -> Resul
     }
 
     if grace_ms > 0 {
-        // Retained topics share their feature with mirrors. Activating it rules out a downgrade, so first check that the topic
+        // The feature `Mirrors` also covers retained topics. Activating it rules out a downgrade, so first check that the topic
         // may be deleted.
         deletable_topic(services, &services.cluster.catalog.image(), id)?;
         services.cluster.require_feature(Feature::Mirrors).await.map_err(TopicError::NotRetained)?;

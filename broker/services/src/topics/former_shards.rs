@@ -25,17 +25,17 @@ struct DeletedTopic {
 
 impl FormerShards {
     pub(super) fn add(&self, name: &TopicName, shards: &[u32]) {
-        let mut deleted = self.0.lock();
-        deleted.retain(|topic| topic.deleted_at.elapsed() < KEEP_TIME && topic.name != *name);
-        deleted.push_front(DeletedTopic { deleted_at: Instant::now(), name: name.clone(), shards: shards.to_vec() });
-        deleted.truncate(MAX_TOPICS);
+        let mut topics = self.0.lock();
+        topics.retain(|topic| topic.deleted_at.elapsed() < KEEP_TIME && topic.name != *name);
+        topics.push_front(DeletedTopic { deleted_at: Instant::now(), name: name.clone(), shards: shards.to_vec() });
+        topics.truncate(MAX_TOPICS);
     }
 
     /// The shards of the first partitions of the deleted topic with this name; at most `count`.
     pub(super) fn get(&self, name: &TopicName, count: i32) -> Vec<u32> {
-        let deleted = self.0.lock();
-        let found = deleted.iter().find(|topic| topic.name == *name && topic.deleted_at.elapsed() < KEEP_TIME);
-        let Some(topic) = found else { return Vec::new() };
+        let topics = self.0.lock();
+        let predecessor = topics.iter().find(|topic| topic.name == *name && topic.deleted_at.elapsed() < KEEP_TIME);
+        let Some(topic) = predecessor else { return Vec::new() };
         topic.shards.iter().take(count.unsigned_abs() as usize).copied().collect()
     }
 }

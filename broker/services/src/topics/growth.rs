@@ -13,6 +13,7 @@ use super::{
     TopicAdmission, TopicError, assign_shards, check_topic_partitions, delete_partitions, is_internal,
     lock_topic_changes, partitions_from, wait_for_own_partitions,
 };
+use crate::namespaces::CheckStage;
 use crate::{Services, configs, mirrors, schemas};
 
 /// Adds partitions for a client, until the topic has `count`. Mirrored topics are refused.
@@ -63,8 +64,8 @@ async fn grow(
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
     let planned_topic = topic_with_partitions(services, &image, &topic, holder, count)?;
-    let is_final = false;
-    TopicAdmission::new(services, &image, is_final).admit_partitions(&planned_topic, count - topic.partitions)?;
+    let mut admission = TopicAdmission::new(services, &image, CheckStage::Preliminary);
+    admission.admit_partitions(&planned_topic, count - topic.partitions)?;
     if validate_only {
         return Ok(());
     }
@@ -75,16 +76,18 @@ async fn grow(
 
     let change = services.cluster.catalog.change(|image| {
         // Start again from the current topic, which another request may have changed in the meantime.
-        let current = image.topic_by_id(topic.id).ok_or(TopicError::Unknown)?;
-        let grown_topic = Arc::new(topic_with_partitions(services, image, current, holder, count)?);
-        let is_final = true;
-        TopicAdmission::new(services, image, is_final).admit_partitions(&grown_topic, count - current.partitions)?;
-        Ok::<_, TopicError>((vec![CatalogRecord::Topic(Topic::clone(&grown_topic))], grown_topic))
+        let current_topic = image.topic_by_id(topic.id).ok_or(TopicError::Unknown)?;
+        let grown_topic = Arc::new(topic_with_partitions(services, image, current_topic, holder, count)?);
+        let mut admission = TopicAdmission::new(services, image, CheckStage::Final);
+        admission.admit_partitions(&grown_topic, count - current_topic.partitions)?;
+
+        let record = CatalogRecord::Topic(Topic::clone(&grown_topic));
+        Ok::<_, TopicError>((vec![record], grown_topic))
     });
     let grown_topic = change.await?;
 
     if services.cluster.membership.is_single_broker() {
-        // The topic may have changed since the new partitions were opened.
+        // Apply the topic's configs again: they may have changed since the new partitions were opened.
         configs::configure_stored_topic(&services.cluster, &services.config, grown_topic.id);
     } else {
         wait_for_own_partitions(&services.cluster, std::iter::once(&grown_topic)).await
@@ -94,9 +97,8 @@ async fn grow(
 
 /// Creates a single broker's partitions from `first` on. If one fails, all of them are deleted again.
 async fn create_new_partitions(services: &Services, topic: &Topic, first: i32) -> Result<(), TopicError> {
-    let may_create = true;
     let openings = stream::iter(partitions_from(services, topic, first))
-        .map(|(id, config)| services.cluster.logs.open(id, config, may_create))
+        .map(|(id, config)| services.cluster.logs.open(id, config, /* create */ true))
         .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
 
     // Waits for all partitions, so that none is created after the others are deleted.
@@ -108,7 +110,7 @@ async fn create_new_partitions(services: &Services, topic: &Topic, first: i32) -
     Ok(())
 }
 
-/// Returns the topic as it is with `count` partitions. If they count against no principal yet, they will count against `holder`.
+/// Returns the topic as it is with `count` partitions. A topic without a holder gets `holder`.
 fn topic_with_partitions(
     services: &Services,
     image: &CatalogImage,

@@ -42,6 +42,8 @@ use crate::control::ControlError;
 /// How long the creation of a topic waits until partitions of this broker are open, and how often it checks.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// The index of a topic's first partition.
+pub(crate) const FIRST_PARTITION: i32 = 0;
 
 /// A topic to create.
 #[derive(Clone, Debug)]
@@ -118,17 +120,17 @@ impl From<ChangeError<TopicError>> for TopicError {
     }
 }
 
-/// Checks the brokers of one partition in a manual assignment. They have to exist; the controller chooses the leader.
+/// Checks that the brokers of one partition in a manual assignment exist and are distinct. They do not decide the leader.
 pub fn check_replicas(brokers: &[BrokerId], existing_ids: &[i32]) -> Result<(), String> {
     if brokers.is_empty() {
         return Err("a partition of a manual assignment has no replica".to_owned());
     }
-    if let Some(unknown) = brokers.iter().find(|broker| !existing_ids.contains(&broker.0)) {
-        return Err(format!("a manual assignment lists broker {}, which does not exist", unknown.0));
+    if let Some(BrokerId(id)) = brokers.iter().find(|BrokerId(id)| !existing_ids.contains(id)) {
+        return Err(format!("a manual assignment lists broker {id}, which does not exist"));
     }
-    for (at, broker) in brokers.iter().enumerate() {
-        if brokers[..at].contains(broker) {
-            return Err(format!("a manual assignment lists broker {} more than once for a partition", broker.0));
+    for (position, &BrokerId(id)) in brokers.iter().enumerate() {
+        if brokers[..position].contains(&BrokerId(id)) {
+            return Err(format!("a manual assignment lists broker {id} more than once for a partition"));
         }
     }
     Ok(())

@@ -6,11 +6,17 @@ use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::View;
 use lockgate_cluster_state::balancer::{OwnedShard, place_partitions};
 
-/// Chooses the shards of `count` new partitions, using one shard of each broker.
+/// Chooses the shards of `count` new partitions, using one shard of each broker. `current_shards` has those of the topic's
+/// existing partitions.
 ///
 /// Returns `None` while shards are about to change owners. The caller then spreads the partitions over all shards, because the
 /// chosen ones might end up on the same broker.
-pub(super) fn on_each_broker(image: &CatalogImage, view: &View, existing: &[u32], count: usize) -> Option<Vec<u32>> {
+pub(super) fn on_each_broker(
+    image: &CatalogImage,
+    view: &View,
+    current_shards: &[u32],
+    count: usize,
+) -> Option<Vec<u32>> {
     // Count the shards of each broker as the controller does when it spreads them. That includes the controller's own shard 0.
     let mut shard_counts = BTreeMap::new();
     for (&id, broker) in &view.brokers {
@@ -22,22 +28,30 @@ pub(super) fn on_each_broker(image: &CatalogImage, view: &View, existing: &[u32]
 
     let mut shards = Vec::new();
     for shard in 1..=image.data_shards {
-        // Give up if the shard has no owner, or its owner is draining.
+        // A shard without an owner is about to get one.
         let owner = view.shards.get(&shard)?.owner;
-        *shard_counts.get_mut(&owner)? += 1;
+        // A draining owner is not in `shard_counts`, and is about to lose the shard.
+        let owner_shard_count = shard_counts.get_mut(&owner)?;
+        *owner_shard_count += 1;
+
         let partitions = image.shard_loads.get(&shard).map_or(0, |count| count.unsigned_abs());
         shards.push(OwnedShard { shard, owner, zone: &view.brokers[&owner].zone, partitions });
     }
 
-    // The controller moves shards until the counts differ by at most one. If it has no data shard itself, it takes one from
-    // any broker that has two.
-    let controller_is_idle = shards.iter().all(|shard| Some(shard.owner) != view.controller_id);
-    let max_if_even = if controller_is_idle { 1 } else { shard_counts.values().min()? + 1 };
-    if shard_counts.values().any(|shard_count| *shard_count > max_if_even) {
+    let controller_has_data_shard = shards.iter().any(|shard| Some(shard.owner) == view.controller_id);
+    let max_shards_per_broker = if controller_has_data_shard {
+        // The controller moves shards until the brokers' counts differ by at most one.
+        shard_counts.values().min()? + 1
+    } else {
+        // The controller takes a shard for itself from any broker that has two.
+        1
+    };
+    let will_shards_move = shard_counts.values().any(|shard_count| *shard_count > max_shards_per_broker);
+    if will_shards_move {
         return None;
     }
 
-    place_partitions(&shards, existing, count)
+    place_partitions(&shards, current_shards, count)
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //!
 //! A *marker* is the commit or abort record that a coordinator sends to each partition of a transaction.
 //!
-//! Transactions store topic names, and a name can pass to a new topic while the old one can still be restored. So markers also go
-//! to the *former topics* of a name. These are addressed by an *alias*, which is the topic's id in place of a name.
+//! Transactions store topic names. A topic can be deleted and recreated while the deleted one can still be restored, so markers
+//! also go to these *former topics* of a name. They are addressed by an *alias*, which is the topic's id in place of a name.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -58,9 +58,9 @@ impl LocalMarkerWriter {
         if is_former_topic {
             // If the producer has no open transaction here, it wrote to another topic of this name, and no marker is needed.
             let bounds = self.cluster.partition(topic, index)?.bounds();
-            let is_all_stable = bounds.last_stable == bounds.log_end;
-            if is_all_stable && !has_open_transaction(&partition.active_producers()?, marker.producer_id) {
-                // That conclusion rests on a read, so it holds only if this broker has the lease.
+            let has_no_pending_records = bounds.last_stable == bounds.log_end;
+            if has_no_pending_records && !has_open_transaction(&partition.active_producers()?, marker.producer_id) {
+                // Without the lease, another broker may lead the partition by now, and the state that was read may be stale.
                 return self.cluster.confirm_lease(topic, index).await;
             }
         }
@@ -68,8 +68,8 @@ impl LocalMarkerWriter {
         partition.append_marker(marker)?.wait_until_durable().await
     }
 
-    /// The error for a partition that the catalog does not have. A catalog that may be out of date does not prove that the
-    /// partition was deleted.
+    /// The error for a partition that the catalog does not have: `UnknownPartition` if the catalog is up to date, which proves the
+    /// deletion. Otherwise it is `NotLeader`, so that the coordinator retries.
     async fn missing_partition_error(&self, topic: &str, index: i32) -> LogError {
         let is_current = self.cluster.membership.confirm_catalog().await && self.cluster.catalog.is_usable();
         if is_current && find_topic(&self.cluster.catalog.image(), topic, index).is_none() {
@@ -101,11 +101,10 @@ impl LocalMarkerWriter {
         }
     }
 
-    /// Writes a marker for a coordinator at a peer, which finds out by itself whether the partition was deleted.
+    /// Writes a marker for a coordinator at a peer. For a deleted partition the peer retries, until its own catalog shows the deletion.
     pub async fn write_for_peer(&self, marker_request: MarkerRequest) -> MarkerOutcome {
         let MarkerRequest { topic, partition, marker } = marker_request;
-        let if_deleted = MarkerOutcome::Retry;
-        self.write(&topic, partition, marker, if_deleted).await
+        self.write(&topic, partition, marker, MarkerOutcome::Retry).await
     }
 
     fn leader_location(&self, topic: &str, partition: i32) -> LeaderLocation {
@@ -119,6 +118,7 @@ impl LocalMarkerWriter {
 }
 
 fn has_open_transaction(producers: &[ActiveProducer], producer_id: i64) -> bool {
+    // `transaction_start` is an offset, which is negative without an open transaction.
     producers.iter().any(|producer| producer.producer_id == producer_id && producer.transaction_start >= 0)
 }
 
@@ -134,7 +134,7 @@ fn find_topic<'a>(image: &'a CatalogImage, name: &str, partition: i32) -> Option
 /// Writes markers to the leaders of their partitions, wherever they are.
 pub struct ClusterMarkerWriter {
     local: LocalMarkerWriter,
-    /// The number of markers that were sent to peers, which numbers the attempts.
+    /// The number of markers that were sent to peers. Each marker carries this count as its `attempt`.
     sent: AtomicU64,
 }
 
@@ -144,14 +144,12 @@ impl ClusterMarkerWriter {
     }
 
     async fn write_to_leader(&self, topic: &str, partition: i32, marker: EndMarker) -> MarkerOutcome {
-        let peers = &self.local.cluster.peers;
-        let leader = match peers {
-            Some(_) => self.local.leader_location(topic, partition),
-            None => LeaderLocation::ThisBroker,
+        let Some(peers) = &self.local.cluster.peers else {
+            return self.write_locally(topic, partition, marker).await;
         };
 
-        match (leader, peers) {
-            (LeaderLocation::Peer(address), Some(peers)) => {
+        match self.local.leader_location(topic, partition) {
+            LeaderLocation::Peer(address) => {
                 let attempt = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
                 let marker = EndMarker { attempt, ..marker };
                 let marker_request = MarkerRequest { topic: topic.into(), partition, marker };
@@ -160,13 +158,14 @@ impl ClusterMarkerWriter {
                     () = self.leader_moved(topic, partition, &address) => MarkerOutcome::Retry,
                 }
             }
-            (LeaderLocation::ThisBroker, _) => {
-                // A deleted partition needs no marker.
-                let if_deleted = MarkerOutcome::Written;
-                self.local.write(topic, partition, marker, if_deleted).await
-            }
-            (LeaderLocation::Unavailable | LeaderLocation::Peer(_), _) => MarkerOutcome::Retry,
+            LeaderLocation::ThisBroker => self.write_locally(topic, partition, marker).await,
+            LeaderLocation::Unavailable => MarkerOutcome::Retry,
         }
+    }
+
+    /// Writes to a partition of this broker. A deleted partition needs no marker, so it counts as written.
+    async fn write_locally(&self, topic: &str, partition: i32, marker: EndMarker) -> MarkerOutcome {
+        self.local.write(topic, partition, marker, MarkerOutcome::Written).await
     }
 
     /// Waits until the peer no longer leads the partition. This ends the wait for a failed leader, which may never answer.

@@ -40,23 +40,31 @@ impl Services {
         read_guard: impl Fn() -> Result<G, ResponseError>,
     ) -> Result<(G, TransactionPartitions), ResponseError> {
         let coordinator = self.cluster.coordinator_location(CoordinatorKey::TransactionalId(&verification.id));
-        match (coordinator, &self.cluster.peers) {
-            (LeaderLocation::ThisBroker, _) => {
+        match coordinator {
+            LeaderLocation::ThisBroker => {
                 let id = verification.id.clone();
-                let answer = async {
-                    // The markers of the previous transaction would change the guard, so wait until they are written.
-                    self.transactions.wait_for_completion(&verification.id).await?;
-                    let guard = read_guard()?;
-                    let missing_partitions = self.add_or_verify(verification).await?;
-                    Ok((guard, missing_partitions))
-                };
+                let answer = self.verify_locally(verification, read_guard);
                 self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), leases, answer).await
             }
-            (LeaderLocation::Peer(address), Some(peers)) => {
-                verify_at_peer(peers.as_ref(), address, verification, read_guard).await
+            LeaderLocation::Peer(address) => {
+                let peers = self.cluster.peers.as_deref().ok_or(ResponseError::CoordinatorNotAvailable)?;
+                verify_at_peer(peers, address, verification, read_guard).await
             }
-            (LeaderLocation::Peer(_) | LeaderLocation::Unavailable, _) => Err(ResponseError::CoordinatorNotAvailable),
+            LeaderLocation::Unavailable => Err(ResponseError::CoordinatorNotAvailable),
         }
+    }
+
+    /// Does [`Self::verify_transaction`] with this broker's coordinator.
+    async fn verify_locally<G>(
+        &self,
+        verification: VerifyPartitionsRequest,
+        read_guard: impl Fn() -> Result<G, ResponseError>,
+    ) -> Result<(G, TransactionPartitions), ResponseError> {
+        // The markers of the previous transaction would change the guard, so wait until they are written.
+        self.transactions.wait_for_completion(&verification.id).await?;
+        let guard = read_guard()?;
+        let missing_partitions = self.add_or_verify(verification).await?;
+        Ok((guard, missing_partitions))
     }
 
     /// Answers a peer as the coordinator. Returns the partitions that do not belong to the transaction.
@@ -87,10 +95,13 @@ impl Services {
 
         // Each partition of the transaction topic needs its lease both before and during the search. If the partition moves in
         // between, the search may read stale state from the old shard, while the later check sees the lease of the new shard.
-        let leased_before: Vec<_> =
+        let leased_partitions: Vec<_> =
             (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index, leases)).collect();
-        let has_lease = |index| leased_before.contains(&index) && self.cluster.has_state_lease(&topic, index, leases);
-        self.transactions.find_by_producers(&producer_ids.into_iter().collect(), has_lease).await
+        let producer_ids = producer_ids.into_iter().collect();
+        let search = self.transactions.find_by_producers(&producer_ids, |index| {
+            leased_partitions.contains(&index) && self.cluster.has_state_lease(&topic, index, leases)
+        });
+        search.await
     }
 
     /// Returns the partitions that do not belong to the transaction. After adding them, there are none.

@@ -27,13 +27,14 @@ const MAX_ID: i64 = 1 << 53;
 const MAX_ID_BY_CLOCK: i64 = MAX_ID / 2;
 /// In the last quarter of the range, blocks no longer skip ids at random, so that the ids do not run out.
 const MAX_ID_WITH_SKIP: i64 = MAX_ID / 4 * 3;
-/// The first block of a process skips a random number of ids below this one.
+/// The first block of a process may skip a random number of ids, up to this many: see [`block_start`].
 const MAX_SKIPPED_IDS: i64 = 1 << 32;
 
 /// This broker's block of producer ids.
 pub struct ProducerIdAllocator {
     catalog: Arc<Catalog>,
     clock: Arc<dyn Clock>,
+    /// The ids of the current block that are still unused. It is `0..0` until the first block is reserved.
     block: Mutex<Range<i64>>,
 }
 

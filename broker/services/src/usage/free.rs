@@ -1,4 +1,4 @@
-//! Deletes what clients have left behind: groups without members, finished transactional ids, and configs of missing groups.
+//! Deletes unused entries of clients: groups without members, finished transactional ids, and configs of missing groups.
 //!
 //! This *frees* room under the cluster's limits. The request goes to every broker. Each one selects the unused entries that it
 //! coordinates, leaves out those that the caller may not delete, and deletes the rest up to a maximum for one request.
@@ -20,7 +20,7 @@ use crate::cluster::CoordinatorKey;
 use crate::configs::group_limit;
 use crate::control::ControlError;
 
-/// A broker deletes or names at most this many groups, and as many transactional ids, for one request.
+/// A broker deletes at most this many groups, and as many transactional ids, for one request. A dry run lists as many groups.
 const FREED_PER_REQUEST: usize = 10_000;
 /// The number of deletions that run concurrently.
 const FREED_AT_ONCE: usize = 500;
@@ -50,23 +50,26 @@ impl Services {
         request: FreeRequest,
     ) -> Result<Freed, ControlError> {
         let query = Query::Free(request.clone());
-        let (mut report, (peer_reports, missing_brokers)) =
+        let (mut report, peer_reports) =
             tokio::join!(self.free_own(access, leases, &request), self.ask_peers::<Freed>(access.session(), &query));
 
-        for peer_report in peer_reports {
+        for peer_report in peer_reports.answers {
             report.add(peer_report);
         }
-        report.errors.extend(missing_brokers);
+        report.errors.extend(peer_reports.missing_brokers);
         Ok(report)
     }
 
     /// Frees the groups and transactional ids that this broker coordinates.
     pub(super) async fn free_own(&self, access: &Access, leases: &ConfirmedLeases, request: &FreeRequest) -> Freed {
         let mut report = Freed::default();
+
         let mut groups = self.groups.find_unused(request);
         report.denied += remove_denied(&mut groups, access, Operation::Delete, ResourceType::Group);
+
         let mut transactional_ids = self.transactions.find_unused(request);
         report.denied += remove_denied(&mut transactional_ids, access, Operation::Write, ResourceType::TransactionalId);
+
         let mut configs = self.find_unused_configs(request, leases);
         report.denied += remove_denied(&mut configs, access, Operation::AlterConfigs, ResourceType::Group);
 
@@ -96,10 +99,11 @@ impl Services {
         report: &mut Freed,
     ) {
         let Selection { groups, transactional_ids, configs } = selection;
-        let Some(first) = groups.iter().chain(transactional_ids).chain(configs).next() else { return };
+        // The audit entry names one id as an example. Without any id, there is nothing to delete or audit.
+        let Some(first_id) = groups.iter().chain(transactional_ids).chain(configs).next() else { return };
 
         let resource = format!(
-            "prefix={:?} holder={:?} groups={} transactional_ids={} group_configs={} first={first}",
+            "prefix={:?} holder={:?} groups={} transactional_ids={} group_configs={} first={first_id}",
             request.prefix,
             request.holder.as_deref().unwrap_or_default(),
             groups.len(),
@@ -169,12 +173,16 @@ impl Services {
         }
 
         let image = self.cluster.catalog.image();
-        let unused = image.group_configs.iter().filter(|(group, configs)| {
-            group.starts_with(&request.prefix)
-                && request.holder.as_deref().is_none_or(|holder| group_limit::holder_of(configs) == Some(holder))
-                && self.has_own_group(group, leases) == Ok(false)
-        });
-        unused.map(|(group, _)| group.as_str().into()).collect()
+        let mut missing_groups = Vec::new();
+        for (group, configs) in image.group_configs.iter() {
+            let is_selected = group.starts_with(&request.prefix)
+                && request.holder.as_deref().is_none_or(|holder| group_limit::holder_of(configs) == Some(holder));
+            // An error leaves the group out: only its coordinator can tell that it does not exist.
+            if is_selected && self.has_own_group(group, leases) == Ok(false) {
+                missing_groups.push(group.as_str().into());
+            }
+        }
+        missing_groups
     }
 }
 

@@ -22,8 +22,8 @@ use lockgate_coordinator::runtime::{Admission, Coordinator};
 use lockgate_share_groups::limits::SHARE_SESSION_PARTITIONS;
 use uuid::Uuid;
 
-use self::peers::Query;
 pub use self::peers::count_namespaces;
+use self::peers::{PeerAnswers, Query};
 pub use self::traffic::Direction;
 pub use self::traffic::Traffic;
 use crate::access::acls::{MAX_BINDINGS, acls_by_namespace};
@@ -66,10 +66,9 @@ impl Services {
             return Err(denial(access, "usage"));
         }
 
-        let (peer_usages, missing_brokers) = self.ask_peers::<Usage>(access.session(), &Query::Usage).await;
-        let with_holders = true;
-        let mut usage = Usage { missing_brokers, ..self.own_usage(with_holders) };
-        for peer_usage in peer_usages {
+        let PeerAnswers { answers, missing_brokers } = self.ask_peers::<Usage>(access.session(), &Query::Usage).await;
+        let mut usage = Usage { missing_brokers, ..self.own_usage(/* with_holders */ true) };
+        for peer_usage in answers {
             add(&mut usage, peer_usage);
         }
 
@@ -175,7 +174,7 @@ impl Services {
         let mut usages = Vec::new();
         for namespace in image.namespaces.iter() {
             let prefix = namespace.spec.prefix.as_str();
-            let [produced_bytes, fetched_bytes] = self.clients.traffic.of_namespace(prefix);
+            let traffic = self.clients.traffic.of_namespace(prefix);
             let stored_bytes = bytes_by_prefix.get(prefix).copied().unwrap_or(0);
             let partitions = partitions_by_prefix.get(prefix).copied().unwrap_or(0);
             let acls = acls_by_prefix.get(prefix).copied().unwrap_or(0);
@@ -184,8 +183,8 @@ impl Services {
             usages.push(NamespaceUsage {
                 prefix: prefix.to_owned(),
                 stored_bytes,
-                produced_bytes,
-                fetched_bytes,
+                produced_bytes: traffic.produced,
+                fetched_bytes: traffic.fetched,
                 limits,
             });
         }
@@ -218,7 +217,7 @@ fn add(usage: &mut Usage, peer: Usage) {
     // Limits without a broker apply to the whole cluster, and `usage` has them already.
     usage.limits.extend(peer.limits.into_iter().filter(|limit| limit.broker.is_some()));
 
-    // Namespaces are sorted by their prefixes.
+    // Namespaces are sorted by their prefixes. One that this broker's catalog does not have is skipped.
     for part in peer.namespaces {
         let Ok(position) = usage.namespaces.binary_search_by(|total| total.prefix.cmp(&part.prefix)) else { continue };
         let total = &mut usage.namespaces[position];

@@ -76,6 +76,13 @@ impl<T: Serialize> Serialize for BrokerCounts<T> {
     }
 }
 
+/// The outcome of a query to all peers.
+pub(crate) struct PeerAnswers<T> {
+    pub(crate) answers: Vec<T>,
+    /// A line `broker <id>: <reason>` for each peer that did not answer.
+    pub(crate) missing_brokers: Vec<String>,
+}
+
 /// How many groups and transactional ids in the whole cluster begin with some prefix.
 pub(crate) struct PrefixCounts {
     pub(crate) groups: u64,
@@ -157,7 +164,7 @@ impl Services {
 
     /// Gives both coordinators the sums of the peers' counts. A peer that does not answer counts as zero.
     async fn update_peer_counts(&self) {
-        let (answers, _missing_brokers) =
+        let PeerAnswers { answers, .. } =
             self.ask_peers::<BrokerCounts<NamespaceCounts>>(&own_session(), &Query::Counts).await;
 
         let mut groups = NamespaceCounts::new();
@@ -174,7 +181,8 @@ impl Services {
     /// Counts the groups and transactional ids with a prefix, in the whole cluster.
     pub(crate) async fn count_prefix(&self, prefix: &str) -> PrefixCounts {
         let query = Query::Prefix(prefix.to_owned());
-        let (answers, missing_brokers) = self.ask_peers::<BrokerCounts<u64>>(&own_session(), &query).await;
+        let PeerAnswers { answers, missing_brokers } =
+            self.ask_peers::<BrokerCounts<u64>>(&own_session(), &query).await;
 
         let mut totals = self.count_own_prefix(prefix);
         for answer in answers {
@@ -213,12 +221,8 @@ impl Services {
         exists.map_err(|code| code.to_string())
     }
 
-    /// Sends the query to all peers at once. Returns their responses, and a line `broker <id>: <reason>` for each peer that gave none.
-    pub(crate) async fn ask_peers<T: DeserializeOwned>(
-        &self,
-        session: &Session,
-        query: &Query,
-    ) -> (Vec<T>, Vec<String>) {
+    /// Sends the query to all peers at once.
+    pub(crate) async fn ask_peers<T: DeserializeOwned>(&self, session: &Session, query: &Query) -> PeerAnswers<T> {
         let membership = &self.cluster.membership;
         let mut queries = Vec::new();
         for id in membership.ids() {
@@ -230,15 +234,15 @@ impl Services {
             }
         }
 
-        let mut responses = Vec::new();
+        let mut answers = Vec::new();
         let mut missing_brokers = Vec::new();
         for result in join_all(queries).await {
             match result {
-                Ok(response) => responses.push(response),
+                Ok(answer) => answers.push(answer),
                 Err(reason) => missing_brokers.push(reason),
             }
         }
-        (responses, missing_brokers)
+        PeerAnswers { answers, missing_brokers }
     }
 
     /// Sends the query to one peer, with a timeout.
@@ -255,9 +259,8 @@ impl Services {
         let query: Query = serde_json::from_slice(&request.body).map_err(|error| error.to_string())?;
         Ok(match query {
             Query::Usage => {
-                // Leave out who uses most of each cluster-wide limit: the asking broker finds that in its own catalog.
-                let with_holders = false;
-                to_json(&self.own_usage(with_holders))
+                // Leave out the largest users of each cluster-wide limit: the asking broker finds them in its own catalog.
+                to_json(&self.own_usage(/* with_holders */ false))
             }
             Query::Counts => to_json(&self.own_namespace_counts()),
             Query::Prefix(prefix) => to_json(&self.count_own_prefix(&prefix)),

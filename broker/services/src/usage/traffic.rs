@@ -41,6 +41,13 @@ impl ByteCounts {
     }
 }
 
+/// The values of [`ByteCounts`] at one moment.
+#[derive(Default)]
+pub(super) struct ByteTotals {
+    pub(super) produced: u64,
+    pub(super) fetched: u64,
+}
+
 /// The counts by the name of a principal, or by the prefix of a namespace.
 type Counters = RwLock<BTreeMap<String, ByteCounts>>;
 
@@ -60,13 +67,13 @@ fn add(counters: &Counters, name: &str, max_names: usize, direction: Direction, 
         return;
     }
 
-    // Only the first bytes of a name need the write lock.
+    // The write lock is needed only the first time that a name is counted.
     drop(read_guard);
     counters.write().entry(name.to_owned()).or_default().add(direction, bytes);
 }
 
-fn read(counts: &ByteCounts) -> [u64; 2] {
-    [counts.produced.load(Ordering::Relaxed), counts.fetched.load(Ordering::Relaxed)]
+fn read(counts: &ByteCounts) -> ByteTotals {
+    ByteTotals { produced: counts.produced.load(Ordering::Relaxed), fetched: counts.fetched.load(Ordering::Relaxed) }
 }
 
 impl Traffic {
@@ -79,8 +86,7 @@ impl Traffic {
         }
     }
 
-    /// Returns the produced and the fetched bytes.
-    pub(super) fn of_namespace(&self, prefix: &str) -> [u64; 2] {
+    pub(super) fn of_namespace(&self, prefix: &str) -> ByteTotals {
         self.namespaces.read().get(prefix).map(read).unwrap_or_default()
     }
 
@@ -89,8 +95,12 @@ impl Traffic {
             .read()
             .iter()
             .map(|(principal, counters)| {
-                let [produced_bytes, fetched_bytes] = read(counters);
-                PrincipalUsage { principal: principal.clone(), produced_bytes, fetched_bytes }
+                let totals = read(counters);
+                PrincipalUsage {
+                    principal: principal.clone(),
+                    produced_bytes: totals.produced,
+                    fetched_bytes: totals.fetched,
+                }
             })
             .collect()
     }

@@ -6,6 +6,7 @@
 //! - A *window* is the second or so between two decisions.
 //! - *Strain* is a score for how much the bucket's latency limits the throughput of a topic's producers.
 //! - A *stay* is the time that a topic has to spend in the journal before it may try the bucket.
+//! - A topic's *flush cost* is the price of the flushes that it would cause. Topics of one shard can share their flushes.
 //!
 //! A topic starts in the journal, and switches to the bucket when its stay is over and the bucket is cheaper. It returns to the
 //! journal if that becomes cheaper, or if the strain is too high. Each return because of strain doubles the stay.
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::load::{ConnectionLoad, SampledBatch};
-use super::{FIVE_IN_FLIGHT, MIN_SAVING, ONE_IN_FLIGHT, Prices, SMALL_FULL_BATCH, is_cheaper};
+use super::{FIVE_IN_FLIGHT, MIN_SAVING, MonthlyCosts, ONE_IN_FLIGHT, Prices, SMALL_FULL_BATCH, is_cheaper};
 use crate::deleted_topics::format_id;
 use crate::limits::AUTO_CONNECTIONS;
 
@@ -41,8 +42,13 @@ const JAVA_BATCH: u64 = 16 << 10;
 const FULL_SHARE: f64 = 0.9;
 /// A topic counts as slowed down in a window with less than this share of its average requests and bytes.
 const SLOWED: f64 = 0.75;
-/// A topic returns to the journal at this strain. A switch or one slow write also strains it, but for fewer windows.
+/// The strain of a window in which the bucket may have limited a producer, but the evidence is weak.
+const WEAK_STRAIN: u32 = 1;
+/// A topic returns to the journal at this strain, that is, after this many windows with [`WEAK_STRAIN`]. The switch to the bucket,
+/// or one slow write, causes strain for fewer windows than this.
 const STRAINED_WINDOWS: u32 = 3;
+/// A topic counts as idle below this average traffic (bytes per second).
+const MIN_ACTIVE_RATE: f64 = 1.0;
 /// A producer counts as sending one request at a time if the sum of its waits is at most this multiple of its busy time.
 const MAX_OVERLAP: f64 = 1.05;
 
@@ -74,6 +80,7 @@ struct ShardChoices {
     topics: HashMap<Uuid, TopicChoice>,
 }
 
+/// Totals of one window, or rates per second: each use says which.
 #[derive(Clone, Copy, Default)]
 struct Traffic {
     requests: f64,
@@ -84,6 +91,7 @@ struct Traffic {
 /// What has happened to a topic since the last decision.
 #[derive(Default)]
 struct Window {
+    /// The totals of the window.
     traffic: Traffic,
     /// The highest strain of any of the topic's producers. It is measured only while the topic uses the bucket.
     strain: u32,
@@ -174,30 +182,20 @@ impl AutoChoices {
 
     /// Counts a request that took `wait_time` to answer. Its batches have to be sorted by topic and shard.
     pub(super) fn add(&mut self, connection: usize, batches: &[SampledBatch], wait_time: Duration) {
-        for batches in batches.chunk_by(|one, other| one.topic == other.topic && one.shard == other.shard) {
-            if let Some(choice) = self.choice(batches[0].shard, batches[0].topic) {
-                let traffic = &mut choice.window.traffic;
-                traffic.requests += 1.0;
-                traffic.batches += batches.len() as f64;
-                traffic.bytes += batches.iter().map(|batch| batch.bytes as f64).sum::<f64>();
+        for topic_batches in batches.chunk_by(|one, other| one.topic == other.topic && one.shard == other.shard) {
+            let SampledBatch { shard, topic, .. } = topic_batches[0];
+            if let Some(choice) = self.choice(shard, topic) {
+                choice.window.traffic.add_request(topic_batches);
             }
         }
 
         if self.connections.len() < AUTO_CONNECTIONS || self.connections.contains_key(&connection) {
-            let producer = self.connections.entry(connection).or_default();
-            let now = Instant::now();
-            producer.load.add(batches.iter().map(|batch| batch.bytes), wait_time);
-            producer.targets.extend(batches.iter().map(|batch| (batch.shard, batch.topic)));
-            // Requests overlap, so only the part of the wait after the previous response counts.
-            producer.busy += match producer.last_response {
-                Some(last_response) => wait_time.min(now - last_response),
-                None => wait_time,
-            };
-            producer.last_response = Some(now);
+            self.connections.entry(connection).or_default().add_request(batches, wait_time);
         }
     }
 
-    /// Says whether any topic uses the bucket, for the shards whose leader epoch `is_current` accepts.
+    /// Says for each shard whether any topic uses the bucket. `is_current` gets a shard and the leader epoch of its choices;
+    /// if it returns false, the shard is left out.
     pub(super) fn choices(&self, is_current: impl Fn(u32, i32) -> bool) -> Vec<AutoChoice> {
         let mut summaries = Vec::new();
         for (&shard, choices) in &self.shards {
@@ -211,6 +209,7 @@ impl AutoChoices {
 }
 
 impl ShardChoices {
+    /// Updates the averages of all topics, then chooses journal or bucket for each.
     fn decide(&mut self, shard: u32, round: &Round<'_>) {
         let mut shared_traffic = Traffic::default();
         for choice in self.topics.values_mut() {
@@ -229,12 +228,18 @@ impl ShardChoices {
             }
         }
 
-        // Forget topics without traffic (deleted, moved or idle), once their last stay no longer affects the next one.
-        self.topics.retain(|_, choice| choice.average.bytes >= 1.0 || round.now < choice.stay_ends + STAY_RESET);
+        self.topics.retain(|_, choice| choice.is_worth_tracking(round.now));
     }
 }
 
 impl Traffic {
+    fn add_request(&mut self, batches: &[SampledBatch]) {
+        self.requests += 1.0;
+        self.batches += batches.len() as f64;
+        self.bytes += batches.iter().map(|batch| batch.bytes as f64).sum::<f64>();
+    }
+
+    /// Converts the totals of a window to rates.
     fn per_second(self, elapsed: Duration) -> Self {
         let seconds = elapsed.as_secs_f64();
         Self { requests: self.requests / seconds, batches: self.batches / seconds, bytes: self.bytes / seconds }
@@ -254,7 +259,12 @@ impl TopicChoice {
         }
     }
 
-    /// Notes what the bucket does, or would do, to one of the topic's producers.
+    /// Whether the topic still has traffic, or its last stay is recent enough to affect the length of the next one.
+    fn is_worth_tracking(&self, now: Instant) -> bool {
+        self.average.bytes >= MIN_ACTIVE_RATE || now < self.stay_ends + STAY_RESET
+    }
+
+    /// Records in the window whether the bucket limits this producer or, while the topic uses the journal, would limit it.
     fn examine(&mut self, producer: &Producer, round: &Round<'_>) {
         if self.uses_bucket {
             // Both rates have to fall: a producer that merely has less to send makes as many requests as before.
@@ -284,8 +294,8 @@ impl TopicChoice {
             strain => self.strain + strain,
         };
         if self.window.would_be_limited {
-            // Stay in the journal for the next window too. If the load falls during that window, it shows many bytes but no
-            // full batches, and the bucket would wrongly look suitable.
+            // Extend the stay beyond the next decision. If the load falls in the middle of the next window, that window has many
+            // bytes but a low average batch size, so the producer would wrongly seem able to send larger batches.
             self.stay_ends = self.stay_ends.max(round.now + 2 * WINDOW);
         }
     }
@@ -293,34 +303,56 @@ impl TopicChoice {
     /// Whether the topic may split the price of the shard's flushes with other topics: its stay is over, and its batches are large.
     /// Other topics are charged the whole price, or every small topic would follow a large one into the slower bucket.
     fn shares_flushes(&self, round: &Round<'_>) -> bool {
-        round.now >= self.stay_ends && self.average.bytes > self.average.batches * JAVA_BATCH as f64
+        let has_large_batches = self.average.bytes > self.average.batches * JAVA_BATCH as f64;
+        round.now >= self.stay_ends && has_large_batches
     }
 
     /// Chooses journal or bucket for the next window. `shared_traffic` is the total of the shard's topics that share flushes.
     fn decide(&mut self, shared_traffic: Traffic, round: &Round<'_>) {
-        let Round { now, prices, .. } = *round;
         let ended_window = std::mem::take(&mut self.window);
-        let current = ended_window.traffic.per_second(round.elapsed);
+        let costs = MonthlyCosts {
+            journal: round.prices.of_copies(self.average.bytes),
+            bucket: self.flush_cost(shared_traffic, round),
+        };
 
-        let journal_cost = prices.of_copies(self.average.bytes);
-        let mut bucket_cost = prices.of_flushes(self.average.requests);
-        if self.shares_flushes(round) {
-            // Each topic pays for the shared flushes in proportion to its bytes.
-            bucket_cost =
-                bucket_cost.min(prices.of_flushes(shared_traffic.requests) * self.average.bytes / shared_traffic.bytes);
+        if self.uses_bucket {
+            self.decide_in_bucket(&costs, round);
+        } else {
+            self.decide_in_journal(&costs, &ended_window, round);
+        }
+    }
+
+    /// The monthly price of the topic's own flushes, or its part of the shared flushes if that is less.
+    fn flush_cost(&self, shared_traffic: Traffic, round: &Round<'_>) -> f64 {
+        let cost_alone = round.prices.of_flushes(self.average.requests);
+        if !self.shares_flushes(round) {
+            return cost_alone;
         }
 
-        if !self.uses_bucket {
-            // The average stays high for a while after the load has fallen, so the last window has to justify the switch too.
-            let is_cheaper_now = is_cheaper(bucket_cost, prices.of_copies(current.bytes));
-            self.uses_bucket = now >= self.stay_ends && is_cheaper_now && is_cheaper(bucket_cost, journal_cost);
-            self.strain = 0;
-        } else if self.strain >= STRAINED_WINDOWS {
+        // Each topic pays for the shared flushes in proportion to its bytes.
+        let shared_cost = round.prices.of_flushes(shared_traffic.requests);
+        cost_alone.min(shared_cost * self.average.bytes / shared_traffic.bytes)
+    }
+
+    /// Switches to the bucket if the stay is over and the bucket is cheaper.
+    fn decide_in_journal(&mut self, costs: &MonthlyCosts, ended_window: &Window, round: &Round<'_>) {
+        let is_cheaper_on_average = is_cheaper(costs.bucket, costs.journal);
+        // The average stays high for a while after the load has fallen, so the last window has to justify the switch too.
+        let current_rates = ended_window.traffic.per_second(round.elapsed);
+        let is_cheaper_now = is_cheaper(costs.bucket, round.prices.of_copies(current_rates.bytes));
+
+        self.uses_bucket = round.now >= self.stay_ends && is_cheaper_now && is_cheaper_on_average;
+        self.strain = 0;
+    }
+
+    /// Returns to the journal if the strain is too high, or the bucket no longer saves money.
+    fn decide_in_bucket(&mut self, costs: &MonthlyCosts, round: &Round<'_>) {
+        if self.strain >= STRAINED_WINDOWS {
             self.double_stay(round);
-            self.return_to_journal(now);
-        } else if journal_cost <= bucket_cost || journal_cost < MIN_SAVING / 2.0 {
+            self.return_to_journal(round.now);
+        } else if costs.journal <= costs.bucket || costs.journal < MIN_SAVING / 2.0 {
             // These thresholds are below those for choosing the bucket, so that a topic near them does not flap.
-            self.return_to_journal(now);
+            self.return_to_journal(round.now);
         }
     }
 
@@ -354,30 +386,45 @@ fn has_small_full_batches(load: &ConnectionLoad) -> bool {
 }
 
 impl Producer {
+    fn add_request(&mut self, batches: &[SampledBatch], wait_time: Duration) {
+        let now = Instant::now();
+        self.load.add(batches.iter().map(|batch| batch.bytes), wait_time);
+        self.targets.extend(batches.iter().map(|batch| (batch.shard, batch.topic)));
+
+        // Requests overlap, so only the part of the wait after the previous response counts.
+        self.busy += match self.last_response {
+            Some(last_response) => wait_time.min(now - last_response),
+            None => wait_time,
+        };
+        self.last_response = Some(now);
+    }
+
     /// Scores how much the bucket has limited this producer in a window of length `elapsed`. The score is zero unless the producer
     /// always had its maximum of requests in flight. `is_slowed` says whether the topic's traffic has fallen, see [`SLOWED`].
     fn strain(&self, elapsed: Duration, is_slowed: bool) -> u32 {
         let load = &self.load;
+        // The total wait divided by the elapsed time is the average number of requests in flight. Idempotent producers allow
+        // five (Java) or one (librdkafka).
         let in_flight = load.waited.div_duration_f64(elapsed);
-        let waits_with_five = FIVE_IN_FLIGHT.contains(&in_flight);
+        let has_five_in_flight = FIVE_IN_FLIGHT.contains(&in_flight);
 
         // A burst of parallel requests in a part of the window also averages one in flight. These two tests rule that out.
         let is_always_busy = self.busy.div_duration_f64(elapsed) >= ONE_IN_FLIGHT.start;
         let sends_one_at_a_time = load.waited <= self.busy.mul_f64(MAX_OVERLAP);
-        let waits_with_one = ONE_IN_FLIGHT.contains(&in_flight) && is_always_busy && sends_one_at_a_time;
-        if !waits_with_one && !waits_with_five {
+        let has_one_in_flight = ONE_IN_FLIGHT.contains(&in_flight) && is_always_busy && sends_one_at_a_time;
+        let is_pipeline_full = has_one_in_flight || has_five_in_flight;
+        if !is_pipeline_full {
             return 0;
         }
 
-        // A single small request may be that of a program that waits for each record.
-        let may_wait_for_each_record = waits_with_one && load.batch_bytes() < SMALL_FULL_BATCH.end;
-        let is_limited_by_batch_size = waits_with_five && has_small_full_batches(load);
+        // One small request at a time suggests a program that waits for each record, and so cannot send larger batches.
+        let may_wait_for_each_record = has_one_in_flight && load.batch_bytes() < SMALL_FULL_BATCH.end;
+        let is_limited_by_batch_size = has_five_in_flight && has_small_full_batches(load);
         if may_wait_for_each_record || is_limited_by_batch_size {
             // This is enough strain to return to the journal at once.
             STRAINED_WINDOWS
         } else if is_slowed || load.bytes / load.requests >= FULL_REQUEST {
-            // This is weaker evidence, which has to repeat in several windows.
-            1
+            WEAK_STRAIN
         } else {
             0
         }

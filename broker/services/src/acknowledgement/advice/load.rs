@@ -70,6 +70,7 @@ impl ConnectionLoad {
 
 pub(super) type TopicLoads = HashMap<Uuid, TopicLoad>;
 
+/// The measurements of all produce requests at this broker.
 #[derive(Default)]
 pub struct ProduceLoad {
     intervals: Mutex<Intervals>,
@@ -107,6 +108,14 @@ impl ProduceLoad {
         let mut intervals = self.intervals.lock();
         intervals.advance(Instant::now());
         intervals.last.clone()
+    }
+
+    /// Makes the decisions that are due, and returns whether the topic now uses the bucket in this shard.
+    fn choose_for_auto_topic(&self, services: &Services, shard: u32, leader_epoch: i32, topic: Uuid) -> bool {
+        let averaging_period = Duration::from_millis(services.config.cluster.auto_average_ms);
+        let mut choices = self.auto.get_or_init(|| Mutex::new(AutoChoices::new(averaging_period))).lock();
+        choices.advance(|| Prices::current(services));
+        choices.uses_bucket(shard, leader_epoch, topic)
     }
 }
 
@@ -154,13 +163,7 @@ impl ProduceSample {
             && let Some(shard) = topic.shard(partition.id().index)
             && let Some(leader) = cluster.membership.leader(shard)
         {
-            let averaging_period = Duration::from_millis(config.cluster.auto_average_ms);
-            let uses_bucket = {
-                let auto_choices = self.load.auto.get_or_init(|| Mutex::new(AutoChoices::new(averaging_period)));
-                let mut auto = auto_choices.lock();
-                auto.advance(|| Prices::current(services));
-                auto.uses_bucket(shard, leader.epoch, topic.id)
-            };
+            let uses_bucket = self.load.choose_for_auto_topic(services, shard, leader.epoch, topic.id);
             partition.bypass_journal(uses_bucket);
             self.auto_batches.push(SampledBatch { topic: topic.id, shard, bytes });
         } else if let Some(auto) = self.load.auto.get() {
@@ -201,19 +204,20 @@ impl Drop for ProduceSample {
 
 impl TopicLoad {
     /// Counts one request. Its batches have to be sorted by shard.
-    fn add(&mut self, id: usize, batches: &[SampledBatch], wait_time: Duration) {
-        for batches in batches.chunk_by(|one, other| one.shard == other.shard) {
-            let shard = self.shards.entry(batches[0].shard).or_default();
-            shard.requests += 1;
-            shard.bytes += batches.iter().map(|batch| batch.bytes).sum::<u64>();
+    fn add(&mut self, connection_id: usize, batches: &[SampledBatch], wait_time: Duration) {
+        for shard_batches in batches.chunk_by(|one, other| one.shard == other.shard) {
+            let shard_load = self.shards.entry(shard_batches[0].shard).or_default();
+            shard_load.requests += 1;
+            shard_load.bytes += shard_batches.iter().map(|batch| batch.bytes).sum::<u64>();
         }
 
+        // Start to measure a new connection if there is room for it.
         if self.connections.len() < MEASURED_CONNECTIONS
-            && self.connections.iter().all(|connection| connection.id != id)
+            && self.connections.iter().all(|connection| connection.id != connection_id)
         {
-            self.connections.push(ConnectionLoad { id, ..ConnectionLoad::default() });
+            self.connections.push(ConnectionLoad { id: connection_id, ..ConnectionLoad::default() });
         }
-        if let Some(connection) = self.connections.iter_mut().find(|connection| connection.id == id) {
+        if let Some(connection) = self.connections.iter_mut().find(|connection| connection.id == connection_id) {
             connection.add(batches.iter().map(|batch| batch.bytes), wait_time);
         }
     }

@@ -32,8 +32,9 @@ const FIVE_IN_FLIGHT: Range<f64> = 4.0..5.5;
 /// The size of full batches with about Java's default `batch.size` (bytes). Smaller batches are not full, and can still grow.
 const SMALL_FULL_BATCH: Range<u64> = 8 * 1024..64 * 1024;
 const MIB: f64 = 1024.0 * 1024.0;
-/// AWS's list prices for a month ($): one write to the bucket per second, and 1 MiB/s to another zone.
+/// AWS's list price for one write to the bucket per second, for a month ($).
 const WRITE_PRICE: f64 = 13.0;
+/// AWS's list price for 1 MiB/s to another zone, for a month ($).
 const TRANSFER_PRICE: f64 = 50.6;
 /// Brokers that get a copy of each record.
 const JOURNAL_MEMBERS: usize = 2;
@@ -43,7 +44,7 @@ const MIN_SAVING: f64 = 10.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Advice {
-    /// A producer waits for the bucket with all the requests that it may send, and these are small.
+    /// The bucket's latency limits a producer: it always has its maximum of requests in flight, and its batches are small.
     SmallBatches,
     JournalCheaper,
     BucketCheaper,
@@ -66,7 +67,7 @@ pub fn advise(services: &Services) -> Vec<(TopicName, Advice)> {
     advise_on(&services.clients.produce_load.last(), &services.config, &services.cluster.catalog.image(), &view)
 }
 
-/// Returns what acknowledges the `auto` partitions of this broker's shards, for those that have got records.
+/// Says for each of this broker's shards whether its `auto` topics use the bucket. Shards without records of such topics are left out.
 pub fn auto_choices(services: &Services) -> Vec<AutoChoice> {
     let Some(auto) = services.clients.produce_load.auto.get() else { return Vec::new() };
     let membership = &services.cluster.membership;
@@ -78,6 +79,8 @@ pub fn auto_choices(services: &Services) -> Vec<AutoChoice> {
 
 fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &View) -> Vec<(TopicName, Advice)> {
     let topics: Vec<_> = loads.iter().filter_map(|(id, load)| Some((image.topic_by_id(*id)?, load))).collect();
+
+    // Count the requests that wait for the bucket, by shard.
     let mut bucket_requests: HashMap<u32, u64> = HashMap::new();
     for (_, load) in topics.iter().filter(|(topic, _)| !is_journaled(config, topic)) {
         for (shard, shard_load) in &load.shards {
@@ -111,7 +114,7 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
     advice
 }
 
-/// What a topic would cost in a month with each kind of acknowledgement ($).
+/// The monthly cost of a topic with each kind of acknowledgement ($).
 struct MonthlyCosts {
     bucket: f64,
     journal: f64,
@@ -143,12 +146,13 @@ fn monthly_costs(
 
 /// Whether the producer always has as many requests in flight as it may, and its batches are small but cannot grow.
 fn is_limited(connection: &ConnectionLoad) -> bool {
+    // The total wait divided by the elapsed time is the average number of requests in flight.
     let in_flight = connection.waited.div_duration_f64(INTERVAL);
     let is_pipeline_full = ONE_IN_FLIGHT.contains(&in_flight) || FIVE_IN_FLIGHT.contains(&in_flight);
     is_pipeline_full && SMALL_FULL_BATCH.contains(&connection.batch_bytes())
 }
 
-/// What decides the monthly costs of a shard.
+/// Calculates monthly costs ($) from the cluster's flush interval and zones.
 #[derive(Default)]
 struct Prices {
     flush_interval: Duration,
@@ -170,15 +174,15 @@ impl Prices {
     }
 
     /// The price of flushing this many requests in a second, beyond the one flush per second that a journal needs too.
-    fn of_flushes(&self, requests: f64) -> f64 {
+    fn of_flushes(&self, requests_per_second: f64) -> f64 {
         let max_flushes_per_second = 1.0 / self.flush_interval.as_secs_f64();
-        let flushes = requests.min(max_flushes_per_second);
+        let flushes = requests_per_second.min(max_flushes_per_second);
         (flushes - 1.0).max(0.0) * WRITE_PRICE
     }
 
     /// The price of copying this many bytes in a second to the journal's members.
-    fn of_copies(&self, bytes: f64) -> f64 {
-        bytes / MIB * self.copies as f64 * TRANSFER_PRICE
+    fn of_copies(&self, bytes_per_second: f64) -> f64 {
+        bytes_per_second / MIB * self.copies as f64 * TRANSFER_PRICE
     }
 }
 
