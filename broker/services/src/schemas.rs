@@ -136,8 +136,9 @@ pub(crate) fn check_configs(
     topic: &Topic,
     configs: &BTreeMap<String, String>,
 ) -> Result<(), TopicError> {
-    let policies: Vec<_> = list_items(configs.get(CLEANUP_POLICY).map_or("", String::as_str)).collect();
-    let is_only_compacted = !policies.is_empty() && policies.iter().all(|&policy| policy == COMPACT);
+    let policies = configs.get(CLEANUP_POLICY).map_or("", String::as_str);
+    let has_policy = list_items(policies).next().is_some();
+    let is_only_compacted = has_policy && list_items(policies).all(|policy| policy == COMPACT);
     if is_only_compacted {
         return Ok(());
     }
