@@ -81,7 +81,7 @@ fn next_epoch(previous_epoch: i32, now_ms: i64) -> Option<i32> {
     if is_restart && is_clock_plausible {
         Some(incremented_epoch.max(clock_epoch as i32))
     } else {
-        Some(incremented_epoch)
+        Some(incremented_epoch.max(0))
     }
 }
 
