@@ -16,7 +16,8 @@ pub(crate) const BYTES_PER_HASH_STEP: usize = 32;
 /// Looking up a name in a map costs one step for this many bytes of the name.
 pub(crate) const BYTES_PER_LOOKUP_STEP: usize = 16;
 
-/// What parsers and comparisons may use. They count steps, not time, so all brokers give the same answer under any load.
+/// The work and memory that parsers and comparisons may use. Work is counted in steps, not in time, so all brokers give the same
+/// answer under any load.
 #[derive(Debug)]
 pub struct Budget {
     steps: Account,
@@ -33,6 +34,7 @@ pub struct Cost {
     pub memory_bytes: usize,
 }
 
+/// The usage and the limit of one resource: steps, or bytes of memory.
 #[derive(Debug)]
 struct Account {
     used: AtomicUsize,
@@ -47,6 +49,7 @@ impl Account {
 
     /// Adds to the used amount, and returns whether the sum is within the limit.
     fn add(&self, amount: usize) -> bool {
+        // This is a saturating `fetch_add`. Both variants of the result hold the previous value.
         let (Ok(before) | Err(before)) =
             self.used.fetch_update(Relaxed, Relaxed, |used| Some(used.saturating_add(amount)));
         let used = before.saturating_add(amount);
@@ -105,7 +108,8 @@ impl Budget {
         if self.cancelled.load(Relaxed) {
             return Err(SchemaError::Cancelled);
         }
-        if !self.steps.add(steps) {
+        let is_within_limit = self.steps.add(steps);
+        if !is_within_limit {
             return Err(SchemaError::TooMuchWork { steps: self.limits().steps });
         }
         Ok(())
@@ -113,10 +117,11 @@ impl Budget {
 
     /// Counts memory before it is allocated.
     pub fn reserve(&self, bytes: usize) -> Result<(), SchemaError> {
-        if !self.memory.add(bytes) {
+        let is_within_limit = self.memory.add(bytes);
+        if !is_within_limit {
             return Err(SchemaError::TooMuchMemory { bytes: self.limits().memory_bytes });
         }
-        // Spending nothing still reports a cancellation.
+        // Fails if the budget has been cancelled, or its steps are used up already.
         self.spend(0)
     }
 

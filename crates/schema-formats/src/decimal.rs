@@ -15,6 +15,7 @@ pub(crate) struct Decimal {
 }
 
 impl Decimal {
+    /// Parses a number such as `-12.5e3`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
@@ -90,7 +91,8 @@ impl Decimal {
         Self::new(self.is_negative, digits, exponent)
     }
 
-    /// The same number with `scale` digits after the point. `None` if it needs more, or more than `precision` in all.
+    /// The same number with exactly `scale` digits after the point. `None` if that would round the number, or if the result would
+    /// have more than `precision` digits.
     pub(crate) fn rescaled(&self, precision: usize, scale: usize) -> Option<Self> {
         let number = self.normalized();
         let scale = i64::try_from(scale).ok()?;
@@ -113,6 +115,7 @@ impl Decimal {
 impl fmt::Display for Decimal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.is_negative { "-" } else { "" };
+        // A negative scale means that there is no fraction.
         let scale = usize::try_from(self.scale()).unwrap_or(0);
         // Pad with zeros so that there is a digit before the point, as in 0.05.
         let leading_zeros = (scale + 1).saturating_sub(self.digits.len());
@@ -121,7 +124,7 @@ impl fmt::Display for Decimal {
         match self.exponent {
             0 => write!(formatter, "{sign}{whole}"),
             1.. => write!(formatter, "{sign}{whole}e{}", self.exponent),
-            _ => write!(formatter, "{sign}{whole}.{fraction}"),
+            ..0 => write!(formatter, "{sign}{whole}.{fraction}"),
         }
     }
 }

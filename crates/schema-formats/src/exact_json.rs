@@ -23,7 +23,7 @@ pub(crate) enum Json<'a> {
     Number(Cow<'a, str>),
     String(Cow<'a, str>),
     Array(Vec<Self>),
-    /// An object's entries, sorted by key. The last of equal keys counts.
+    /// An object's entries, sorted by key. If the text repeats a key, only its last value is kept.
     Object(Vec<(Cow<'a, str>, Self)>),
 }
 
@@ -36,6 +36,7 @@ pub fn is_same_json(first: &str, second: &str) -> bool {
 /// A text that is the same for all spellings of this JSON. `None` if it is invalid.
 fn comparable_text(text: &str) -> Option<String> {
     let mut out = String::new();
+    // The text is only compared, so the `Debug` form of a number is good enough.
     Json::parse(text).ok()?.write(&mut out, |out, number| match Decimal::parse(number) {
         Some(decimal) => push(out, format_args!("{:?}", decimal.normalized())),
         None => out.push_str(number),
@@ -47,9 +48,11 @@ impl<'a> Json<'a> {
     pub(crate) fn parse(text: &'a str) -> Result<Self, SchemaError> {
         let mut parser = serde_json::Deserializer::from_str(text);
         let mut numbers = NumberTokens { rest: text };
-        let parsed = JsonVisitor { numbers: &mut numbers }.deserialize(&mut parser);
-        let parsed = parsed.and_then(|json| parser.end().map(|()| json));
-        parsed.map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
+        let invalid = |error: serde_json::Error| SchemaError::new(format!("invalid JSON: {error}"));
+
+        let json = JsonVisitor { numbers: &mut numbers }.deserialize(&mut parser).map_err(invalid)?;
+        parser.end().map_err(invalid)?;
+        Ok(json)
     }
 
     /// Charges the budget for the work and the memory, and then parses the text.
@@ -149,7 +152,7 @@ impl<'a> Json<'a> {
         out
     }
 
-    /// Writes what a [`Value`] would: equal numbers have one spelling.
+    /// Appends the same text that a [`Value`] would print, so that `1.50` and `1.5` give the same result.
     pub(crate) fn write_normalized(&self, out: &mut String) {
         self.write(out, |out, text| push(out, nearest_number(text)));
     }
@@ -194,7 +197,7 @@ pub(crate) fn push_string(out: &mut String, text: &str) {
     push(out, Value::from(text));
 }
 
-/// Starts an item of an array or an entry of an object.
+/// Appends the comma before an item or entry, unless it is the first of its array or object.
 pub(crate) fn push_comma(out: &mut String) {
     if !out.ends_with(['[', '{']) {
         out.push(',');
@@ -229,7 +232,8 @@ pub(crate) fn without_comments(text: &str) -> Cow<'_, str> {
         copied_until = position;
     }
 
-    if copied_until == 0 { Cow::Borrowed(text) } else { Cow::Owned(out + &text[copied_until..]) }
+    let has_comments = copied_until > 0;
+    if has_comments { Cow::Owned(out + &text[copied_until..]) } else { Cow::Borrowed(text) }
 }
 
 /// The length of the comment at the start of `text`. `None` if there is no comment, or if it is never closed.
@@ -253,8 +257,8 @@ pub fn string_length(text: &str) -> usize {
     text.len()
 }
 
-/// Finds the digits of each number in the rest of a text. serde_json gives a visitor only the rounded value of a number, but
-/// it visits the numbers in the order of the text.
+/// A second cursor in the JSON text, which finds the original digits of numbers. serde_json gives a visitor only the rounded value
+/// of a number. But it visits the numbers in the order of the text, so each visit takes the next number from this cursor.
 struct NumberTokens<'a> {
     rest: &'a str,
 }
@@ -342,7 +346,8 @@ impl<'a> Visitor<'a> for JsonVisitor<'_, 'a> {
             entries.push((key, value));
         }
 
-        // The sort is stable, so after the reversal the last of equal keys is the one that stays.
+        // Keep the last value of a repeated key: the reversal puts it first, the stable sort leaves it first, and `dedup_by`
+        // keeps the first.
         entries.reverse();
         entries.sort_by(|(left, _), (right, _)| left.cmp(right));
         entries.dedup_by(|(left, _), (right, _)| left == right);

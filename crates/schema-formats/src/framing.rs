@@ -12,7 +12,7 @@ pub enum SchemaId {
     Guid([u8; 16]),
 }
 
-/// The schema's id, and the bytes after it.
+/// Splits the schema's id from the bytes after it. `None` if the bytes do not start with an id.
 pub fn split(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     match bytes.split_first()? {
         (&ID_MAGIC, rest) => rest.split_first_chunk().map(|(id, rest)| (SchemaId::Id(i32::from_be_bytes(*id)), rest)),
@@ -21,7 +21,8 @@ pub fn split(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     }
 }
 
-/// The schema's id and the input of [`crate::Schema::decode_text`], for a key or value and its header.
+/// Takes a record's key or value, and its schema id header if it has one. Returns the schema's id, and the bytes to pass to
+/// [`crate::Schema::decode_text`].
 pub fn unframe(data: &[u8], header: Option<&[u8]>) -> Option<(SchemaId, Vec<u8>)> {
     match header {
         // For Protobuf, the header has the message's index after the id. The decoder expects that index before the data.
@@ -30,6 +31,7 @@ pub fn unframe(data: &[u8], header: Option<&[u8]>) -> Option<(SchemaId, Vec<u8>)
     }
 }
 
+/// Puts the schema's id before an encoded key or value.
 pub fn frame(id: i32, encoded: &[u8]) -> Vec<u8> {
     [&[ID_MAGIC][..], &id.to_be_bytes(), encoded].concat()
 }

@@ -10,7 +10,7 @@ use super::types::{Field, Name, TypeId, Types};
 use crate::exact_json::Json;
 use crate::{Budget, Incompatibility, SchemaError};
 
-/// The writer's schema with the reader's aliases.
+/// A view of the writer's schema in which types and fields are renamed by the reader's aliases.
 pub(super) struct Renamed<'a> {
     /// The writer's types with their original names. [`Self::name`] and [`Self::field`] apply the aliases.
     pub(super) types: &'a Types,
@@ -59,6 +59,7 @@ impl<'a> ReaderAliases<'a> {
 }
 
 impl<'a> Renamed<'a> {
+    /// Applies the reader's aliases to the writer's schema. If Java would fail to do that, the result has a `failure`.
     pub(super) fn new(reader: &'a AvroSchema, writer: &'a AvroSchema, budget: &'a Budget) -> Result<Self, SchemaError> {
         let mut renamed = Self { types: &writer.types, names: HashMap::new(), fields: HashMap::new(), failure: None };
 
@@ -76,6 +77,7 @@ impl<'a> Renamed<'a> {
             renamed.check_union(id, budget)?;
         }
 
+        // Java renames by copying the writer's schema, and checks each default while it copies.
         if let Some(path) = Defaults::new(&writer.types, Purpose::Copying, budget).first_unusable()? {
             let reason = "the writer's default has the wrong type, so Java cannot apply aliases to its schema; remove the \
                           reader's aliases";
@@ -95,8 +97,8 @@ impl<'a> Renamed<'a> {
         budget.reserve((record.fields().len() + 1) * ENTRY_BYTES)?;
 
         let fields = self.fields.entry(id).or_default();
-        for (name, field) in record.fields() {
-            let name = aliases.get(name.as_str()).copied().unwrap_or(name);
+        for (old_name, field) in record.fields() {
+            let name = aliases.get(old_name.as_str()).copied().unwrap_or(old_name);
             budget.spend(super::steps_for(name.len()))?;
             let is_duplicate = fields.insert(name, field).is_some();
             if is_duplicate && self.failure.is_none() {
@@ -125,7 +127,8 @@ impl<'a> Renamed<'a> {
 
     /// The new name of the writer's type. `None` for an unnamed type.
     pub(super) fn name(&self, id: TypeId) -> Option<&'a Name> {
-        self.types[id].name.as_ref().map(|name| self.names.get(name).copied().unwrap_or(name))
+        let old_name = self.types[id].name.as_ref()?;
+        Some(self.names.get(old_name).copied().unwrap_or(old_name))
     }
 
     /// Finds a field of the writer's record by its new name.
@@ -143,8 +146,10 @@ fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: 
         return Ok(false);
     }
     budget.temporarily(|| {
-        match (Json::parse_within(&reader.resolved, budget), Json::parse_within(&writer.resolved, budget)) {
-            (Ok(reader), Ok(writer)) => Ok(is_equal(&reader, &writer)),
+        let reader_json = Json::parse_within(&reader.resolved, budget);
+        let writer_json = Json::parse_within(&writer.resolved, budget);
+        match (reader_json, writer_json) {
+            (Ok(reader_json), Ok(writer_json)) => Ok(is_equal(&reader_json, &writer_json)),
             // With its references, a schema may have more levels than the parser of JSON allows.
             (Err(SchemaError::Invalid(_)), _) | (_, Err(SchemaError::Invalid(_))) => Ok(false),
             (Err(error), _) | (_, Err(error)) => Err(error),
@@ -158,16 +163,23 @@ fn is_equal(left: &Json<'_>, right: &Json<'_>) -> bool {
         (Json::Array(left), Json::Array(right)) => {
             left.len() == right.len() && left.iter().zip(right).all(|(left, right)| is_equal(left, right))
         }
-        (Json::Object(_), Json::Object(_)) => {
-            let has_same_keys = entries(left).map(|(key, _)| key).eq(entries(right).map(|(key, _)| key));
-            has_same_keys
-                && entries(left).zip(entries(right)).all(|((key, left), (_, right))| match key {
-                    "type" | "fields" | "items" | "values" => is_equal(left, right),
-                    _ => left == right,
-                })
-        }
+        (Json::Object(_), Json::Object(_)) => are_objects_equal(left, right),
         _ => left == right,
     }
+}
+
+fn are_objects_equal(left: &Json<'_>, right: &Json<'_>) -> bool {
+    let left_keys = entries(left).map(|(key, _)| key);
+    let right_keys = entries(right).map(|(key, _)| key);
+    if !left_keys.eq(right_keys) {
+        return false;
+    }
+
+    entries(left).zip(entries(right)).all(|((key, left_value), (_, right_value))| match key {
+        // These keys hold nested types or fields, which may have docs and aliases of their own.
+        "type" | "fields" | "items" | "values" => is_equal(left_value, right_value),
+        _ => left_value == right_value,
+    })
 }
 
 /// The entries of an object, without its doc and aliases.

@@ -10,23 +10,33 @@ use crate::{Budget, SchemaError};
 /// Unions with up to this many named branches are not cached: most unions are small, and their tables would take more memory
 /// than the schema.
 const MAX_UNCACHED_NAMES: usize = 2;
+/// The fixed memory of each of the two hash tables in [`Branches`], estimated as a number of entries.
+const TABLE_OVERHEAD_ENTRIES: usize = 2;
 
 /// An index of the branches of one union.
 #[derive(Default)]
 pub(super) struct Branches<'a> {
     /// The branches without a name. A union has at most one of each kind.
     pub(super) unnamed: Vec<TypeId>,
+    /// The branches that are records, in the union's order.
     pub(super) records: Vec<TypeId>,
     /// The position in the union of each named branch.
     pub(super) positions: HashMap<&'a Name, usize>,
-    /// The named branches, by short name and, for fixed types, size.
-    namesakes: HashMap<(&'a str, Option<usize>), Vec<TypeId>>,
+    /// The named branches, grouped into namesakes.
+    namesakes: HashMap<NamesakeKey<'a>, Vec<TypeId>>,
+}
+
+/// Types are *namesakes* if they have the same short name in any namespace. Fixed types also need the same size.
+#[derive(PartialEq, Eq, Hash)]
+struct NamesakeKey<'a> {
+    short_name: &'a str,
+    fixed_size: Option<usize>,
 }
 
 impl<'a> Branches<'a> {
-    /// The branches with the same short name in any namespace. `size` is the size of a fixed type, and `None` for other types.
-    pub(super) fn namesakes(&self, name: &'a Name, size: Option<usize>) -> &[TypeId] {
-        self.namesakes.get(&(name.short.as_str(), size)).map_or(&[], Vec::as_slice)
+    /// The branches that are namesakes of a type. `fixed_size` is `None` unless that type is a fixed.
+    pub(super) fn namesakes(&self, name: &'a Name, fixed_size: Option<usize>) -> &[TypeId] {
+        self.namesakes.get(&NamesakeKey { short_name: &name.short, fixed_size }).map_or(&[], Vec::as_slice)
     }
 }
 
@@ -52,9 +62,12 @@ impl<'a> Unions<'a> {
                 branches.unnamed.push(*id);
                 continue;
             };
+
+            // The name is hashed twice: for `positions` and for `namesakes`.
             budget.spend(2 * name.steps())?;
             branches.positions.insert(name, position);
-            branches.namesakes.entry((&name.short, types[*id].size())).or_default().push(*id);
+            let key = NamesakeKey { short_name: &name.short, fixed_size: types[*id].size() };
+            branches.namesakes.entry(key).or_default().push(*id);
             if matches!(types[*id].kind, Kind::Record(_)) {
                 branches.records.push(*id);
             }
@@ -62,7 +75,8 @@ impl<'a> Unions<'a> {
 
         let branches = Rc::new(branches);
         if branches.positions.len() > MAX_UNCACHED_NAMES {
-            budget.reserve((branches.positions.len() + 2) * 2 * ENTRY_BYTES)?;
+            let entries_per_table = branches.positions.len() + TABLE_OVERHEAD_ENTRIES;
+            budget.reserve(2 * entries_per_table * ENTRY_BYTES)?;
             self.0.insert(union, branches.clone());
         }
         Ok(branches)

@@ -19,7 +19,12 @@ use crate::{Budget, Incompatibility, SchemaError};
 pub(super) const ENTRY_BYTES: usize = 128;
 /// The path of a finding is not extended beyond this length, because messages are cut anyway.
 const PATH_BYTES: usize = 1_000;
+/// The work of queueing a pair of types.
+const ENQUEUE_STEPS: usize = 2;
+/// Memory for a [`Segment`] (bytes).
+const SEGMENT_BYTES: usize = ENTRY_BYTES / 2;
 
+/// Returns the reasons why the reader cannot read the writer's records. The list is empty if the schemas are compatible.
 pub(crate) fn compare(
     reader: &AvroSchema,
     writer: &AvroSchema,
@@ -29,8 +34,10 @@ pub(crate) fn compare(
         return Ok(Vec::new());
     }
 
-    let problems =
-        budget.temporarily(|| walk(reader, writer, &mut SpecificationRules::new(reader, writer, budget)?, budget))?;
+    let problems = budget.temporarily(|| {
+        let mut specification = SpecificationRules::new(reader, writer, budget)?;
+        walk(reader, writer, &mut specification, budget)
+    })?;
     if !problems.is_empty() {
         return Ok(problems);
     }
@@ -57,7 +64,7 @@ pub(super) trait Rules<'a> {
     /// The field of the writer's record from which a field of the reader gets its value.
     fn source(&self, name: &str, field: &Field, writer: TypeId) -> Option<&'a Field>;
 
-    /// Whether the reader takes the writer's union as it is.
+    /// Whether the reader matches the branches of the writer's union by position, so that they need not be compared.
     fn needs_no_resolution(&mut self, reader: TypeId, union: TypeId) -> Result<bool, SchemaError>;
 
     /// Whether the reader can use the default of its field.
@@ -82,7 +89,7 @@ fn walk<'a>(
         problems: Vec::new(),
     };
 
-    walk.enqueue(reader.root, writer.root, None)?;
+    walk.enqueue(reader.root, writer.root, ROOT_PATH)?;
     while walk.problems.len() < MAX_INCOMPATIBILITIES
         && let Some(PendingPair { reader, writer, path }) = walk.pending.pop_front()
     {
@@ -93,6 +100,8 @@ fn walk<'a>(
 
 /// A place in the schema, such as `Order.items[].price`: the index of its last segment in `Walk::segments`, or `None` for the root.
 type Path = Option<usize>;
+
+const ROOT_PATH: Path = None;
 
 /// One step of a path: `.name` for a field, `[]` for the items of an array, or `{}` for the values of a map.
 struct Segment<'a> {
@@ -109,7 +118,9 @@ struct PendingPair {
 }
 
 struct Walk<'w, 'a, R> {
+    /// The types of the reader's schema.
     readers: &'a Types,
+    /// The types of the writer's schema.
     writers: &'a Types,
     rules: &'w mut R,
     budget: &'w Budget,
@@ -125,7 +136,7 @@ struct Walk<'w, 'a, R> {
 
 impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     fn enqueue(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
-        self.budget.spend(2)?;
+        self.budget.spend(ENQUEUE_STEPS)?;
         // Only named types can be recursive, so only their pairs are remembered.
         let are_named = self.readers[reader].name.is_some() && self.writers[writer].name.is_some();
         if are_named {
@@ -142,7 +153,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
 
     /// Returns a path that is one segment longer.
     fn extend(&mut self, path: Path, separator: &'static str, name: &'a str) -> Result<Path, SchemaError> {
-        self.budget.reserve(ENTRY_BYTES / 2)?;
+        self.budget.reserve(SEGMENT_BYTES)?;
         self.segments.push(Segment { parent: path, separator, name });
         Ok(Some(self.segments.len() - 1))
     }
@@ -152,6 +163,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
             return;
         }
 
+        // Each segment links to its parent, so the indexes come out from the last segment to the first.
         let indexes: Vec<_> = std::iter::successors(path, |index| self.segments[*index].parent).collect();
         let mut text = self.root.clone();
         for index in indexes.into_iter().rev() {
@@ -163,6 +175,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
         self.problems.push(Incompatibility::new(&text, reason));
     }
 
+    /// Reports a mismatch of the two types, or else queues the pairs of their parts.
     fn compare(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
         let reader_type = &self.readers[reader];
         let writer_type = &self.writers[writer];
@@ -196,9 +209,12 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
                 self.enqueue(*reader_value, *writer_value, path)?;
             }
             (Kind::Record(_), _) => self.compare_fields(reader_type, writer, path)?,
-            (Kind::Enum { symbols: reader_symbols, has_default: false }, Kind::Enum { symbols, .. }) => {
+            (
+                Kind::Enum { symbols: reader_symbols, has_default: false },
+                Kind::Enum { symbols: writer_symbols, .. },
+            ) => {
                 let missing: Vec<_> =
-                    symbols.names().filter(|symbol| reader_symbols.position(symbol).is_none()).collect();
+                    writer_symbols.names().filter(|symbol| reader_symbols.position(symbol).is_none()).collect();
                 if !missing.is_empty() {
                     self.report(path, &format!("the reader's enum has no default, and lacks {}", missing.join(", ")));
                 }
@@ -219,9 +235,11 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
             }
 
             // The writer lacks the field, so the reader needs a default that it can use.
+            if field.default.is_some() && self.rules.can_use_default(field)? {
+                continue;
+            }
             let reason = match field.default {
                 None => format!("the reader has no default for it{}", R::NOTE),
-                Some(_) if self.rules.can_use_default(field)? => continue,
                 Some(_) => unusable_default(&self.readers[field.kind]),
             };
 

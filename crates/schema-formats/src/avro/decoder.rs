@@ -17,6 +17,9 @@ use crate::decimal::Decimal;
 use crate::exact_json::{push, push_comma, push_key, push_string};
 use crate::{Notation, SchemaError};
 
+/// The longest JSON for one byte of a string: an escape such as `\u0000`.
+const MAX_JSON_BYTES_PER_BYTE: usize = 6;
+
 /// The order of a record's fields in the text.
 #[derive(Clone, Copy)]
 pub(crate) enum FieldOrder {
@@ -26,25 +29,26 @@ pub(crate) enum FieldOrder {
 
 impl AvroSchema {
     pub(crate) fn decode(&self, bytes: &[u8], notation: Notation, order: FieldOrder) -> Result<String, SchemaError> {
-        // An escape takes six characters for one byte.
-        let limit = MAX_RECORD_GROWTH_BYTES + 6 * bytes.len();
+        let limit = MAX_RECORD_GROWTH_BYTES + MAX_JSON_BYTES_PER_BYTE * bytes.len();
         let mut decoder =
-            Decoder { types: &self.types, notation, order, input: Input(bytes), out: String::new(), limit };
+            Decoder { types: &self.types, notation, order, input: Input { unread: bytes }, out: String::new(), limit };
         decoder.value(self.root, 0)?;
 
-        match decoder.input.0.len() {
+        match decoder.input.unread.len() {
             0 => Ok(decoder.out),
             left => Err(SchemaError::new(format!("{left} bytes follow the record"))),
         }
     }
 }
 
-/// The bytes that have not been read yet.
-struct Input<'a>(&'a [u8]);
+/// Reads the values of Avro's binary encoding, one after the other.
+struct Input<'a> {
+    unread: &'a [u8],
+}
 
 impl<'a> Input<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], SchemaError> {
-        self.0.split_off(..count).ok_or_else(|| SchemaError::new("the record ends before its last value"))
+        self.unread.split_off(..count).ok_or_else(|| SchemaError::new("the record ends before its last value"))
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], SchemaError> {
@@ -52,6 +56,7 @@ impl<'a> Input<'a> {
     }
 
     /// Reads a zigzag varint: each byte has seven bits, and the lowest bit of all is the sign.
+    /// `what` names the number in an error.
     fn number<T: TryFrom<i64>>(&mut self, what: &str) -> Result<T, SchemaError> {
         let mut zigzag = 0u64;
         for shift in (0..64).step_by(7) {
@@ -59,8 +64,10 @@ impl<'a> Input<'a> {
             zigzag |= u64::from(byte & 0x7f) << shift;
 
             let is_last = byte < 0x80;
+            // The tenth byte has room for only one of the 64 bits.
             let overflows = shift == 63 && byte > 1;
             if is_last && !overflows {
+                // Maps 0, 1, 2, 3, … to 0, -1, 1, -2, …
                 let number = (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64);
                 return T::try_from(number).map_err(|_| invalid(what));
             }
@@ -77,14 +84,18 @@ impl<'a> Input<'a> {
         str::from_utf8(self.bytes()?).map_err(|_| SchemaError::new("a string is not UTF-8"))
     }
 
-    /// The number of items in the next block of an array or map; 0 at its end.
-    fn block(&mut self) -> Result<u64, SchemaError> {
+    /// Reads the header of the next block of an array or map, and returns its number of items. `None` after the last block.
+    fn block(&mut self) -> Result<Option<u64>, SchemaError> {
         let count: i64 = self.number("count")?;
-        // A negative count is followed by the block's size in bytes.
+        if count == 0 {
+            return Ok(None);
+        }
+
+        // A negative count is followed by the block's size in bytes, which is skipped.
         if count < 0 {
             self.number::<u64>("size of a block")?;
         }
-        Ok(count.unsigned_abs())
+        Ok(Some(count.unsigned_abs()))
     }
 
     /// Reads an index, and returns the item of `choices` at that index. `what` names the item in an error.
@@ -97,6 +108,7 @@ fn invalid(what: &str) -> SchemaError {
     SchemaError::new(format!("the record has an invalid {what}"))
 }
 
+/// Each method that is named after a type reads one such value from `input`, and appends its JSON to `out`.
 struct Decoder<'a> {
     types: &'a Types,
     notation: Notation,
@@ -130,7 +142,7 @@ impl Decoder<'_> {
 
     fn array(&mut self, item_type: TypeId, depth: usize) -> Result<(), SchemaError> {
         self.out.push('[');
-        while let count @ 1.. = self.input.block()? {
+        while let Some(count) = self.input.block()? {
             for _ in 0..count {
                 push_comma(&mut self.out);
                 self.value(item_type, depth + 1)?;
@@ -143,10 +155,11 @@ impl Decoder<'_> {
     fn map(&mut self, value_type: TypeId, depth: usize) -> Result<(), SchemaError> {
         let start = self.out.len();
         let mut entries = BTreeMap::new();
-        while let count @ 1.. = self.input.block()? {
+        while let Some(count) = self.input.block()? {
             for _ in 0..count {
                 let key = self.input.text()?;
-                entries.insert(key, self.entry(key, value_type, depth)?);
+                let range = self.entry(key, value_type, depth)?;
+                entries.insert(key, range);
             }
         }
         self.finish_object(start, entries.into_values());
@@ -169,7 +182,7 @@ impl Decoder<'_> {
 
     /// Prints a key and its value, and returns their range in `out`.
     fn entry(&mut self, key: &str, id: TypeId, depth: usize) -> Result<Range<usize>, SchemaError> {
-        // The brace keeps `push_key` from writing a comma. `finish_object` drops it.
+        // `push_key` writes no comma after a brace. The brace is outside the returned range, so `finish_object` drops it.
         self.out.push('{');
         let start = self.out.len();
         push_key(&mut self.out, key);
@@ -245,10 +258,10 @@ fn logical_json(bytes: &[u8], logical: Logical) -> Option<String> {
     match logical {
         Logical::Decimal { scale, .. } => Some(Decimal::from_bytes(bytes, scale.try_into().ok()?)?.to_string()),
         Logical::BigDecimal => {
-            let mut input = Input(bytes);
+            let mut input = Input { unread: bytes };
             let digits = input.bytes().ok()?;
             let scale = input.number("scale").ok()?;
-            if !input.0.is_empty() {
+            if !input.unread.is_empty() {
                 return None;
             }
             Some(Decimal::from_bytes(digits, scale)?.to_string())

@@ -18,11 +18,12 @@ pub(super) enum Purpose {
     Copying,
 }
 
+/// Checks the defaults of one schema for one purpose.
 pub(super) struct Defaults<'a> {
     types: &'a Types,
     purpose: Purpose,
     budget: &'a Budget,
-    /// Whether each field's default is usable, by the field's address.
+    /// The cached results: whether each field's default is usable, by the field's address.
     known: HashMap<*const Field, bool>,
 }
 
@@ -52,6 +53,8 @@ impl<'a> Defaults<'a> {
     fn field(&mut self, field: &Field, depth: usize) -> Result<bool, SchemaError> {
         self.budget.spend(1)?;
         let Some(default) = &field.default else { return Ok(false) };
+
+        // Java converts a string to a float or double if the string is the field's whole default.
         if let (Kind::Float | Kind::Double, Json::String(text)) = (&self.types[field.kind].kind, default) {
             self.budget.spend(steps_for(text.len()))?;
             return Ok(is_java_float(text));
@@ -94,6 +97,7 @@ impl<'a> Defaults<'a> {
             (Kind::Array(_), _, Copying) => Ok(false),
 
             (Kind::Map(item), Json::Object(_), _) => self.all(*item, entry_values, depth),
+            // A reader takes a scalar or an empty array as an empty map.
             (Kind::Map(_), _, Reading) => Ok(json.items().is_empty()),
             (Kind::Map(_), _, Copying) => Ok(false),
 

@@ -16,7 +16,7 @@ use crate::{EncodedRecord, Notation, SchemaError};
 
 /// How many reasons are reported when no branch of a union fits. More would not fit into a message.
 const REPORTED_BRANCHES: usize = 10;
-/// A record gets another [`MAX_ENCODING_STEPS`] for this many bytes of its text.
+/// [`MAX_ENCODING_STEPS`] applies to each started block of this many bytes of a record's text.
 const TEXT_BYTES_PER_ALLOWANCE: usize = 1_000;
 /// An upper bound for the encoded bytes for one byte of text: a double takes eight bytes for the two characters `1,`.
 const ENCODED_BYTES_PER_TEXT_BYTE: usize = 5;
@@ -38,16 +38,18 @@ impl AvroSchema {
             steps_left: MAX_ENCODING_STEPS.saturating_mul(1 + text_bytes / TEXT_BYTES_PER_ALLOWANCE),
             limit: MAX_RECORD_GROWTH_BYTES + ENCODED_BYTES_PER_TEXT_BYTE * text_bytes,
         };
-        encoder.value(self.root, record, &Place { parent: None, segment: Segment::Root, depth: 0, notation })?;
+        let root = Place { parent: None, segment: Segment::Root, depth: 0, notation };
+        encoder.value(self.root, record, &root)?;
         Ok(EncodedRecord { bytes: encoder.out, warning: encoder.warning })
     }
 }
 
-/// Where a value is. It is printed as a path.
+/// The location of a value in the record. Messages print it as a path, such as `$.items[0].price`.
 struct Place<'a> {
     parent: Option<&'a Self>,
     segment: Segment<'a>,
     depth: usize,
+    /// The notation of the value. It changes inside a default, which always has the underlying notation.
     notation: Notation,
 }
 
@@ -57,7 +59,7 @@ enum Segment<'a> {
     /// A field that the record leaves out.
     Default(&'a str),
     Item(usize),
-    /// Keys of maps are data, and stay out of messages.
+    /// A value of a map. Its key is not printed, because keys are the user's data.
     Entry,
 }
 
@@ -96,13 +98,22 @@ struct Choice<'a> {
     is_named: bool,
 }
 
+/// An inexact way to encode the value of a union.
+#[derive(Clone, Copy)]
+struct LossyChoice<'a> {
+    choice: Choice<'a>,
+    loss: Loss,
+}
+
 struct Encoder<'a> {
     types: &'a Types,
     out: Vec<u8>,
     /// The first warning about a value in `out`.
     warning: Option<String>,
-    /// The branches that were chosen, by union and value. Without them, nested unions would take exponential time.
+    /// Caches the chosen branch, or the error if none fits, by the union and the value's address. Without this cache, nested
+    /// unions would take exponential time.
     choices: HashMap<(TypeId, *const Json<'a>), Result<Choice<'a>, SchemaError>>,
+    /// How many more values may be written, including those of attempts that are undone.
     steps_left: usize,
     /// The largest allowed length of `out` (bytes).
     limit: usize,
@@ -164,6 +175,7 @@ impl<'a> Encoder<'a> {
         Ok(loss)
     }
 
+    /// Writes the number of items. An empty array or map has no block, only [`END_OF_BLOCKS`].
     fn start_block(&mut self, count: usize) {
         if count > 0 {
             write_long(&mut self.out, count as i64);
@@ -184,7 +196,11 @@ impl<'a> Encoder<'a> {
         for (name, field) in &fields.entries {
             let place = place.child(Segment::Field(name));
             match (object.get(name), &field.default) {
-                (Some(value), _) => loss = loss.max(self.value(field.kind, value, &place)?),
+                (Some(value), _) => {
+                    let field_loss = self.value(field.kind, value, &place)?;
+                    loss = loss.max(field_loss);
+                }
+                // The loss of a default does not count, because the user has not given that value.
                 (None, Some(default)) => {
                     let place = Place { segment: Segment::Default(name), notation: Notation::Underlying, ..place };
                     self.value(field.kind, default, &place)?;
@@ -203,19 +219,16 @@ impl<'a> Encoder<'a> {
         json: &'a Json<'a>,
         place: &Place<'_>,
     ) -> Result<Loss, SchemaError> {
-        let key = (id, std::ptr::from_ref(json));
-        if let Some(cached_choice) = self.choices.get(&key) {
+        if let Some(cached_choice) = self.choices.get(&(id, std::ptr::from_ref(json))) {
             return self.branch(branches, cached_choice.clone()?, place);
         }
 
         let named_choice = self.named_choice(branches, json);
         let plain_choices = (0..branches.len()).map(|position| Choice { position, value: json, is_named: false });
-        // Only the choices for arrays and objects are cached, because only these can contain further unions.
-        let has_parts = matches!(json, Json::Array(_) | Json::Object(_));
 
         let start = self.out.len();
         let had_warning = self.warning.is_some();
-        let mut best: Option<(Loss, Choice<'a>)> = None;
+        let mut closest: Option<LossyChoice<'a>> = None;
         let mut reasons = Vec::new();
         for choice in named_choice.into_iter().chain(plain_choices) {
             // The reason "is not a valid null" would only clutter the reasons of the other branches.
@@ -226,15 +239,20 @@ impl<'a> Encoder<'a> {
 
             match self.branch(branches, choice, place) {
                 Ok(loss) if loss == Loss::None || choice.is_named => {
-                    if has_parts {
-                        self.choices.insert(key, Ok(choice));
-                    }
+                    self.cache_choice(id, json, &Ok(choice));
                     return Ok(loss);
                 }
-                Ok(loss) if best.is_none_or(|(best_loss, _)| loss < best_loss) => best = Some((loss, choice)),
+                Ok(loss) => {
+                    if closest.is_none_or(|closest| loss < closest.loss) {
+                        closest = Some(LossyChoice { choice, loss });
+                    }
+                }
                 Err(error) if self.steps_left == 0 => return Err(error),
-                Err(error) if reasons.len() < REPORTED_BRANCHES => reasons.push(error.to_string()),
-                Ok(_) | Err(_) => {}
+                Err(error) => {
+                    if reasons.len() < REPORTED_BRANCHES {
+                        reasons.push(error.to_string());
+                    }
+                }
             }
 
             // Undo the attempt.
@@ -246,15 +264,20 @@ impl<'a> Encoder<'a> {
 
         // No branch holds the value exactly, so the closest one is written again.
         reasons.dedup();
-        let choice = match best {
-            Some((_, choice)) => Ok(choice),
+        let choice = match closest {
+            Some(closest) => Ok(closest.choice),
             None if reasons.is_empty() => Err(place.error("has a union without branches")),
             None => Err(SchemaError::new(reasons.join(", and "))),
         };
-        if has_parts {
-            self.choices.insert(key, choice.clone());
-        }
+        self.cache_choice(id, json, &choice);
         self.branch(branches, choice?, place)
+    }
+
+    /// Caches the choice for an array or object. Other values need no cache, because they cannot contain further unions.
+    fn cache_choice(&mut self, union: TypeId, json: &'a Json<'a>, choice: &Result<Choice<'a>, SchemaError>) {
+        if matches!(json, Json::Array(_) | Json::Object(_)) {
+            self.choices.insert((union, std::ptr::from_ref(json)), choice.clone());
+        }
     }
 
     /// The branch that `json` names, if it is an object whose only key is the label of a branch.

@@ -8,15 +8,16 @@ use std::collections::HashMap;
 
 use super::AvroSchema;
 use super::aliases::Renamed;
-use super::branches::Unions;
+use super::branches::{Branches, Unions};
 use super::compatibility::{ENTRY_BYTES, Rules, unusable_default};
 use super::defaults::{Defaults, Purpose};
 use super::layout::Layouts;
 use super::limits::MAX_RESOLUTION_DEPTH;
-use super::types::{Field, Kind, TypeId, Types};
+use super::types::{Field, Kind, Name, TypeId, Types};
 use crate::{Budget, Incompatibility, SchemaError};
 
 pub(super) struct JavaRules<'a> {
+    /// The types of the reader's schema.
     readers: &'a Types,
     writer: Renamed<'a>,
     budget: &'a Budget,
@@ -30,7 +31,7 @@ pub(super) struct JavaRules<'a> {
     attempts: HashMap<(TypeId, TypeId), Attempt>,
     /// The number of nested calls of [`Self::resolves`].
     depth: usize,
-    /// Why Java fails before it reads any record.
+    /// The first reason for which Java throws an exception while it resolves the schemas, before it reads any record.
     pub(super) failure: Option<Incompatibility>,
 }
 
@@ -115,8 +116,8 @@ impl<'a> JavaRules<'a> {
         Ok(())
     }
 
-    /// Whether the types of two fields fit. For that, Java does not look into arrays, maps and the writer's unions.
-    /// Attempts the records that it meets, and so may set `failure`.
+    /// Whether the types of two fields fit, for an attempt. The items of arrays and maps do not affect the result, and a writer's
+    /// union always fits. Nested records are attempted too, which may set `failure`.
     fn resolves(&mut self, reader: TypeId, writer: TypeId) -> Result<bool, SchemaError> {
         self.depth += 1;
         check_depth(self.depth)?;
@@ -143,14 +144,15 @@ impl<'a> JavaRules<'a> {
                 parts.push((*reader_item, *writer_item));
                 true
             }
+            // Nested records fit even if the types of their fields differ.
             (Kind::Record(_), Kind::Record(_)) => self.attempt(reader, writer)? != Attempt::FieldMissing,
             _ => self.has_kind_and_name(reader, writer),
         };
 
         // The parts do not change the result. They are visited only to find a default at which Java fails.
         if self.has_unusable_default {
-            for (reader, writer) in parts {
-                self.resolves(reader, writer)?;
+            for (reader_part, writer_part) in parts {
+                self.resolves(reader_part, writer_part)?;
             }
         }
         self.depth -= 1;
@@ -175,12 +177,51 @@ impl<'a> JavaRules<'a> {
     ) -> Result<Option<TypeId>, SchemaError> {
         for record in records {
             self.budget.spend(1)?;
-            if matches!(self.readers[*record].kind, Kind::Record(_)) && self.attempt(*record, writer)? == Attempt::Fits
-            {
+            if !matches!(self.readers[*record].kind, Kind::Record(_)) {
+                continue;
+            }
+            let attempt = self.attempt(*record, writer)?;
+            if attempt == Attempt::Fits {
                 return Ok(Some(*record));
             }
         }
         Ok(None)
+    }
+
+    /// Chooses the branch for a writer's type without a name. A branch of the same kind wins over one that needs a promotion.
+    fn unnamed_branch(&self, branches: &Branches<'a>, writer_kind: &Kind) -> Option<TypeId> {
+        for &branch in &branches.unnamed {
+            if self.readers[branch].kind.name() == writer_kind.name() {
+                return Some(branch);
+            }
+        }
+        branches.unnamed.iter().copied().find(|branch| self.readers[*branch].kind.reads(writer_kind))
+    }
+
+    /// Chooses the branch for a writer's record. `full_name_match` is the reader's record with the same full `name`, if there is one.
+    fn record_branch(
+        &mut self,
+        branches: &Branches<'a>,
+        writer: TypeId,
+        name: &'a Name,
+        full_name_match: Option<TypeId>,
+    ) -> Result<Option<TypeId>, SchemaError> {
+        // Java first attempts all records that precede the match. These attempts matter only because they may set `failure`.
+        if self.has_unusable_default {
+            for record in branches.records.iter().take_while(|record| Some(**record) != full_name_match) {
+                self.attempt(*record, writer)?;
+            }
+        }
+        if full_name_match.is_some() {
+            return Ok(full_name_match);
+        }
+
+        // The last fitting record with the same short name wins, or else the first fitting record of any name.
+        let namesakes = branches.namesakes(name, self.writer.types[writer].size());
+        match self.first_that_fits(namesakes.iter().rev(), writer)? {
+            Some(namesake) => Ok(Some(namesake)),
+            None => self.first_that_fits(branches.records.iter(), writer),
+        }
     }
 }
 
@@ -201,38 +242,19 @@ impl<'a> Rules<'a> for JavaRules<'a> {
         let readers = self.readers;
         let writer_kind = &self.writer.types[writer].kind;
         let branches = self.unions.get(readers, union, self.budget)?;
-        let has_kind = |branch: &TypeId| readers[*branch].kind.name() == writer_kind.name();
-
         let Some(name) = self.writer.name(writer) else {
-            // A branch of the same kind wins over one to which the writer's kind is promoted.
-            if let Some(branch) = branches.unnamed.iter().copied().find(has_kind) {
-                return Ok(Some(branch));
-            }
-            return Ok(branches.unnamed.iter().copied().find(|branch| readers[*branch].kind.reads(writer_kind)));
+            return Ok(self.unnamed_branch(&branches, writer_kind));
         };
 
-        let full_name_match =
-            branches.positions.get(name).map(|position| readers[union].branches()[*position]).filter(has_kind);
-        if !matches!(writer_kind, Kind::Record(_)) {
-            return Ok(full_name_match);
-        }
-
-        // Java also attempts the records before that match. These attempts matter only because they may set `failure`.
-        if self.has_unusable_default {
-            for record in branches.records.iter().take_while(|record| Some(**record) != full_name_match) {
-                self.attempt(*record, writer)?;
-            }
-        }
-        if full_name_match.is_some() {
-            return Ok(full_name_match);
-        }
-
-        // The last fitting record with the same short name wins, or else the first fitting record of any name.
-        let fixed_size = None;
-        let namesakes = branches.namesakes(name, fixed_size);
-        match self.first_that_fits(namesakes.iter().rev(), writer)? {
-            Some(namesake) => Ok(Some(namesake)),
-            None => self.first_that_fits(branches.records.iter(), writer),
+        let full_name_match = branches
+            .positions
+            .get(name)
+            .map(|position| readers[union].branches()[*position])
+            .filter(|branch| readers[*branch].kind.name() == writer_kind.name());
+        if matches!(writer_kind, Kind::Record(_)) {
+            self.record_branch(&branches, writer, name, full_name_match)
+        } else {
+            Ok(full_name_match)
         }
     }
 

@@ -2,7 +2,8 @@
 //! same layout, Java matches their branches by position.
 //!
 //! Types may be recursive, so a comparison has two steps:
-//! 1. Visit all pairs of *parts* (items, branches and fields). Cache each pair as equal, and collect those that differ.
+//! 1. Visit all pairs of *parts* (items, branches and fields). Cache each pair as equal for now, which ends the recursion, and
+//!    collect the pairs that differ.
 //! 2. Correct the cache: mark the differing pairs as unequal, and also all pairs that contain them.
 
 use std::collections::HashMap;
@@ -41,17 +42,20 @@ impl Layouts {
     ) -> Result<bool, SchemaError> {
         let mut pending = vec![PendingPair { pair: root, parent: None }];
         let mut unequal_pairs = Vec::new();
+        // For each visited pair, the pairs that contain it. Step 2 follows these links upwards.
         let mut parents = HashMap::<Pair, Vec<Pair>>::new();
+
         while let Some(PendingPair { pair, parent }) = pending.pop() {
             budget.spend(PAIR_STEPS)?;
             let (reader_id, writer_id) = pair;
             let reader_type = &readers[reader_id];
             let writer_type = &writer.types[writer_id];
             if reader_type.kind.name() != writer_type.kind.name() {
-                // This pair needs no entry in the cache, so its parent is marked directly.
+                // Comparing kinds is too cheap to cache, so the parent is marked instead. The root has no parent, and is marked itself.
                 unequal_pairs.push(parent.unwrap_or(pair));
                 continue;
             }
+
             let is_primitive = reader_type.name.is_none()
                 && !matches!(reader_type.kind, Kind::Array(_) | Kind::Map(_) | Kind::Union(_));
             if is_primitive {
@@ -59,7 +63,11 @@ impl Layouts {
             }
 
             budget.reserve(ENTRY_BYTES)?;
-            parents.entry(pair).or_default().extend(parent);
+            if let Some(parent) = parent {
+                parents.entry(pair).or_default().push(parent);
+            }
+
+            // A cached pair is not visited again. If an earlier call found it unequal, its parent is unequal too.
             if let Some(&is_equal) = self.is_equal.get(&pair) {
                 if !is_equal && let Some(parent) = parent {
                     unequal_pairs.push(parent);
@@ -70,10 +78,10 @@ impl Layouts {
             self.is_equal.insert(pair, true);
             budget.spend(writer_type.steps)?;
             match parts(pair, readers, writer) {
-                Some(parts) => {
+                Parts::Paired(parts) => {
                     pending.extend(parts.into_iter().map(|part| PendingPair { pair: part, parent: Some(pair) }))
                 }
-                None => unequal_pairs.push(pair),
+                Parts::TypesDiffer => unequal_pairs.push(pair),
             }
         }
 
@@ -91,50 +99,61 @@ impl Layouts {
     }
 }
 
-/// Pairs up the items, branches or fields of two types of the same kind. `None` if the types themselves differ.
-fn parts(pair: Pair, readers: &Types, writer: &Renamed<'_>) -> Option<Vec<Pair>> {
+/// The result of comparing two types without descending into their parts.
+enum Parts {
+    /// The types have the same layout if all these pairs have.
+    Paired(Vec<Pair>),
+    TypesDiffer,
+}
+
+/// Pairs up the items, branches or fields of two types of the same kind.
+fn parts(pair: Pair, readers: &Types, writer: &Renamed<'_>) -> Parts {
     let (reader_id, writer_id) = pair;
     let reader_type = &readers[reader_id];
     let writer_type = &writer.types[writer_id];
     let writer_short_name = writer.name(writer_id).map(|name| name.short.as_str());
     if reader_type.short_name() != writer_short_name || reader_type.size() != writer_type.size() {
-        return None;
+        return Parts::TypesDiffer;
     }
 
     match (&reader_type.kind, &writer_type.kind) {
         (Kind::Array(reader_item), Kind::Array(writer_item)) | (Kind::Map(reader_item), Kind::Map(writer_item)) => {
-            Some(vec![(*reader_item, *writer_item)])
+            Parts::Paired(vec![(*reader_item, *writer_item)])
         }
         (Kind::Union(reader_branches), Kind::Union(writer_branches)) => {
             if reader_branches.len() != writer_branches.len() {
-                return None;
+                return Parts::TypesDiffer;
             }
-            Some(reader_branches.iter().copied().zip(writer_branches.iter().copied()).collect())
+            Parts::Paired(reader_branches.iter().copied().zip(writer_branches.iter().copied()).collect())
         }
         (Kind::Enum { symbols: reader_symbols, .. }, Kind::Enum { symbols: writer_symbols, .. }) => {
-            if reader_symbols.entries == writer_symbols.entries { Some(Vec::new()) } else { None }
+            if reader_symbols.entries == writer_symbols.entries {
+                Parts::Paired(Vec::new())
+            } else {
+                Parts::TypesDiffer
+            }
         }
         // Records and fixed types are left. A fixed type has no fields, and so no parts.
         _ => field_pairs(pair, readers, writer),
     }
 }
 
-/// Pairs up the types of the fields of two records. `None` if the fields differ in number, names or order.
-fn field_pairs((reader_id, writer_id): Pair, readers: &Types, writer: &Renamed<'_>) -> Option<Vec<Pair>> {
+/// Pairs up the types of the fields of two records. The fields have to agree in number, names and order.
+fn field_pairs((reader_id, writer_id): Pair, readers: &Types, writer: &Renamed<'_>) -> Parts {
     let reader_fields = readers[reader_id].fields();
     let writer_fields = writer.types[writer_id].fields();
     if reader_fields.len() != writer_fields.len() {
-        return None;
+        return Parts::TypesDiffer;
     }
 
     let mut pairs = Vec::new();
     for ((name, reader_field), (_, writer_field)) in reader_fields.iter().zip(writer_fields) {
         // The field has to get its value from the writer's field at the same position.
-        let source = writer.field(writer_id, name)?;
-        if !std::ptr::eq(source, writer_field) {
-            return None;
+        let has_same_position = writer.field(writer_id, name).is_some_and(|source| std::ptr::eq(source, writer_field));
+        if !has_same_position {
+            return Parts::TypesDiffer;
         }
         pairs.push((reader_field.kind, writer_field.kind));
     }
-    Some(pairs)
+    Parts::Paired(pairs)
 }

@@ -10,8 +10,10 @@ use super::types::Kind;
 use crate::exact_json::Json;
 
 const DAY_NANOS: i128 = 86_400_000_000_000;
-/// Nanoseconds have this many digits after the seconds.
-const NANO_DIGITS: usize = 9;
+// The number of digits after the seconds, for each unit.
+const MILLI_DIGITS: u8 = 3;
+const MICRO_DIGITS: u8 = 6;
+const NANO_DIGITS: u8 = 9;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Logical {
@@ -37,7 +39,7 @@ pub(super) enum Temporal {
 }
 
 impl Logical {
-    /// A logical type that is unknown or invalid is ignored, as the specification demands.
+    /// Reads the logical type of a schema. `None` also for an unknown or invalid one, which the specification says to ignore.
     pub(super) fn of(schema: &Json<'_>, kind: &Kind) -> Option<Self> {
         Some(match (schema.text("logicalType")?, kind) {
             ("decimal", Kind::Bytes | Kind::Fixed(_)) => {
@@ -55,22 +57,14 @@ impl Logical {
             ("uuid", Kind::Fixed(16)) => Self::Uuid,
             ("duration", Kind::Fixed(12)) => Self::Duration,
             ("date", Kind::Int) => Self::Temporal(Temporal::Date),
-            ("time-millis", Kind::Int) => Self::Temporal(Temporal::Time(3)),
-            ("time-micros", Kind::Long) => Self::Temporal(Temporal::Time(6)),
-            (name, Kind::Long) => {
-                let (name, unit) = name.rsplit_once('-')?;
-                let digits = match unit {
-                    "millis" => 3,
-                    "micros" => 6,
-                    "nanos" => 9,
-                    _ => return None,
-                };
-                match name {
-                    "timestamp" => Self::Temporal(Temporal::Timestamp(digits)),
-                    "local-timestamp" => Self::Temporal(Temporal::LocalTimestamp(digits)),
-                    _ => return None,
-                }
-            }
+            ("time-millis", Kind::Int) => Self::Temporal(Temporal::Time(MILLI_DIGITS)),
+            ("time-micros", Kind::Long) => Self::Temporal(Temporal::Time(MICRO_DIGITS)),
+            ("timestamp-millis", Kind::Long) => Self::Temporal(Temporal::Timestamp(MILLI_DIGITS)),
+            ("timestamp-micros", Kind::Long) => Self::Temporal(Temporal::Timestamp(MICRO_DIGITS)),
+            ("timestamp-nanos", Kind::Long) => Self::Temporal(Temporal::Timestamp(NANO_DIGITS)),
+            ("local-timestamp-millis", Kind::Long) => Self::Temporal(Temporal::LocalTimestamp(MILLI_DIGITS)),
+            ("local-timestamp-micros", Kind::Long) => Self::Temporal(Temporal::LocalTimestamp(MICRO_DIGITS)),
+            ("local-timestamp-nanos", Kind::Long) => Self::Temporal(Temporal::LocalTimestamp(NANO_DIGITS)),
             _ => return None,
         })
     }
@@ -82,13 +76,15 @@ impl Temporal {
         match self {
             Self::Date => DAY_NANOS,
             Self::Time(digits) | Self::Timestamp(digits) | Self::LocalTimestamp(digits) => {
-                10i128.pow(NANO_DIGITS as u32 - u32::from(digits))
+                10i128.pow(u32::from(NANO_DIGITS - digits))
             }
         }
     }
 
+    /// Converts a text to the number of units since 1970, or since midnight for a time.
     /// Returns `None` for an invalid text, and for a time that is more precise than the type.
     pub(super) fn parse(self, text: &str) -> Option<i64> {
+        // Each text is completed to a timestamp of RFC 3339, so that one parser reads them all.
         let timestamp = match self {
             Self::Date => format!("{text}T00:00:00Z"),
             Self::Time(_) => format!("1970-01-01T{text}Z"),
@@ -96,10 +92,10 @@ impl Temporal {
             Self::LocalTimestamp(_) => text.replacen(' ', "T", 1) + "Z",
         };
 
-        // The parser silently drops what is finer than nanoseconds, so those digits are checked here.
+        // The parser silently drops digits beyond nanoseconds, so they are checked here.
         let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
         let is_finer_than_nanos =
-            fraction.bytes().take_while(u8::is_ascii_digit).skip(NANO_DIGITS).any(|digit| digit != b'0');
+            fraction.bytes().take_while(u8::is_ascii_digit).skip(NANO_DIGITS.into()).any(|digit| digit != b'0');
         let nanos = OffsetDateTime::parse(&timestamp, &Rfc3339).ok()?.unix_timestamp_nanos();
         if is_finer_than_nanos || nanos % self.unit_nanos() != 0 {
             return None;
@@ -107,34 +103,38 @@ impl Temporal {
         (nanos / self.unit_nanos()).try_into().ok()
     }
 
-    /// `None` outside the years 0 to 9999, and for a time outside a day.
+    /// The inverse of [`Self::parse`]. `None` outside the years 0 to 9999, and for a time outside a day.
     pub(super) fn print(self, value: i64) -> Option<String> {
         let nanos = i128::from(value) * self.unit_nanos();
         let at = OffsetDateTime::from_unix_timestamp_nanos(nanos).ok().filter(|at| (0..=9999).contains(&at.year()))?;
         let date = format!("{:04}-{:02}-{:02}", at.year(), u8::from(at.month()), at.day());
-        let time = |digits: u8| {
-            let fraction = &format!("{:09}", at.nanosecond())[..usize::from(digits)];
-            format!("{:02}:{:02}:{:02}.{fraction}", at.hour(), at.minute(), at.second())
-        };
 
         match self {
             Self::Date => Some(date),
-            Self::Time(digits) => (0..DAY_NANOS).contains(&nanos).then(|| time(digits)),
-            Self::Timestamp(digits) => Some(format!("{date}T{}Z", time(digits))),
-            Self::LocalTimestamp(digits) => Some(format!("{date}T{}", time(digits))),
+            Self::Time(digits) => (0..DAY_NANOS).contains(&nanos).then(|| time_of_day(at, digits)),
+            Self::Timestamp(digits) => Some(format!("{date}T{}Z", time_of_day(at, digits))),
+            Self::LocalTimestamp(digits) => Some(format!("{date}T{}", time_of_day(at, digits))),
         }
     }
 
     /// The name of the type with an example, for messages.
     pub(super) fn example(self) -> String {
-        let (name, text, digits, zone) = match self {
-            Self::Date => return "date, such as \"2024-01-31\"".to_owned(),
-            Self::Time(digits) => ("time", "12:30:00", digits, ""),
-            Self::Timestamp(digits) => ("timestamp with a time zone", "2024-01-31T12:30:00", digits, "Z"),
-            Self::LocalTimestamp(digits) => ("timestamp without a time zone", "2024-01-31T12:30:00", digits, ""),
-        };
-        format!("{name}, such as \"{text}.{}{zone}\"", "0".repeat(digits.into()))
+        let time = |digits: u8| format!("12:30:00.{}", "0".repeat(digits.into()));
+        match self {
+            Self::Date => "date, such as \"2024-01-31\"".to_owned(),
+            Self::Time(digits) => format!("time, such as \"{}\"", time(digits)),
+            Self::Timestamp(digits) => format!("timestamp with a time zone, such as \"2024-01-31T{}Z\"", time(digits)),
+            Self::LocalTimestamp(digits) => {
+                format!("timestamp without a time zone, such as \"2024-01-31T{}\"", time(digits))
+            }
+        }
     }
+}
+
+/// Prints a time such as `12:30:00.000`, with this many digits after the seconds.
+fn time_of_day(at: OffsetDateTime, digits: u8) -> String {
+    let fraction = &format!("{:09}", at.nanosecond())[..usize::from(digits)];
+    format!("{:02}:{:02}:{:02}.{fraction}", at.hour(), at.minute(), at.second())
 }
 
 pub(super) fn parse_uuid(text: &str) -> Option<Vec<u8>> {
@@ -168,6 +168,7 @@ pub(super) fn parse_duration(text: &str) -> Option<Vec<u8>> {
     }
     let groups = PATTERN.captures(text)?;
 
+    // Group 0 is the whole match. Each further group is one number, which is 0 if the text omits it.
     let mut numbers = [0u64; 8];
     for (number, group) in numbers.iter_mut().zip(groups.iter().skip(1)) {
         if let Some(digits) = group {

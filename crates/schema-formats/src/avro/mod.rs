@@ -28,6 +28,8 @@ use names::Definitions;
 use printer::Style;
 use types::{TypeId, Types};
 
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
 pub(crate) struct AvroSchema {
     /// The normalized text, in which referenced types are only named.
     pub(crate) text: String,
@@ -35,15 +37,15 @@ pub(crate) struct AvroSchema {
     pub(crate) resolved: String,
     types: Types,
     root: TypeId,
-    /// The first name that Java refuses, apart from those of referenced types.
+    /// The error for the first name that Java refuses. The names of referenced types are not checked.
     invalid_name: Option<SchemaError>,
 }
 
 impl AvroSchema {
     pub(crate) fn parse(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
         // The memory for parsing is given back, and only that of the finished schema stays reserved.
-        let (schema, bytes) = budget.temporarily(|| Self::build(text, references, budget))?;
-        budget.reserve(bytes)?;
+        let (schema, memory_bytes) = budget.temporarily(|| Self::build(text, references, budget))?;
+        budget.reserve(memory_bytes)?;
         Ok(schema)
     }
 
@@ -52,25 +54,25 @@ impl AvroSchema {
         let text = without_comments(text);
         let json = Json::parse_within(&text, budget)?;
 
-        let texts: Vec<_> = references
+        let referenced_texts: Vec<_> = references
             .iter()
-            .map(|reference| without_comments(reference.text.trim_start_matches('\u{feff}')))
+            .map(|reference| without_comments(reference.text.trim_start_matches(BYTE_ORDER_MARK)))
             .collect();
-        let mut referenced = Vec::new();
-        for (reference, text) in references.iter().zip(&texts) {
+        let mut referenced_schemas = Vec::new();
+        for (reference, text) in references.iter().zip(&referenced_texts) {
             let json = Json::parse_within(text, budget)
                 .map_err(|error| described(error, |reason| format!("reference {}: {reason}", reference.name)))?;
-            referenced.push(json);
+            referenced_schemas.push(json);
         }
 
-        let definitions = Definitions::collect(&json, &referenced, budget)?;
+        let definitions = Definitions::collect(&json, &referenced_schemas, budget)?;
         let parsed = parser::parse(&json, &definitions, budget)?;
         let text = printer::print(&json, &definitions, Style::Stored, budget)?;
         let resolved = printer::print(&json, &definitions, Style::Resolved, budget)?;
 
-        let bytes = parsed.bytes + text.len() + resolved.len();
+        let memory_bytes = parsed.bytes + text.len() + resolved.len();
         let parser::Parsed { types, root, invalid_name, .. } = parsed;
-        Ok((Self { text, resolved, types, root, invalid_name }, bytes))
+        Ok((Self { text, resolved, types, root, invalid_name }, memory_bytes))
     }
 
     /// Refuses invalid names in a new schema. Parsing accepts them, because other registries have stored such schemas.

@@ -13,6 +13,8 @@ pub(super) const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "flo
 pub(super) const NAMED: [&str; 4] = ["record", "error", "enum", "fixed"];
 /// Memory for a name in the tables of this module (bytes).
 const ENTRY_BYTES: usize = 256;
+/// The namespace outside of all named types.
+pub(super) const NO_NAMESPACE: &str = "";
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct TypeName<'a> {
@@ -29,9 +31,12 @@ impl<'a> TypeName<'a> {
 
     /// The name that the definition of a record, enum or fixed type declares.
     pub(super) fn of(definition: &'a Json<'a>, enclosing: &'a str) -> Result<Self, SchemaError> {
-        let name = definition.text("name").filter(|name| !name.is_empty() && !name.ends_with('.'));
-        let name = name.ok_or_else(|| SchemaError::new("a record, enum or fixed has no \"name\""))?;
-        let name = Self::parse(name, definition.text("namespace").unwrap_or(enclosing));
+        let Some(declared_name) = definition.text("name").filter(|name| !name.is_empty() && !name.ends_with('.'))
+        else {
+            return Err(SchemaError::new("a record, enum or fixed has no \"name\""));
+        };
+
+        let name = Self::parse(declared_name, definition.text("namespace").unwrap_or(enclosing));
         if name.len() > MAX_NAME_BYTES {
             return Err(SchemaError::new(format!("a name has more than {MAX_NAME_BYTES} bytes: {name}")));
         }
@@ -50,6 +55,15 @@ impl fmt::Display for TypeName<'_> {
     }
 }
 
+/// The type that [`Definitions::find`] has found for a name.
+pub(super) enum FoundType<'a> {
+    /// The caller has processed the definition already.
+    Defined { name: TypeName<'a> },
+    /// The caller has not processed the definition yet: it is in a referenced schema, or later in this one.
+    Pending { name: TypeName<'a>, definition: &'a Json<'a> },
+}
+
+/// The JSON of definitions, by the names that they declare.
 type ByName<'a> = HashMap<TypeName<'a>, &'a Json<'a>>;
 
 /// The named types of a schema and of its references.
@@ -67,43 +81,49 @@ impl<'a> Definitions<'a> {
         self.referenced.contains_key(&name)
     }
 
-    /// Looks up `name` in the enclosing namespace, and then without a namespace. Returns the full name, and the JSON of the
-    /// definition unless `is_defined` says that the caller has processed it already. A type may be used before its definition.
+    /// Looks up `name` in the enclosing namespace, and then without a namespace. `is_defined` says whether the caller has
+    /// processed a type's definition already.
     pub(super) fn find(
         &self,
         name: &'a str,
         namespace: &'a str,
         is_defined: impl Fn(TypeName<'a>) -> bool,
-    ) -> Result<(TypeName<'a>, Option<&'a Json<'a>>), SchemaError> {
-        let candidates = [TypeName::parse(name, namespace), TypeName::parse(name, "")];
+    ) -> Result<FoundType<'a>, SchemaError> {
+        let candidates = [TypeName::parse(name, namespace), TypeName::parse(name, NO_NAMESPACE)];
         for candidate in candidates {
             if is_defined(candidate) {
-                return Ok((candidate, None));
+                return Ok(FoundType::Defined { name: candidate });
             }
             if let Some(definition) = self.referenced.get(&candidate) {
-                return Ok((candidate, Some(*definition)));
+                return Ok(FoundType::Pending { name: candidate, definition });
             }
         }
 
         // The definition may come later in this schema.
         for candidate in candidates {
             if let Some(definition) = self.own.get(&candidate) {
-                return Ok((candidate, Some(*definition)));
+                return Ok(FoundType::Pending { name: candidate, definition });
             }
         }
         Err(SchemaError::new(format!("type {name:?} is neither defined nor in a reference")))
     }
 }
 
+/// Sibling schemas that [`by_name`] has yet to visit. It takes them from the back, one at a time.
+struct Siblings<'a> {
+    schemas: &'a [Json<'a>],
+    /// The namespace that encloses them.
+    namespace: &'a str,
+}
+
 /// Collects the definitions of all named types, at any depth.
 fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, SchemaError> {
     let mut definitions = ByName::new();
-    // Each entry is a list of schemas with their enclosing namespace. A list is visited from the back, one schema at a time.
-    let mut pending = vec![(schemas, "")];
-    while let Some((siblings, mut namespace)) = pending.pop() {
-        let Some((schema, earlier_siblings)) = siblings.split_last() else { continue };
+    let mut pending = vec![Siblings { schemas, namespace: NO_NAMESPACE }];
+    while let Some(Siblings { schemas, mut namespace }) = pending.pop() {
+        let Some((schema, earlier_schemas)) = schemas.split_last() else { continue };
         budget.spend(2)?;
-        pending.push((earlier_siblings, namespace));
+        pending.push(Siblings { schemas: earlier_schemas, namespace });
 
         if schema.text("type").is_some_and(|kind| NAMED.contains(&kind))
             && let Ok(name) = TypeName::of(schema, namespace)
@@ -114,10 +134,11 @@ fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, S
             namespace = name.namespace;
         }
 
-        pending.push((schema.items(), namespace));
+        // Descend into the items of a JSON array, which are branches or fields, and into the keys that hold nested types.
+        pending.push(Siblings { schemas: schema.items(), namespace });
         for key in ["fields", "type", "items", "values"] {
             if let Some(child) = schema.get(key) {
-                pending.push((std::slice::from_ref(child), namespace));
+                pending.push(Siblings { schemas: std::slice::from_ref(child), namespace });
             }
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::limits::MAX_NAME_BYTES;
 use super::logical::Logical;
-use super::names::{Definitions, NAMED, TypeName, enter};
+use super::names::{Definitions, FoundType, NAMED, NO_NAMESPACE, TypeName, enter};
 use super::types::{Field, Kind, Name, NamedList, Type, TypeId, Types};
 use super::{described, steps_for};
 use crate::exact_json::Json;
@@ -43,17 +43,23 @@ pub(super) fn parse<'a>(
         depth: 0,
     };
 
-    let root = parser.schema(schema, "")?;
+    let root = parser.schema(schema, NO_NAMESPACE)?;
     parser.types.shrink_to_fit();
     Ok(Parsed { types: parser.types, root, invalid_name: parser.invalid_name, bytes: parser.bytes })
+}
+
+#[derive(Clone, Copy)]
+struct DefinedType<'a> {
+    id: TypeId,
+    first_definition: &'a Json<'a>,
 }
 
 struct Parser<'a> {
     definitions: &'a Definitions<'a>,
     budget: &'a Budget,
     types: Types,
-    /// The named types so far, each with the JSON of its first definition.
-    defined: HashMap<TypeName<'a>, (TypeId, &'a Json<'a>)>,
+    /// The named types that have been added to `types`.
+    defined: HashMap<TypeName<'a>, DefinedType<'a>>,
     /// One copy of each namespace, which its names share.
     namespaces: HashMap<&'a str, Arc<str>>,
     /// The primitive types without a logical type, which all their uses share.
@@ -118,11 +124,8 @@ impl<'a> Parser<'a> {
         }
 
         match self.definitions.find(name, namespace, |name| self.defined.contains_key(&name))? {
-            (name, Some(definition)) => self.named(definition, name),
-            (name, None) => {
-                let (id, _) = self.defined[&name];
-                Ok(id)
-            }
+            FoundType::Pending { name, definition } => self.named(definition, name),
+            FoundType::Defined { name } => Ok(self.defined[&name].id),
         }
     }
 
@@ -151,6 +154,8 @@ impl<'a> Parser<'a> {
             if branch.name.is_none() && matches!(branch.kind, Kind::Union(_)) {
                 return Err(SchemaError::new("a union contains another union"));
             }
+
+            // Each named type may occur once, and each kind of unnamed type.
             let is_new =
                 if branch.name.is_some() { seen_named.insert(id) } else { seen_kinds.insert(branch.kind.name()) };
             if !is_new {
@@ -164,27 +169,32 @@ impl<'a> Parser<'a> {
     }
 
     fn object(&mut self, object: &'a Json<'a>, namespace: &'a str) -> Result<TypeId, SchemaError> {
-        let kind = object.text("type").ok_or_else(|| SchemaError::new("an object has no \"type\" that is a name"))?;
-        let mut parse_inner = |key| {
-            let inner = object.get(key).ok_or_else(|| SchemaError::new(format!("type {kind} needs {key:?}")))?;
-            self.schema(inner, namespace)
-        };
+        let type_name =
+            object.text("type").ok_or_else(|| SchemaError::new("an object has no \"type\" that is a name"))?;
+        let required = |key| object.get(key).ok_or_else(|| SchemaError::new(format!("type {type_name} needs {key:?}")));
 
-        let kind = match kind {
-            "array" => Kind::Array(parse_inner("items")?),
-            "map" => Kind::Map(parse_inner("values")?),
-            _ if NAMED.contains(&kind) => return self.named(object, TypeName::of(object, namespace)?),
-            _ => return self.by_name(kind, object, namespace),
-        };
-        self.add(Type::unnamed(kind))
+        match type_name {
+            "array" => {
+                let item_type = self.schema(required("items")?, namespace)?;
+                self.add(Type::unnamed(Kind::Array(item_type)))
+            }
+            "map" => {
+                let value_type = self.schema(required("values")?, namespace)?;
+                self.add(Type::unnamed(Kind::Map(value_type)))
+            }
+            _ if NAMED.contains(&type_name) => self.named(object, TypeName::of(object, namespace)?),
+            _ => self.by_name(type_name, object, namespace),
+        }
     }
 
     /// Defines a record, enum or fixed type. A name may be defined again, if both definitions agree.
     fn named(&mut self, object: &'a Json<'a>, name: TypeName<'a>) -> Result<TypeId, SchemaError> {
-        if let Some(&(id, first_definition)) = self.defined.get(&name) {
+        if let Some(&DefinedType { id, first_definition }) = self.defined.get(&name) {
+            // The parser meets one definition twice if the type was used before it. Types of referenced schemas are not compared.
             if std::ptr::eq(first_definition, object) || self.definitions.is_referenced(name) {
                 return Ok(id);
             }
+
             let redefinition = self.contents(object, name)?;
             return if self.is_same(&self.types[id], &redefinition) {
                 Ok(id)
@@ -196,7 +206,7 @@ impl<'a> Parser<'a> {
         // The type is defined before its fields are parsed, because they may refer to it.
         let placeholder = Type { name: Some(self.name(name)?), ..Type::unnamed(Kind::Null) };
         let id = self.add(placeholder)?;
-        self.defined.insert(name, (id, object));
+        self.defined.insert(name, DefinedType { id, first_definition: object });
         let contents = self.contents(object, name)?;
         self.types[id] = Type { name: self.types[id].name.take(), ..contents };
         Ok(id)
@@ -215,28 +225,13 @@ impl<'a> Parser<'a> {
             _ => self.record(definition)?,
         };
 
-        // Collect the names that the type declares, and the work of looking at them and at the aliases of its fields.
-        let mut names = vec![name.name];
-        let mut steps = steps_for(name.len());
-        match &kind {
-            Kind::Enum { symbols, .. } => names.extend(symbols.names()),
-            Kind::Record(fields) => {
-                for (field_name, field) in &fields.entries {
-                    names.push(field_name);
-                    steps += field.aliases.iter().map(|alias| steps_for(alias.len())).sum::<usize>();
-                }
-            }
-            _ => {}
-        }
-        steps += names.iter().map(|name| 2 * steps_for(name.len())).sum::<usize>();
-
+        let declared_names = declared_names(name.name, &kind);
         if self.invalid_name.is_none() && !self.definitions.is_referenced(name) {
-            self.invalid_name = names.iter().find(|name| !is_valid_name(name)).map(|name| {
-                definition.error(&format!(
-                    "has the invalid name {name:?}; a name has only letters, digits and _, and no digit first"
-                ))
-            });
+            self.invalid_name = definition.check_names(&declared_names).err();
         }
+
+        let name_steps: usize = declared_names.iter().map(|name| 2 * steps_for(name.len())).sum();
+        let steps = steps_for(name.len()) + name_steps + field_alias_steps(&kind);
 
         let aliases = aliases(object)
             .map(|alias| TypeName::parse(alias, name.namespace))
@@ -278,11 +273,11 @@ impl<'a> Parser<'a> {
     }
 
     fn field(&mut self, field: &'a Json<'a>, record: TypeName<'a>) -> Result<(&'a str, Field), SchemaError> {
-        let (Some(name), Some(kind)) = (field.text("name"), field.get("type")) else {
-            return Err(SchemaError::new(format!("a field of {record} lacks \"name\" or \"type\"")));
-        };
+        let incomplete = || SchemaError::new(format!("a field of {record} lacks \"name\" or \"type\""));
+        let name = field.text("name").ok_or_else(incomplete)?;
+        let schema = field.get("type").ok_or_else(incomplete)?;
         let kind = self
-            .schema(kind, record.namespace)
+            .schema(schema, record.namespace)
             .map_err(|error| described(error, |reason| format!("{reason}, in field {name}")))?;
 
         let aliases = aliases(field).map(|alias| self.copy(alias)).collect::<Result<_, _>>()?;
@@ -316,7 +311,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A named part agrees only with itself. Others are compared by their contents.
+    /// Whether two nested types agree. A named type agrees only with itself. Unnamed types are compared by their contents.
     fn is_same_part(&self, first: TypeId, second: TypeId) -> bool {
         if first == second {
             return true;
@@ -340,6 +335,16 @@ impl<'a> Definition<'a> {
         SchemaError::new(format!("{kind} {} {reason}", self.name))
     }
 
+    /// Fails at the first name that Java refuses.
+    fn check_names(self, names: &[&str]) -> Result<(), SchemaError> {
+        match names.iter().find(|name| !is_valid_name(name)) {
+            Some(name) => Err(self.error(&format!(
+                "has the invalid name {name:?}; a name has only letters, digits and _, and no digit first"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// The items of an array that the definition must have.
     fn list(self, key: &str) -> Result<&'a [Json<'a>], SchemaError> {
         match self.object.get(key) {
@@ -347,6 +352,23 @@ impl<'a> Definition<'a> {
             _ => Err(self.error(&format!("has no {key:?}"))),
         }
     }
+}
+
+/// The short name of a type, followed by the names of its fields or symbols.
+fn declared_names<'a>(short_name: &'a str, kind: &'a Kind) -> Vec<&'a str> {
+    let mut names = vec![short_name];
+    match kind {
+        Kind::Enum { symbols, .. } => names.extend(symbols.names()),
+        Kind::Record(fields) => names.extend(fields.names()),
+        _ => {}
+    }
+    names
+}
+
+/// The work of looking up all aliases of a record's fields.
+fn field_alias_steps(kind: &Kind) -> usize {
+    let Kind::Record(fields) = kind else { return 0 };
+    fields.entries.iter().flat_map(|(_, field)| &field.aliases).map(|alias| steps_for(alias.len())).sum()
 }
 
 pub(super) fn aliases<'a>(object: &'a Json<'a>) -> impl Iterator<Item = &'a str> {

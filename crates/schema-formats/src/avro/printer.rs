@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use super::names::{Definitions, NAMED, PRIMITIVES, TypeName, enter};
+use super::names::{Definitions, FoundType, NAMED, NO_NAMESPACE, PRIMITIVES, TypeName, enter};
 use super::parser::aliases;
 use super::steps_for;
 use crate::exact_json::{Json, push_comma, push_key, push_string};
@@ -32,7 +32,7 @@ pub(super) fn print<'a>(
     budget: &'a Budget,
 ) -> Result<String, SchemaError> {
     let mut printer = Printer { definitions, style, budget, defined: HashSet::new(), depth: 0, out: String::new() };
-    printer.schema(schema, "")?;
+    printer.schema(schema, NO_NAMESPACE)?;
 
     budget.spend(printer.out.len() / PRINTED_BYTES_PER_STEP)?;
     budget.reserve(printer.out.capacity())?;
@@ -84,10 +84,11 @@ impl<'a> Printer<'a> {
             return Ok(());
         }
         match self.definitions.find(name, namespace, |name| self.defined.contains(&name))? {
-            (name, Some(definition)) if self.style == Style::Resolved || !self.definitions.is_referenced(name) => {
-                self.named(definition, name, namespace)
+            FoundType::Defined { name } => self.shortest_name(name, namespace),
+            FoundType::Pending { name, .. } if self.style == Style::Stored && self.definitions.is_referenced(name) => {
+                self.shortest_name(name, namespace)
             }
-            (name, _) => self.shortest_name(name, namespace),
+            FoundType::Pending { name, definition } => self.named(definition, name, namespace),
         }
     }
 
@@ -104,22 +105,33 @@ impl<'a> Printer<'a> {
 
     fn object(&mut self, object: &'a Json<'a>, namespace: &'a str) -> Result<(), SchemaError> {
         let kind = object.text("type").unwrap_or_default();
-        let inner_type_key = match kind {
-            _ if NAMED.contains(&kind) => return self.named(object, TypeName::of(object, namespace)?, namespace),
-            "array" => Some("items"),
-            "map" => Some("values"),
+        match kind {
+            "array" => self.container(object, "items", namespace),
+            "map" => self.container(object, "values", namespace),
+            _ if NAMED.contains(&kind) => self.named(object, TypeName::of(object, namespace)?, namespace),
             // A primitive type stays an object only if it has further attributes, such as a logical type.
-            _ if PRIMITIVES.contains(&kind) && others(object, &RESERVED).next().is_some() => None,
-            _ => return self.name(kind, namespace),
-        };
+            _ if PRIMITIVES.contains(&kind) && others(object, &RESERVED).next().is_some() => {
+                self.primitive_with_attributes(object);
+                Ok(())
+            }
+            _ => self.name(kind, namespace),
+        }
+    }
 
+    fn primitive_with_attributes(&mut self, object: &Json<'_>) {
         self.out.push('{');
         self.copy(object, ["type"]);
-        if let Some(key) = inner_type_key
-            && let Some(inner) = object.get(key)
-        {
-            push_key(&mut self.out, key);
-            self.schema(inner, namespace)?;
+        self.copy(object, others(object, &RESERVED));
+        self.out.push('}');
+    }
+
+    /// Prints an array or a map. `element_key` is the key that holds the type of its elements.
+    fn container(&mut self, object: &'a Json<'a>, element_key: &str, namespace: &'a str) -> Result<(), SchemaError> {
+        self.out.push('{');
+        self.copy(object, ["type"]);
+        if let Some(element_type) = object.get(element_key) {
+            push_key(&mut self.out, element_key);
+            self.schema(element_type, namespace)?;
         }
         self.copy(object, others(object, &RESERVED));
         self.out.push('}');

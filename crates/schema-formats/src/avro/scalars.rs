@@ -1,4 +1,4 @@
-//! Encodes the values that have no parts, and says how exactly their type holds them.
+//! Encodes all values but records, arrays, maps and unions, and reports whether a value is stored exactly.
 
 use super::decoder::widened;
 use super::logical::{Logical, parse_duration, parse_uuid};
@@ -14,7 +14,7 @@ pub(super) enum Loss {
     None,
     NearestDouble,
     NearestFloat,
-    /// A string is stored as something else than text: as NaN or infinity, or as the bytes of a decimal although it looks like digits.
+    /// A string is not stored as text. It becomes NaN or infinity, or it looks like a number but becomes the raw bytes of a decimal.
     Reinterpreted,
 }
 
@@ -152,7 +152,7 @@ fn exact_number(text: &str) -> Option<Decimal> {
     Decimal::parse(text).map(|number| number.normalized())
 }
 
-/// Converts JSON to the content of bytes or of a fixed.
+/// Converts JSON to the content of a `bytes` or `fixed` value. Also returns how exact that content is.
 fn bytes_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<(Vec<u8>, Written), String> {
     let is_logical = notation == Notation::Logical;
     let bytes = match (scalar.logical, json) {
@@ -166,28 +166,24 @@ fn bytes_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<(Vec<u
         (Some(Logical::Duration), Json::String(text)) if is_logical => {
             parse_duration(text).ok_or("is not a valid duration, such as \"P1M2DT3.500S\"")?
         }
-        (_, Json::String(text)) => {
-            // In Avro's JSON encoding, each code point from 0 to 255 is one byte.
-            let bytes = text.chars().map(|point| u8::try_from(point).ok()).collect::<Option<Vec<_>>>();
-            let bytes = bytes.ok_or_else(|| not_valid(scalar))?;
-            let written = check_decimal(scalar, text, &bytes)?;
-            return Ok((bytes, written));
-        }
+        (_, Json::String(text)) => return raw_bytes(scalar, text),
         _ => return Err(not_valid(scalar)),
     };
     Ok((bytes, Written::default()))
 }
 
+/// Converts a string of Avro's JSON encoding, in which each code point from 0 to 255 is one byte.
+fn raw_bytes(scalar: &Type, text: &str) -> Result<(Vec<u8>, Written), String> {
+    let bytes = text.chars().map(|point| u8::try_from(point).ok()).collect::<Option<Vec<_>>>();
+    let bytes = bytes.ok_or_else(|| not_valid(scalar))?;
+    let written = check_decimal(scalar, text, &bytes)?;
+    Ok((bytes, written))
+}
+
+/// Encodes the text of a number as a decimal or a big decimal.
 fn decimal_bytes(scalar: &Type, text: &str) -> Result<Vec<u8>, String> {
     let number = Decimal::parse(text).ok_or("is not a valid decimal, such as 12.34")?;
-    let too_long = || format!("has more than {MAX_DECIMAL_DIGITS} digits");
-    let Some((precision, scale)) = scalar.decimal() else {
-        // A big decimal stores its scale after its digits.
-        let mut bytes = Vec::new();
-        write_bytes(&mut bytes, &number.to_bytes().ok_or_else(too_long)?);
-        write_long(&mut bytes, i32::try_from(number.scale()).map_err(|_| too_long())?.into());
-        return Ok(bytes);
-    };
+    let Some((precision, scale)) = scalar.decimal() else { return big_decimal_bytes(&number) };
 
     number.rescaled(precision, scale).and_then(|number| number.to_bytes()).ok_or_else(|| {
         let whole = precision.min(MAX_DECIMAL_DIGITS).saturating_sub(scale);
@@ -197,7 +193,20 @@ fn decimal_bytes(scalar: &Type, text: &str) -> Result<Vec<u8>, String> {
     })
 }
 
+/// A big decimal stores its scale after its digits.
+fn big_decimal_bytes(number: &Decimal) -> Result<Vec<u8>, String> {
+    let too_long = || format!("has more than {MAX_DECIMAL_DIGITS} digits");
+    let digits = number.to_bytes().ok_or_else(too_long)?;
+    let scale = i32::try_from(number.scale()).map_err(|_| too_long())?;
+
+    let mut bytes = Vec::new();
+    write_bytes(&mut bytes, &digits);
+    write_long(&mut bytes, scale.into());
+    Ok(bytes)
+}
+
 /// Catches a common mistake: in Avro's JSON encoding, the string for a decimal has its bytes, but people write its digits.
+/// Fails if the bytes exceed the decimal's precision, and returns a warning if they fit but look like digits.
 fn check_decimal(scalar: &Type, text: &str, bytes: &[u8]) -> Result<Written, String> {
     if let Some((precision, scale)) = scalar.decimal() {
         let fits = match Decimal::from_bytes(bytes, 0) {

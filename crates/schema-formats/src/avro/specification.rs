@@ -3,13 +3,15 @@
 use std::collections::{HashMap, HashSet};
 
 use super::AvroSchema;
-use super::branches::Unions;
+use super::branches::{Branches, Unions};
 use super::compatibility::{ENTRY_BYTES, Rules};
 use super::types::{Field, Name, TypeId, Types};
 use crate::{Budget, SchemaError};
 
 pub(super) struct SpecificationRules<'a> {
+    /// The types of the reader's schema.
     readers: &'a Types,
+    /// The types of the writer's schema.
     writers: &'a Types,
     budget: &'a Budget,
     unions: Unions<'a>,
@@ -29,6 +31,22 @@ impl<'a> SpecificationRules<'a> {
             }
         }
         Ok(Self { readers: &reader.types, writers: &writer.types, budget, unions: Unions::default(), by_alias })
+    }
+
+    /// The first branch that has the short name of the writer's type, in any namespace, and matches that type.
+    fn first_namesake(
+        &self,
+        branches: &Branches<'a>,
+        writer: TypeId,
+        name: &'a Name,
+    ) -> Result<Option<TypeId>, SchemaError> {
+        let namesakes = branches.namesakes(name, self.writers[writer].size());
+        let match_index = namesakes.iter().position(|branch| self.matches(*branch, writer));
+
+        // Each namesake that was passed over has cost a comparison of the name.
+        let mismatch_count = match_index.unwrap_or(namesakes.len());
+        self.budget.spend(mismatch_count * name.steps())?;
+        Ok(match_index.map(|index| namesakes[index]))
     }
 }
 
@@ -51,6 +69,7 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
             return true;
         }
 
+        // The names differ, so the reader's type needs the writer's name as an alias.
         let Some(name) = &writer_type.name else { return false };
         self.by_alias.get(name).is_some_and(|types| types.contains(&reader))
     }
@@ -66,17 +85,12 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
             return Ok(Some(branch));
         }
 
-        // Find the first matching namesake: a branch with the same short name.
-        let namesakes = branches.namesakes(name, self.writers[writer].size());
-        let namesake_index = namesakes.iter().position(matches);
-        let mismatch_count = namesake_index.unwrap_or(namesakes.len());
-        self.budget.spend(mismatch_count * name.steps())?;
-
-        // Among that namesake and the types with the name as an alias, the earliest branch wins.
-        let namesake = namesake_index.map(|index| &namesakes[index]);
+        // Otherwise the candidates are the first namesake and all types that have the name as an alias. Among those that are
+        // matching branches of this union, the earliest wins.
+        let namesake = self.first_namesake(&branches, writer, name)?;
         let types_with_alias = self.by_alias.get(name).into_iter().flatten();
         let mut earliest_position: Option<usize> = None;
-        for candidate in types_with_alias.chain(namesake) {
+        for candidate in types_with_alias.chain(&namesake) {
             let Some(candidate_name) = &self.readers[*candidate].name else { continue };
             self.budget.spend(candidate_name.steps() + name.steps())?;
             if let Some(&position) = branches.positions.get(candidate_name)

@@ -1,4 +1,4 @@
-//! The types of a parsed schema, with only what matters for records and compatibility.
+//! The types of a parsed schema. They keep only the attributes that encoding, decoding and compatibility checks need.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(super) struct Type {
     /// The name, which only records, enums and fixed types have.
     pub(super) name: Option<Name>,
     pub(super) aliases: Vec<Name>,
-    /// The steps of a budget that it costs to look at the type's name and at the names of its fields or symbols.
+    /// The work, in steps of a budget, of looking up the type's name and the names of its fields or symbols.
     pub(super) steps: usize,
 }
 
@@ -41,6 +41,7 @@ pub(super) enum Kind {
 }
 
 pub(super) struct Field {
+    /// The field's type.
     pub(super) kind: TypeId,
     pub(super) aliases: Vec<String>,
     /// The default. It may have the wrong type: registries accept that.
@@ -54,6 +55,7 @@ pub(super) struct Name {
 }
 
 impl Name {
+    /// The work, in steps of a budget, of hashing or comparing this name.
     pub(super) fn steps(&self) -> usize {
         steps_for(self.namespace.len() + self.short.len())
     }
@@ -73,7 +75,7 @@ pub(super) struct NamedList<T> {
 }
 
 impl<T> NamedList<T> {
-    /// The error is a name that occurs twice.
+    /// Indexes the entries by name. If a name occurs twice, returns that name as the error.
     pub(super) fn new(entries: Vec<(String, T)>) -> Result<Self, String> {
         let name_at = |position: usize| {
             let (name, _) = &entries[position];
@@ -126,7 +128,7 @@ impl Kind {
         }
     }
 
-    /// Whether this is the writer's kind, with the same size, or one to which the writer's is promoted.
+    /// Whether a reader of this kind can read the writer's kind: the kinds are equal, or Avro promotes the writer's to this one.
     pub(super) fn reads(&self, writer: &Self) -> bool {
         match (self, writer) {
             (Self::Fixed(reader_size), Self::Fixed(writer_size)) => reader_size == writer_size,
@@ -145,7 +147,7 @@ impl Type {
         Self { kind, logical: None, name: None, aliases: Vec::new(), steps: 1 }
     }
 
-    /// Its name in messages, and as a union's branch in Avro's JSON encoding.
+    /// The full name, or the kind of an unnamed type. It names the type in messages, and a union's branch in Avro's JSON encoding.
     pub(super) fn label(&self) -> String {
         self.name.as_ref().map_or_else(|| self.kind.name().to_owned(), Name::to_string)
     }
@@ -166,6 +168,7 @@ impl Type {
         if let Kind::Union(branches) = &self.kind { branches } else { &[] }
     }
 
+    /// The size in bytes, if this is a fixed type.
     pub(super) fn size(&self) -> Option<usize> {
         if let Kind::Fixed(size) = self.kind { Some(size) } else { None }
     }
@@ -175,6 +178,7 @@ impl Type {
         if let Some(Logical::Decimal { precision, scale }) = self.logical { Some((precision, scale)) } else { None }
     }
 
+    /// Like [`Self::label`], with the size of a fixed type and the precision and scale of a decimal.
     pub(super) fn describe(&self) -> String {
         match (&self.kind, self.decimal()) {
             (Kind::Fixed(size), Some((precision, scale))) => {

@@ -5,7 +5,7 @@
 //!
 //! A schema is split into *constraints* that all have to hold: its own keywords, each `anyOf` and `oneOf`, and the constraints of
 //! its `allOf` and `$ref`. Each constraint of the reader has to follow from one of the writer. A method that takes a reader and a
-//! writer returns whether the reader accepts all that the writer allows, as far as the method's keywords are concerned.
+//! writer returns whether the reader accepts every value that the writer allows, as far as the method's keywords are concerned.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::compatibility::{ConstraintKind, ENTRY_BYTES, KEYWORDS_STEPS, NODE_STEPS, PAIR_STEPS, too_deep};
 use super::documents::address;
 use super::members::item_schema;
-use super::node::{DEPENDENCIES, Node};
+use super::node::{DEPENDENCIES, Node, REFERENCE_KEYWORDS};
 use super::patterns::{COMPILATION_STEPS, COMPILATION_STEPS_PER_BYTE, NFA_BYTES};
 use super::scalars::{self, Types, weight};
 use super::unevaluated::prefix_length;
@@ -55,6 +55,7 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget)
         depth: 0,
     };
     match budget.temporarily(|| comparison.schemas(reader.ignoring_drafts(), writer.ignoring_drafts())) {
+        // Schemas that cannot be compared, for example because they are nested too deeply, do not pass these rules.
         Err(SchemaError::Invalid(_)) => Ok(false),
         verdict => verdict,
     }
@@ -109,6 +110,7 @@ impl<'a> KeywordComparison<'a> {
     }
 
     /// Calls `check` with the constraints of a schema, including those of its `allOf` and `$ref`.
+    /// Their memory stays reserved until `check` returns.
     fn with_constraints(
         &mut self,
         schema: Node<'a>,
@@ -125,7 +127,7 @@ impl<'a> KeywordComparison<'a> {
             }
             self.budget.reserve(ENTRY_BYTES)?;
 
-            if scalars::has_assertions(node) || self.open_references(node)?.iter().any(|url| !url.is_null()) {
+            if scalars::has_assertions(node) || self.open_references(node)?.next().is_some() {
                 constraints.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)) });
             }
             for keyword in ["anyOf", "oneOf"] {
@@ -135,6 +137,8 @@ impl<'a> KeywordComparison<'a> {
             }
             pending.extend(node.list("allOf").chain(node.targets("$ref", self.budget)?));
         }
+
+        // A schema without constraints allows every value.
         if constraints.is_empty() {
             constraints.push(Constraint { node: schema.anything(), kind: ConstraintKind::Keywords(Types::ALL) });
         }
@@ -144,11 +148,12 @@ impl<'a> KeywordComparison<'a> {
         verdict
     }
 
-    /// The values of an unresolved `$ref`, of `$dynamicRef` and of `$recursiveRef`, which are compared as text. A missing one is null.
-    fn open_references(&self, schema: Node<'a>) -> Result<[&'a Value; 3], SchemaError> {
-        let is_unresolved = schema.targets("$ref", self.budget)?.is_empty();
-        let unresolved_ref = if is_unresolved { schema.keyword("$ref") } else { &Value::Null };
-        Ok([unresolved_ref, schema.keyword("$dynamicRef"), schema.keyword("$recursiveRef")])
+    /// The schema's reference keywords that these rules do not follow, and whose URLs they compare as text instead: an unresolved
+    /// `$ref`, `$dynamicRef` and `$recursiveRef`.
+    fn open_references(&self, schema: Node<'a>) -> Result<impl Iterator<Item = &'static str>, SchemaError> {
+        let is_ref_unresolved = schema.targets("$ref", self.budget)?.is_empty();
+        let present_keywords = REFERENCE_KEYWORDS.into_iter().filter(move |keyword| !schema.keyword(keyword).is_null());
+        Ok(present_keywords.filter(move |keyword| *keyword != "$ref" || is_ref_unresolved))
     }
 
     /// Compares two constraints, unless their result is already known or assumed.
@@ -167,6 +172,7 @@ impl<'a> KeywordComparison<'a> {
         if self.failed.contains(&pair) {
             return Ok(false);
         }
+        // The schema `true` accepts every value.
         if *reader.node.value == true {
             return Ok(true);
         }
@@ -183,7 +189,8 @@ impl<'a> KeywordComparison<'a> {
         self.depth -= 1;
 
         if !is_compatible {
-            // The pairs that were assumed since may have relied on this one. Its own entry moves to `failed`, and stays reserved.
+            // The pairs that were added after this one may have relied on it, so they are forgotten and their memory is released.
+            // This pair keeps its memory, because it moves to `failed`.
             let later_pairs = self.assumed.len() - assumed_before - 1;
             self.budget.release(later_pairs * ENTRY_BYTES);
             self.assumed.truncate(assumed_before);
@@ -192,6 +199,7 @@ impl<'a> KeywordComparison<'a> {
         Ok(is_compatible)
     }
 
+    /// Compares two constraints that have no cached result.
     fn new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>) -> Verdict {
         match (reader.kind, writer.kind) {
             // The reader has to accept each branch of the writer.
@@ -203,6 +211,7 @@ impl<'a> KeywordComparison<'a> {
                 let writer_of_type = Constraint { kind: ConstraintKind::Keywords(json_type), ..writer };
                 self.any_branch(reader.node, keyword, 0, &[writer_of_type])
             }),
+            // A writer that allows no value is compatible with every reader.
             (ConstraintKind::Keywords(_), ConstraintKind::Keywords(Types::NONE)) => Ok(true),
             (ConstraintKind::Keywords(reader_types), ConstraintKind::Keywords(writer_types)) => {
                 let accepts_all_types = writer_types.without(reader_types) == Types::NONE;
@@ -224,7 +233,7 @@ impl<'a> KeywordComparison<'a> {
         })
     }
 
-    /// Tries all branches of the reader. It starts at `first_index`, and wraps around.
+    /// Whether a branch of the reader's `anyOf` or `oneOf` accepts the writer. The search starts at `first_index`, and wraps around.
     fn any_branch(
         &mut self,
         reader: Node<'a>,
@@ -255,16 +264,12 @@ impl<'a> KeywordComparison<'a> {
         Ok(self.negations(reader, writer)? && self.conditions(reader, writer)?)
     }
 
+    /// The writer has to have each open reference of the reader, with the same URL.
     fn references(&self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
-        let reader_urls = self.open_references(reader)?;
-        let writer_urls = ["$ref", "$dynamicRef", "$recursiveRef"].map(|keyword| writer.keyword(keyword));
-        Ok(reader_urls
-            .into_iter()
-            .zip(writer_urls)
-            .all(|(reader_url, writer_url)| reader_url.is_null() || reader_url == writer_url))
+        Ok(self.open_references(reader)?.all(|keyword| reader.keyword(keyword) == writer.keyword(keyword)))
     }
 
-    /// The writer has to exclude at least what the reader excludes.
+    /// The writer has to exclude every value that the reader excludes, so the two `not` schemas are compared in swapped roles.
     fn negations(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
         let Some(reader_negation) = reader.child("not") else { return Ok(true) };
         let Some(writer_negation) = writer.child("not") else { return Ok(false) };
@@ -278,22 +283,31 @@ impl<'a> KeywordComparison<'a> {
             && self.children(reader, writer, "else")?)
     }
 
+    /// Compares the subschemas under one keyword. A missing subschema allows every value.
     fn children(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str) -> Verdict {
         let Some(reader_child) = reader.child(keyword) else { return Ok(true) };
         self.schemas(reader_child, writer.child(keyword).unwrap_or(writer.anything()))
     }
 
     fn objects(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
-        // A default stands in for a required property.
+        // A property that only the reader requires needs a default in the reader's schema.
         let missing_names = self.missing(reader.keyword("required"), writer.keyword("required"))?;
         if missing_names.into_iter().any(|name| reader.keyword("properties")[name].get("default").is_none()) {
             return Ok(false);
         }
 
-        let keys = |keyword| reader.entries(keyword).chain(writer.entries(keyword)).map(|(key, _)| key);
-        Ok(all(keys("properties"), |name| self.property(reader, writer, name))?
-            && all(keys("patternProperties"), |key| self.schemas(of_pattern(reader, key), of_pattern(writer, key)))?
-            && self.schemas(other_properties(reader), other_properties(writer))?
+        for name in keys_of_both(reader, writer, "properties") {
+            if !self.property(reader, writer, name)? {
+                return Ok(false);
+            }
+        }
+        for pattern in keys_of_both(reader, writer, "patternProperties") {
+            if !self.schemas(of_pattern(reader, pattern), of_pattern(writer, pattern))? {
+                return Ok(false);
+            }
+        }
+
+        Ok(self.schemas(other_properties(reader), other_properties(writer))?
             && self.children(reader, writer, "propertyNames")?
             && all(reader.dependencies(), |(name, dependency)| self.dependency(dependency, writer, name))?)
     }
@@ -335,7 +349,8 @@ impl<'a> KeywordComparison<'a> {
         Ok(self.patterns[pattern].as_ref().is_some_and(|regex| regex.is_match(name)))
     }
 
-    /// Compares what the presence of the property `name` requires, which is a list of other properties or a schema.
+    /// Compares the dependencies of the property `name`. A dependency is a list of required properties or a schema, and is compared
+    /// only with one of the same form.
     fn dependency(&mut self, reader_dependency: Node<'a>, writer: Node<'a>, name: &str) -> Verdict {
         let is_list = reader_dependency.value.is_array();
         let writer_dependency = DEPENDENCIES
@@ -369,10 +384,17 @@ impl<'a> KeywordComparison<'a> {
     }
 }
 
+/// The keys of the object under `keyword`: first the reader's, and then the writer's.
+fn keys_of_both<'a>(reader: Node<'a>, writer: Node<'a>, keyword: &'static str) -> impl Iterator<Item = &'a str> {
+    reader.entries(keyword).chain(writer.entries(keyword)).map(|(key, _)| key)
+}
+
+/// The schema for the array's item at `index`.
 fn of_item(array: Node<'_>, index: usize) -> Node<'_> {
     item_schema(array, index).or(array.child("unevaluatedItems")).unwrap_or(array.anything())
 }
 
+/// The schema for the properties that match `pattern`. Patterns are compared as text.
 fn of_pattern<'a>(object: Node<'a>, pattern: &str) -> Node<'a> {
     match object.keyword("patternProperties").get(pattern) {
         Some(subschema) => object.with(subschema),
@@ -380,6 +402,7 @@ fn of_pattern<'a>(object: Node<'a>, pattern: &str) -> Node<'a> {
     }
 }
 
+/// The schema for the properties that neither `properties` nor `patternProperties` covers.
 fn other_properties(object: Node<'_>) -> Node<'_> {
     object.child("additionalProperties").or(object.child("unevaluatedProperties")).unwrap_or(object.anything())
 }

@@ -1,7 +1,8 @@
-//! Whether a reader's JSON Schema accepts all that a writer's allows, judged by their structure.
+//! Whether a reader's JSON Schema accepts every value that a writer's allows, judged by their structure.
 //!
 //! A schema is a list of constraints that all hold: its own keywords, those of `$ref` and `allOf`, and the choices of `anyOf` and
-//! `oneOf`. Each constraint of the reader has to follow from one of the writer.
+//! `oneOf`. Each constraint of the reader has to follow from one of the writer. A *closing* schema is one that has
+//! `unevaluatedProperties` or `unevaluatedItems`, and so also restricts the values of the schemas that it combines.
 //!
 //! If that cannot be shown, the schemas are still compatible in two cases:
 //! - The search in [`exhaustive`] proves it.
@@ -26,8 +27,9 @@ use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError, shorten
 
 /// The cache of failed pairs is limited, because each entry holds the pair's messages.
 const MAX_REMEMBERED_FAILURES: usize = 10_000;
-/// Work (steps) for looking at a subschema, and for comparing the keywords of two.
+/// The work of looking at one subschema.
 pub(super) const NODE_STEPS: usize = 15;
+/// The work of comparing the keywords of two subschemas.
 pub(super) const KEYWORDS_STEPS: usize = 40;
 /// The work of looking up a pair of constraints in the caches.
 pub(super) const PAIR_STEPS: usize = 5;
@@ -40,7 +42,7 @@ const PROBLEM_BYTES: usize = 96;
 pub(super) const ENTRY_BYTES: usize = 256;
 
 pub(super) type Problems = Vec<Incompatibility>;
-/// An error ends the whole comparison.
+/// The problems that a check has found. An error, such as an exhausted budget, ends the whole comparison.
 pub(super) type Checked = Result<Problems, SchemaError>;
 
 pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
@@ -60,20 +62,24 @@ pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget)
 
 /// Without `$schema`, some validators use draft 7 and others the latest one. Returns whether that matters for this schema.
 fn depends_on_draft(schema: &JsonSchema) -> bool {
-    schema.documents.depends_on_draft && Dialect::declared_by(&schema.documents.values[0]).is_none()
+    schema.documents.depends_on_draft && Dialect::declared_by(schema.documents.main_document()).is_none()
 }
 
 /// Compares the schemas, with `default_dialect` as the dialect of those without `$schema`.
 fn compare_as(default_dialect: Dialect, reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
     let reader = reader.documents.root(default_dialect);
     let writer = writer.documents.root(default_dialect);
-    match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, "#")) {
-        Err(SchemaError::Invalid(reason)) => Ok(vec![Incompatibility::new("#", reason)]),
-        Ok(problems) if !problems.is_empty() && passes_despite(&problems, reader, writer, budget)? => {
-            Ok(Problems::new())
-        }
-        checked => checked,
+    let problems = match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, "#")) {
+        Ok(problems) => problems,
+        // Schemas that cannot be compared, for example because they are nested too deeply, count as incompatible.
+        Err(SchemaError::Invalid(reason)) => return problem("#", reason),
+        Err(error) => return Err(error),
+    };
+
+    if problems.is_empty() || passes_despite(&problems, reader, writer, budget)? {
+        return Ok(Problems::new());
     }
+    Ok(problems)
 }
 
 /// Whether the other methods accept a pair in which the comparison by structure has found problems.
@@ -109,8 +115,24 @@ pub(super) enum ConstraintKind {
 pub(super) struct Constraint<'a> {
     pub(super) node: Node<'a>,
     kind: ConstraintKind,
-    /// The nearest schema for the same value, this one or one around it, that restricts unevaluated properties or items.
+    /// The nearest closing schema that applies to the same value: `node` itself, or a schema that includes it.
     pub(super) closing: Option<Node<'a>>,
+}
+
+/// The subschemas that depend on `if`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Consequence {
+    Then,
+    Else,
+}
+
+impl Consequence {
+    fn keyword(self) -> &'static str {
+        match self {
+            Self::Then => "then",
+            Self::Else => "else",
+        }
+    }
 }
 
 /// Identifies the comparison of a reader's constraint with a writer's. Schemas are named by their addresses.
@@ -133,7 +155,8 @@ pub(super) struct Comparison<'a> {
     pub(super) evaluators: HashMap<usize, Evaluators<'a>>,
     pub(super) patterns: Patterns<'a>,
     pub(super) budget: &'a Budget,
-    /// Turns off the leniency by which a default stands in for a required property. It is set for conditions and negations.
+    /// Normally the reader may require a property that the writer does not, if it has a default. This flag turns off that
+    /// leniency, for example while conditions and negations are compared.
     pub(super) is_exact: bool,
     depth: usize,
     /// The memory that [`Self::hold`] has reserved, and that [`Self::scoped`] has not released yet.
@@ -200,8 +223,7 @@ impl<'a> Comparison<'a> {
 
     /// Lists the constraints of a schema, regardless of the schemas around it.
     fn own_constraints(&mut self, node: Node<'a>) -> Result<Vec<Constraint<'a>>, SchemaError> {
-        let closing = None;
-        self.constraints(node, closing)
+        self.constraints(node, None)
     }
 
     /// Lists the constraints of a schema, including those of its `allOf` and of its references.
@@ -243,6 +265,7 @@ impl<'a> Comparison<'a> {
             }
         }
 
+        // A schema without constraints allows every value.
         if constraints.is_empty() {
             constraints.push(Constraint { node: node.anything(), kind: ConstraintKind::Keywords(Types::ALL), closing });
         }
@@ -266,6 +289,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// Checks that this constraint of the reader follows from one of the writer's constraints.
     fn constraint_from(
         &mut self,
         reader: Constraint<'a>,
@@ -294,6 +318,7 @@ impl<'a> Comparison<'a> {
             self.budget.spend(size_of_problems(problems) / COPIED_BYTES_PER_STEP)?;
             return Ok(problems.clone());
         }
+        // The schema `true` accepts every value.
         if *reader.node.value == true {
             return Ok(Problems::new());
         }
@@ -310,18 +335,26 @@ impl<'a> Comparison<'a> {
         self.depth -= 1;
 
         if !problems.is_empty() {
-            // The pairs that were assumed since may have relied on this one, so they are forgotten too.
+            // The pairs that were added after this one may have relied on it, so they are forgotten with it.
             self.budget.release((self.assumed.len() - assumed_before) * ENTRY_BYTES);
             self.assumed.truncate(assumed_before);
-            self.budget.spend(size_of_problems(&problems) / BUILT_BYTES_PER_STEP)?;
-            if self.failed.len() < MAX_REMEMBERED_FAILURES {
-                self.budget.reserve(ENTRY_BYTES + size_of_problems(&problems))?;
-                self.failed.insert(pair, problems.clone());
-            }
+            self.remember_failure(pair, &problems)?;
         }
         Ok(problems)
     }
 
+    /// Charges the budget for the messages of a failed pair, and caches them if there is room.
+    fn remember_failure(&mut self, pair: Pair, problems: &Problems) -> Result<(), SchemaError> {
+        let bytes = size_of_problems(problems);
+        self.budget.spend(bytes / BUILT_BYTES_PER_STEP)?;
+        if self.failed.len() < MAX_REMEMBERED_FAILURES {
+            self.budget.reserve(ENTRY_BYTES + bytes)?;
+            self.failed.insert(pair, problems.clone());
+        }
+        Ok(())
+    }
+
+    /// Compares two constraints that have no cached result.
     fn new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         match (reader.kind, writer.kind) {
             // The reader has to accept each branch of the writer.
@@ -365,7 +398,7 @@ impl<'a> Comparison<'a> {
         self.constraint_from(reader, branch_constraints, path)
     }
 
-    /// Tries all branches of the reader. It starts at `first_index`, and wraps around.
+    /// Checks that a branch of the reader's `anyOf` or `oneOf` accepts the writer. It starts at `first_index`, and wraps around.
     fn any_branch(
         &mut self,
         reader: Node<'a>,
@@ -406,7 +439,9 @@ impl<'a> Comparison<'a> {
             problems.extend(self.arrays(reader, writer, path)?);
         }
         problems.extend(self.negation(reader, writer.node, path)?);
-        let consequences = ["then", "else"].into_iter().map(|keyword| self.consequence(reader, writer, keyword, path));
+        let consequences = [Consequence::Then, Consequence::Else]
+            .into_iter()
+            .map(|consequence| self.consequence(reader, writer, consequence, path));
         problems.extend(all_of(consequences)?);
 
         problems.dedup();
@@ -414,7 +449,7 @@ impl<'a> Comparison<'a> {
         Ok(problems)
     }
 
-    /// The writer has to exclude at least what the reader excludes.
+    /// The writer's `not` has to exclude every value that the reader's `not` excludes.
     fn negation(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         let Some(reader_negation) = reader.child("not") else { return Ok(Problems::new()) };
         if let Some(writer_negation) = writer.child("not")
@@ -428,6 +463,7 @@ impl<'a> Comparison<'a> {
     /// A reference with no known target, or with several, has to be the same on both sides.
     fn open_reference(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str, path: &str) -> Checked {
         let reader_targets = reader.targets(keyword, self.budget)?;
+        // `constraints` has already followed a reference with a single target.
         if reader_targets.len() == 1 {
             return Ok(Problems::new());
         }
@@ -446,24 +482,32 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares `then` or `else`. The writer's subschema can be relied on only if it applies whenever the reader's does.
-    fn consequence(&mut self, reader: Node<'a>, writer: Constraint<'a>, keyword: &str, path: &str) -> Checked {
-        let (Some(reader_condition), Some(reader_consequence)) = (reader.child("if"), reader.child(keyword)) else {
-            return Ok(Problems::new());
-        };
-        let writer_applies_too = match writer.node.child("if") {
-            Some(writer_condition) if keyword == "then" => self.implies(reader_condition, writer_condition)?,
-            Some(writer_condition) => self.implies(writer_condition, reader_condition)?,
-            None => false,
+    fn consequence(
+        &mut self,
+        reader: Node<'a>,
+        writer: Constraint<'a>,
+        consequence: Consequence,
+        path: &str,
+    ) -> Checked {
+        let keyword = consequence.keyword();
+        let Some(reader_condition) = reader.child("if") else { return Ok(Problems::new()) };
+        let Some(reader_consequence) = reader.child(keyword) else { return Ok(Problems::new()) };
+
+        let writer_applies_too = match (writer.node.child("if"), consequence) {
+            (Some(writer_condition), Consequence::Then) => self.implies(reader_condition, writer_condition)?,
+            // `else` applies if the condition fails, so the implication is reversed.
+            (Some(writer_condition), Consequence::Else) => self.implies(writer_condition, reader_condition)?,
+            (None, _) => false,
         };
 
-        // Collect all that is known about a value to which the reader's subschema applies.
+        // Collect the constraints that hold for each value of the writer to which the reader's subschema applies.
         let writer_consequence = match writer.node.child(keyword) {
-            Some(consequence) if writer_applies_too => consequence,
+            Some(subschema) if writer_applies_too => subschema,
             _ => reader.anything(),
         };
         let mut premises = self.constraints(writer_consequence, writer.closing)?;
         premises.push(writer);
-        if keyword == "then" {
+        if consequence == Consequence::Then {
             premises.extend(self.own_constraints(reader_condition)?);
         }
 

@@ -1,7 +1,8 @@
 //! Compatibility of the keywords for objects and arrays.
 //!
-//! Each check verifies that the reader accepts all that the writer allows. It returns a list of problems, which is empty if it
-//! passes. A *member* is a property or an item, and a [`Name`] says what is known or assumed about a property's name.
+//! Each check verifies that the reader accepts every value that the writer allows. It returns a list of problems, which is empty if
+//! it passes. A *member* is a property or an item. A [`Name`] describes a property's name by its text, or by the patterns that it
+//! is assumed to match or to miss.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -29,6 +30,7 @@ impl<'a> Comparison<'a> {
         Ok(problems)
     }
 
+    /// Compares each property that is declared by the reader, by the writer, or within the writer's [`Constraint::closing`] schema.
     fn named_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let declared_names =
             reader.entries("properties").chain(writer.node.entries("properties")).map(|(name, _)| name);
@@ -58,13 +60,17 @@ impl<'a> Comparison<'a> {
         let name = Name { text: Some(text), ..Name::default() };
         let reader_schemas = self.applying(reader, Member::Property(name))?;
 
-        // Each of the reader's subschemas is compared under the assumption that makes it apply to the name.
+        // Each of the reader's subschemas is paired with the assumption about the name under which it applies:
+        // - A certain subschema needs no assumption.
+        // - A possible subschema applies if the name matches its pattern.
+        // - `additionalProperties` applies if the name misses all patterns of the reader.
         let misses = [reader];
         let certain_cases = reader_schemas.certain.iter().map(|schema| (*schema, name));
         let pattern_cases =
             reader_schemas.possible.iter().map(|(pattern, schema)| (*schema, Name { matches: Some(pattern), ..name }));
         let additional_case = reader_schemas.additional.map(|schema| (schema, Name { misses: &misses, ..name }));
         let cases = certain_cases.chain(pattern_cases).chain(additional_case);
+
         let problems = all_of(cases.map(|(schema, name)| self.member(schema, writer, Member::Property(name), &path)))?;
         if problems.is_empty() {
             return Ok(problems);
@@ -84,16 +90,16 @@ impl<'a> Comparison<'a> {
         text: &'a str,
     ) -> Result<Option<&'static str>, SchemaError> {
         let name = Name { text: Some(text), ..Name::default() };
-        let fallback_schema = None;
-        let writer_cases = self.applying(writer.node, Member::Property(name))?.cases(fallback_schema);
+        let writer_cases = self.applying(writer.node, Member::Property(name))?.cases(None);
         let has_uncertain_pattern =
             !reader_schemas.possible.is_empty() || writer_cases.iter().any(|case| case.pattern.is_some());
-        let is_unrestricted = writer_cases.iter().flat_map(|case| &case.schemas).all(|schema| *schema.value == true);
-        let is_undeclared = writer.node.keyword("properties").get(text).is_none();
+        let writer_allows_any_value =
+            writer_cases.iter().flat_map(|case| &case.schemas).all(|schema| *schema.value == true);
+        let writer_lacks_property = writer.node.keyword("properties").get(text).is_none();
 
         let reason = if has_uncertain_pattern {
             "a pattern that cannot be evaluated may match this property; write it without backreferences, and without lookarounds in groups or alternatives"
-        } else if is_undeclared && is_unrestricted && writer.closing.is_none() {
+        } else if writer_lacks_property && writer_allows_any_value && writer.closing.is_none() {
             "only the reader has this property, and the writer allows any value for it, because it lacks \"additionalProperties\": false"
         } else if reader_schemas.additional.is_some_and(|node| *node.value == false) {
             "only the writer has this property, and the reader allows no additional properties"
@@ -106,9 +112,8 @@ impl<'a> Comparison<'a> {
     fn required(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         let mut missing_names = self.missing_names(reader.keyword("required"), writer.keyword("required"))?;
         if !self.is_exact {
-            // As in Confluent's registry, a default stands in for a required property.
-            let properties = reader.keyword("properties");
-            missing_names.retain(|name| name.as_str().is_none_or(|name| properties[name].get("default").is_none()));
+            // As in Confluent's registry, the writer need not require a property for which the reader has a default.
+            missing_names.retain(|name| !has_default(reader, name));
         }
 
         all_of(missing_names.into_iter().map(|name| {
@@ -119,29 +124,43 @@ impl<'a> Comparison<'a> {
     fn dependencies(&mut self, reader: Node<'a>, writer: Constraint<'a>, keyword: &str, path: &str) -> Checked {
         all_of(reader.entries(keyword).map(|(name, reader_dependency)| {
             self.budget.spend(4 + name.len() / BYTES_PER_LOOKUP_STEP)?;
-            self.dependency(reader_dependency, writer, name, &shortened(format!("{path}/{keyword}/{name}")))
+            let path = shortened(format!("{path}/{keyword}/{name}"));
+            if reader_dependency.value.is_array() {
+                self.dependent_names(reader_dependency, writer.node, name, &path)
+            } else {
+                self.dependent_schema(reader_dependency, writer, name, &path)
+            }
         }))
     }
 
-    /// Compares what the property `name` needs, which is a list of other properties or a schema.
-    fn dependency(&mut self, reader_dependency: Node<'a>, writer: Constraint<'a>, name: &str, path: &str) -> Checked {
-        let is_list = reader_dependency.value.is_array();
-        let object = writer.node;
-        let keywords = ["dependencies", if is_list { "dependentRequired" } else { "dependentSchemas" }];
-        let writer_dependency = keywords
+    /// Compares the lists of other properties that an object must have if it has the property `name`.
+    fn dependent_names(&self, reader_list: Node<'a>, writer: Node<'a>, name: &str, path: &str) -> Checked {
+        let writer_list = ["dependencies", "dependentRequired"]
             .into_iter()
-            .find_map(|keyword| object.keyword(keyword).get(name).filter(|value| value.is_array() == is_list));
-        let writer_dependency = writer_dependency.map_or(object.anything(), |value| object.with(value));
+            .filter_map(|keyword| writer.keyword(keyword).get(name))
+            .find(|dependency| dependency.is_array())
+            .unwrap_or(&Value::Null);
 
-        if !is_list {
-            let mut writer_constraints = self.constraints(writer_dependency, writer.closing)?;
-            writer_constraints.push(writer);
-            return self.schema_from(reader_dependency, &writer_constraints, path);
-        }
-        let missing = self.missing_names(reader_dependency.value, writer_dependency.value)?.into_iter();
+        let missing_names = self.missing_names(reader_list.value, writer_list)?;
         all_of(
-            missing.map(|other| problem(path, format!("the reader requires {other} with it, and the writer does not"))),
+            missing_names
+                .into_iter()
+                .map(|other| problem(path, format!("the reader requires {other} with it, and the writer does not"))),
         )
+    }
+
+    /// Compares the schemas that an object must satisfy if it has the property `name`.
+    fn dependent_schema(&mut self, reader_schema: Node<'a>, writer: Constraint<'a>, name: &str, path: &str) -> Checked {
+        let writer_schema = ["dependencies", "dependentSchemas"]
+            .into_iter()
+            .filter_map(|keyword| writer.node.keyword(keyword).get(name))
+            .find(|dependency| !dependency.is_array())
+            .map_or(writer.node.anything(), |dependency| writer.node.with(dependency));
+
+        // Such an object satisfies both the writer's dependent schema and the writer itself.
+        let mut writer_constraints = self.constraints(writer_schema, writer.closing)?;
+        writer_constraints.push(writer);
+        self.schema_from(reader_schema, &writer_constraints, path)
     }
 
     /// The names in the reader's list that the writer's list lacks.
@@ -203,7 +222,7 @@ impl<'a> Comparison<'a> {
             return Ok(true);
         }
 
-        // The writer's own `contains` may guarantee them.
+        // The writer's own `contains` may guarantee enough such items.
         let mut writer_min_count = 0.0;
         if let Some(writer_contains) = writer.node.child("contains") {
             writer_min_count = writer.node.number_or("minContains", 1.0);
@@ -213,7 +232,8 @@ impl<'a> Comparison<'a> {
         }
 
         // Otherwise the array has to be long enough, and all its items have to satisfy the schema.
-        if writer.node.number_or("minItems", 0.0).max(writer_min_count) < min_count {
+        let writer_min_length = writer.node.number_or("minItems", 0.0).max(writer_min_count);
+        if writer_min_length < min_count {
             return Ok(false);
         }
         let problems =
@@ -231,6 +251,8 @@ impl<'a> Comparison<'a> {
         if writer.number_or("maxItems", f64::MAX) <= max_count {
             return Ok(true);
         }
+
+        // The writer's limit is enough if it counts every item that the reader counts.
         match writer.child("contains") {
             Some(writer_contains) if writer.number_or("maxContains", f64::MAX) <= max_count => {
                 self.implies(reader_contains, writer_contains)
@@ -238,4 +260,9 @@ impl<'a> Comparison<'a> {
             _ => Ok(false),
         }
     }
+}
+
+/// Whether the schema declares a property with this name, and gives it a default.
+fn has_default(schema: Node<'_>, name: &Value) -> bool {
+    name.as_str().is_some_and(|name| schema.keyword("properties")[name].get("default").is_some())
 }

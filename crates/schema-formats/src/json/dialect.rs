@@ -3,6 +3,7 @@
 use jsonschema::Draft;
 use serde_json::Value;
 
+/// The variants are ordered from the oldest draft to the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Dialect {
     Draft4,
@@ -39,11 +40,19 @@ impl Dialect {
 
     /// Whether this keyword, which `schema` has, has any effect.
     pub(super) fn applies(self, keyword: &str, schema: &Value) -> bool {
-        let since = match keyword {
-            "$ref" => return true,
-            // Up to draft 7, all keywords beside `$ref` are ignored.
-            _ if self <= Self::Draft7 && schema["$ref"].is_string() => return false,
-            "$recursiveRef" => return matches!(self, Self::Draft2019 | Self::AllKeywords),
+        if keyword == "$ref" {
+            return true;
+        }
+        // Up to draft 7, a schema with `$ref` ignores all its other keywords.
+        if self <= Self::Draft7 && schema["$ref"].is_string() {
+            return false;
+        }
+        // Draft 2020-12 has replaced this keyword by `$dynamicRef`.
+        if keyword == "$recursiveRef" {
+            return matches!(self, Self::Draft2019 | Self::AllKeywords);
+        }
+
+        let first_draft = match keyword {
             "const" | "contains" | "propertyNames" => Self::Draft6,
             "if" | "then" | "else" => Self::Draft7,
             "dependentRequired"
@@ -55,6 +64,6 @@ impl Dialect {
             "$dynamicRef" | "prefixItems" => Self::Draft2020,
             _ => Self::Draft4,
         };
-        self >= since
+        self >= first_draft
     }
 }

@@ -33,6 +33,11 @@ pub(super) const APPLICATORS: [&str; 15] = [
 /// Keywords whose value has a schema for each of its keys.
 pub(super) const SCHEMA_MAPS: [&str; 6] =
     ["$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties"];
+/// The index in `Documents::values` of the schema itself.
+const MAIN_DOCUMENT: usize = 0;
+/// The JSON pointer to the root of a document.
+pub(super) const ROOT_POINTER: &str = "";
+const BYTE_ORDER_MARK: char = '\u{feff}';
 /// Longest path to a subschema (bytes). Each subschema with an id stores its path.
 const MAX_POINTER_BYTES: usize = 4_096;
 /// The name under which `"$recursiveAnchor": true` is kept with the dynamic anchors.
@@ -90,10 +95,11 @@ impl Documents {
         let mut values = vec![root];
         let mut names = vec![String::new()];
         for reference in references {
-            let value = parse(reference.text.trim_start_matches('\u{feff}'), budget).map_err(|error| match error {
-                SchemaError::Invalid(reason) => SchemaError::new(format!("reference {}: {reason}", reference.name)),
-                other => other,
-            })?;
+            let value =
+                parse(reference.text.trim_start_matches(BYTE_ORDER_MARK), budget).map_err(|error| match error {
+                    SchemaError::Invalid(reason) => SchemaError::new(format!("reference {}: {reason}", reference.name)),
+                    other => other,
+                })?;
             values.push(value);
             names.push(reference.name.clone());
         }
@@ -103,10 +109,12 @@ impl Documents {
         let mut index = Self::default();
         for document in 0..unindexed.values.len() {
             let root = Node::of_document(&unindexed, document, Dialect::AllKeywords);
-            visit(root, "", budget, &mut |node, pointer| index.add(node, root, pointer, budget))?;
+            visit(root, ROOT_POINTER, budget, &mut |node, pointer| index.add(node, root, pointer, budget))?;
         }
-        for (reference, document) in references.iter().zip(1..) {
-            index.add_url(&reference.name, Place { document, pointer: String::new() });
+        for (document, name) in unindexed.names.iter().enumerate() {
+            if document != MAIN_DOCUMENT {
+                index.add_url(name, Place { document, pointer: ROOT_POINTER.to_owned() });
+            }
         }
         Ok(Self { values: unindexed.values, names: unindexed.names, ..index })
     }
@@ -151,9 +159,14 @@ impl Documents {
         self.urls.insert(url.to_owned(), place);
     }
 
+    /// The JSON of the schema itself, as opposed to its references.
+    pub(super) fn main_document(&self) -> &Value {
+        &self.values[MAIN_DOCUMENT]
+    }
+
     /// The root of the schema itself. `default_dialect` is its dialect if it has no `$schema`.
     pub(super) fn root(&self, default_dialect: Dialect) -> Node<'_> {
-        Node::of_document(self, 0, Dialect::declared_by(&self.values[0]).unwrap_or(default_dialect))
+        Node::of_document(self, MAIN_DOCUMENT, Dialect::declared_by(self.main_document()).unwrap_or(default_dialect))
     }
 
     /// Finds a schema by the longest known suffix of the URL: `a/b/c.json`, then `b/c.json`, then `c.json`. If no suffix is

@@ -1,4 +1,4 @@
-//! Which subschemas apply to a property or an item, and so what is known about its value.
+//! Finds the subschemas that apply to a property or an item, and compares the reader's with the writer's.
 //!
 //! A *member* is a property of an object or an item of an array. It is not always known which patterns a property's name matches,
 //! so the writer's subschemas for a member are split into [`Case`]s. The reader has to accept the member in each case.
@@ -17,7 +17,7 @@ pub(super) enum Member<'a, 'm> {
     Item(usize),
 }
 
-/// What is known or assumed about a property's name.
+/// Describes a property's name, or a class of names, by its text and by assumptions about the patterns that it matches.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Name<'a, 'm> {
     /// The name itself. `None` stands for all names that no `properties` declares.
@@ -40,22 +40,22 @@ impl Member<'_, '_> {
 /// The subschemas of one schema for a member.
 #[derive(Default)]
 pub(super) struct Applying<'a> {
-    /// All of these apply.
+    /// The subschemas that are sure to apply.
     pub(super) certain: Vec<Node<'a>>,
-    /// These apply if their pattern matches.
+    /// The entries of `patternProperties` whose pattern may or may not match the name.
     pub(super) possible: Vec<(&'a str, Node<'a>)>,
-    /// This applies if no other does.
+    /// The schema of `additionalProperties`, which applies if no pattern in `possible` matches. `None` if a subschema is certain.
     pub(super) additional: Option<Node<'a>>,
 }
 
 /// One way in which a writer can allow a member.
 #[derive(Default)]
 pub(super) struct Case<'a> {
-    /// The value satisfies all of these, and there is at least one.
+    /// The subschemas that the member satisfies in this case. Never empty.
     pub(super) schemas: Vec<Node<'a>>,
     /// A pattern that the name matches in this case.
     pub(super) pattern: Option<&'a str>,
-    /// What holds for the whole object or array in this case.
+    /// The conditions that the whole object or array meets in this case.
     pub(super) guards: Vec<Guard<'a>>,
 }
 
@@ -65,7 +65,8 @@ impl<'a> Applying<'a> {
         !self.certain.is_empty() || self.additional.is_some()
     }
 
-    /// Lists the alternatives for which subschemas apply. `otherwise` is used if there is no `additionalProperties`.
+    /// Lists the cases: a single one if subschemas are certain to apply, or else one for each possible pattern, and one in which no
+    /// pattern matches. That last case has the schema of `additionalProperties`, or else `otherwise`. Without either, it is left out.
     pub(super) fn cases(self, otherwise: Option<Node<'a>>) -> Vec<Case<'a>> {
         if !self.certain.is_empty() {
             return vec![Case { schemas: self.certain, ..Case::default() }];
@@ -128,11 +129,17 @@ impl<'a> Comparison<'a> {
             return Ok(Match::No);
         }
 
-        Ok(match (name.text, name.matches) {
-            (Some(text), _) => self.patterns.matches(pattern, text)?,
-            (None, Some(assumed)) if !self.patterns.may_overlap(assumed, pattern)? => Match::No,
-            (None, _) => Match::Maybe,
-        })
+        if let Some(text) = name.text {
+            return self.patterns.matches(pattern, text);
+        }
+
+        // An unknown name is sure to miss the pattern only if it matches another one that has no name in common with it.
+        if let Some(assumed_pattern) = name.matches
+            && !self.patterns.may_overlap(assumed_pattern, pattern)?
+        {
+            return Ok(Match::No);
+        }
+        Ok(Match::Maybe)
     }
 
     /// Whether every value that the writer allows for a member satisfies `reader_schema`.
@@ -163,6 +170,7 @@ impl<'a> Comparison<'a> {
         mut check: impl FnMut(&mut Self, &Case<'a>) -> Checked,
     ) -> Checked {
         self.scoped(|this| {
+            // The writer allows any value for a member for which it has no subschema.
             let own_cases = this.applying(writer.node, member)?.cases(Some(writer.node.anything()));
             let problems = all_of(own_cases.iter().map(|case| check(this, case)))?;
             match writer.closing {
@@ -185,7 +193,8 @@ pub(super) fn item_schema(array: Node<'_>, index: usize) -> Option<Node<'_>> {
     }
 }
 
-/// The keyword for the first items, and the one for all others.
+/// Returns the keyword that lists the subschemas of the first items, and the keyword for all later items. Draft 2020-12 has
+/// renamed both, and an array under `items` shows that a schema uses the older names.
 pub(super) fn item_keywords(array: Node<'_>) -> (&'static str, &'static str) {
     if array.keyword("items").is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") }
 }

@@ -30,8 +30,10 @@ use documents::Documents;
 pub(crate) struct JsonSchema {
     /// The schema's text without whitespace. Keys keep their order, from which tools take the order of columns.
     pub(crate) text: String,
+    /// The schema's text with sorted keys.
     pub(crate) normalized: String,
     documents: Arc<Documents>,
+    /// The validator for records, which is built at its first use.
     validator: OnceLock<Result<Validator, SchemaError>>,
 }
 
@@ -50,7 +52,7 @@ impl JsonSchema {
     }
 
     fn dialect(&self) -> Dialect {
-        Dialect::declared_by(&self.documents.values[0]).unwrap_or(Dialect::Draft7)
+        Dialect::declared_by(self.documents.main_document()).unwrap_or(Dialect::Draft7)
     }
 
     pub(crate) fn validate(&self, budget: &Budget) -> Result<(), SchemaError> {
@@ -58,17 +60,22 @@ impl JsonSchema {
     }
 
     pub(crate) fn check_record(&self, record: &Value) -> Result<(), SchemaError> {
-        let validator = self.validator.get_or_init(|| {
-            jsonschema::options()
-                .with_draft(self.dialect().draft())
-                .with_base_uri("registry://subjects/")
-                .with_retriever(ReferenceRetriever(self.documents.clone()))
-                .build(&self.documents.values[0])
-                .map_err(SchemaError::new)
-        });
+        let validator = match self.validator.get_or_init(|| self.build_validator()) {
+            Ok(validator) => validator,
+            Err(error) => return Err(error.clone()),
+        };
+        validator
+            .validate(record)
+            .map_err(|error| SchemaError::new(format!("#{}: {}", error.instance_path(), error.masked())))
+    }
 
-        let checked = validator.as_ref().map_err(Clone::clone)?.validate(record);
-        checked.map_err(|error| SchemaError::new(format!("#{}: {}", error.instance_path(), error.masked())))
+    fn build_validator(&self) -> Result<Validator, SchemaError> {
+        jsonschema::options()
+            .with_draft(self.dialect().draft())
+            .with_base_uri("registry://subjects/")
+            .with_retriever(ReferenceRetriever(self.documents.clone()))
+            .build(self.documents.main_document())
+            .map_err(SchemaError::new)
     }
 }
 

@@ -19,10 +19,11 @@ const LISTED_VALUES_PER_STEP: usize = 8;
 static ANYTHING: Value = Value::Bool(true);
 static MISSING: Value = Value::Null;
 
+/// A subschema, with the context that is needed to read its keywords and to resolve its references.
 #[derive(Clone, Copy)]
 pub(super) struct Node<'a> {
     pub(super) value: &'a Value,
-    /// The nearest enclosing schema that has a URL, or else the document. `#` in a reference means that schema.
+    /// The *resource*: the nearest enclosing schema that has a URL, or else the document. `#` in a reference means that schema.
     pub(super) resource: &'a Value,
     /// The index in `Documents::values` of the document that contains this subschema.
     pub(super) document: usize,
@@ -81,10 +82,12 @@ impl<'a> Node<'a> {
         REFERENCE_KEYWORDS.into_iter().filter(move |keyword| self.keyword(keyword).is_string())
     }
 
+    /// The subschema of a keyword whose value is one schema, such as `not`.
     pub(super) fn child(self, keyword: &str) -> Option<Self> {
         self.get(keyword).map(|value| self.with(value))
     }
 
+    /// The items of a keyword whose value is an array. Empty if there is no such array.
     pub(super) fn items_of(self, keyword: &str) -> &'a [Value] {
         self.keyword(keyword).as_array().map(Vec::as_slice).unwrap_or_default()
     }
@@ -135,23 +138,22 @@ impl<'a> Node<'a> {
         let Some(static_target) = self.resolve(reference, budget)? else { return Ok(Vec::new()) };
 
         let fragment = reference.split_once('#').map_or("", |(_, fragment)| fragment);
-        let is_dynamic = match keyword {
-            "$dynamicRef" => static_target.value["$dynamicAnchor"] == fragment,
-            "$recursiveRef" => static_target.value["$recursiveAnchor"] == true,
-            _ => false,
-        };
-        if !is_dynamic {
-            return Ok(vec![static_target]);
+        // A reference is dynamic only if its static target has the corresponding anchor.
+        match keyword {
+            "$dynamicRef" if static_target.value["$dynamicAnchor"] == fragment => {
+                self.dynamic_targets(fragment, budget)
+            }
+            "$recursiveRef" if static_target.value["$recursiveAnchor"] == true => {
+                self.dynamic_targets(RECURSIVE_ANCHOR, budget)
+            }
+            _ => Ok(vec![static_target]),
         }
-
-        let anchor = if keyword == "$dynamicRef" { fragment } else { RECURSIVE_ANCHOR };
-        self.dynamic_targets(anchor, budget)
     }
 
-    /// The subschemas with this dynamic anchor that a validator may choose. It takes the one in the outermost resource on its path.
-    /// Every path starts at the root, so an anchor there is the only candidate.
+    /// The subschemas with this dynamic anchor that a validator may choose. A validator takes the anchor in the outermost resource
+    /// that it has entered. It always enters the main document first, so an anchor there is the only candidate.
     fn dynamic_targets(self, anchor: &str, budget: &Budget) -> Result<Vec<Self>, SchemaError> {
-        let root = &self.documents.values[0];
+        let root = self.documents.main_document();
         let mut candidates = Vec::new();
         let Some(places) = self.documents.dynamic_anchors.get(anchor) else { return Ok(candidates) };
         for place in places {
@@ -209,6 +211,7 @@ impl<'a> Node<'a> {
         Self { ignores_drafts: self.ignores_drafts, ..Self::of_document(self.documents, document, self.inherited) }
     }
 
+    /// The node at a place in any of the documents.
     fn at(self, place: &Place, budget: &Budget) -> Result<Option<Self>, SchemaError> {
         budget.spend(2 + place.pointer.len() / BYTES_PER_PATH_STEP)?;
         Ok(self.root_of(place.document).descend(&place.pointer))
@@ -220,6 +223,7 @@ impl<'a> Node<'a> {
         for segment in pointer.split('/').skip(1) {
             let value = match node.value {
                 Value::Array(items) => items.get(segment.parse::<usize>().ok()?),
+                // Undo the escapes of a JSON pointer (RFC 6901).
                 other if segment.contains('~') => other.get(segment.replace("~1", "/").replace("~0", "~")),
                 other => other.get(segment),
             };
@@ -236,7 +240,9 @@ fn joined(base: &str, relative: &str) -> String {
     for segment in relative.split('/') {
         match segment {
             "." => {}
-            ".." if segments.last().is_some_and(|last| *last != "..") => segments.truncate(segments.len() - 1),
+            ".." if segments.last().is_some_and(|last| *last != "..") => {
+                segments.pop();
+            }
             _ => segments.push(segment),
         }
     }

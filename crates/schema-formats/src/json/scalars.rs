@@ -92,6 +92,7 @@ impl Types {
         Self(self.0 & !other.0)
     }
 
+    /// Splits the set into sets of one type each.
     pub(super) fn each(self) -> impl Iterator<Item = Self> {
         (0..TYPE_NAMES.len()).map(|index| Self(1 << index)).filter(move |single_type| self.has(*single_type))
     }
@@ -109,10 +110,16 @@ impl fmt::Display for Types {
 }
 
 /// Keywords for the smallest and the largest size, and the type that they apply to.
-const SIZES: [(&str, &str, Types); 3] = [
-    ("minLength", "maxLength", Types::STRING),
-    ("minItems", "maxItems", Types::ARRAY),
-    ("minProperties", "maxProperties", Types::OBJECT),
+struct SizeKeywords {
+    min: &'static str,
+    max: &'static str,
+    json_type: Types,
+}
+
+const SIZES: [SizeKeywords; 3] = [
+    SizeKeywords { min: "minLength", max: "maxLength", json_type: Types::STRING },
+    SizeKeywords { min: "minItems", max: "maxItems", json_type: Types::ARRAY },
+    SizeKeywords { min: "minProperties", max: "maxProperties", json_type: Types::OBJECT },
 ];
 
 /// The keywords that limit numbers from one side.
@@ -128,7 +135,8 @@ const BOUNDS: [BoundKeywords; 2] = [
     BoundKeywords { inclusive: "minimum", exclusive: "exclusiveMinimum", sign: 1 },
     BoundKeywords { inclusive: "maximum", exclusive: "exclusiveMaximum", sign: -1 },
 ];
-/// The other keywords that restrict values, apart from references, `allOf`, `anyOf` and `oneOf`.
+
+/// The keywords that restrict values, apart from [`SIZES`], references, `allOf`, `anyOf` and `oneOf`.
 const ASSERTIONS: [&str; 25] = [
     "additionalProperties",
     "const",
@@ -158,13 +166,14 @@ const ASSERTIONS: [&str; 25] = [
 ];
 
 pub(super) fn assertions() -> impl Iterator<Item = &'static str> {
-    ASSERTIONS.into_iter().chain(SIZES.into_iter().flat_map(|(min, max, _)| [min, max]))
+    ASSERTIONS.into_iter().chain(SIZES.into_iter().flat_map(|size| [size.min, size.max]))
 }
 
 pub(super) fn has_assertions(node: Node<'_>) -> bool {
     *node.value == false || (node.value.is_object() && assertions().any(|keyword| node.get(keyword).is_some()))
 }
 
+/// The value of `const`, or else the values of `enum`. `None` if the schema has neither.
 pub(super) fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
     schema.get("const").map(std::slice::from_ref).or(schema.keyword("enum").as_array().map(Vec::as_slice))
 }
@@ -188,8 +197,8 @@ pub(super) fn steps(schema: Node<'_>) -> usize {
 
 /// Whether [`compare`] finds no problem.
 pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, types: Types) -> bool {
-    let unused_path = "";
-    compare(reader, writer, types, unused_path).is_empty()
+    // The path appears only in messages, which are discarded.
+    compare(reader, writer, types, "").is_empty()
 }
 
 /// Compares the keywords that apply to `types`.
@@ -224,7 +233,7 @@ fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'
         keywords.push("multipleOf");
     }
 
-    for (min, max, _) in SIZES.into_iter().filter(|(_, _, sized)| types.has(*sized)) {
+    for SizeKeywords { min, max, .. } in SIZES.into_iter().filter(|size| types.has(size.json_type)) {
         if reader.number_or(min, 0.0) > writer.number_or(min, 0.0) {
             keywords.push(min);
         }
@@ -246,6 +255,7 @@ fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'
 
 /// Whether a value satisfies the keywords without subschemas, apart from `type`. `None` if that is not certain.
 pub(super) fn accepts(schema: Node<'_>, value: &Value) -> Option<bool> {
+    // Other numbers may be rounded in a comparison, and the keywords for arrays and objects are not checked here.
     let is_small_integer = value.as_i64().is_some_and(|integer| i32::try_from(integer).is_ok());
     let is_exact = is_small_integer || matches!(value, Value::Null | Value::Bool(_) | Value::String(_));
     if !is_exact {
@@ -255,6 +265,7 @@ pub(super) fn accepts(schema: Node<'_>, value: &Value) -> Option<bool> {
         return Some(false);
     }
 
+    // Patterns are not evaluated here.
     let has_pattern = value.is_string() && schema.get("pattern").is_some();
     if has_pattern { None } else { Some(true) }
 }
@@ -293,7 +304,7 @@ pub(super) fn is_same(left: &Value, right: &Value) -> bool {
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 struct Bound {
     float: f64,
-    /// The difference to `float`, for integers that a float cannot tell apart.
+    /// The exact limit minus `float`. It orders large integers that round to the same float.
     difference: i128,
     is_exclusive: bool,
 }
@@ -318,6 +329,7 @@ fn bound(schema: Node<'_>, side: BoundKeywords) -> Bound {
     let plain_bound = match Bound::of(schema.keyword(side.inclusive), side.sign) {
         // In draft 4 the exclusive keyword is a boolean, which makes `minimum` or `maximum` exclusive.
         Some(bound) => Bound { is_exclusive: *exclusive_value == true, ..bound },
+        // Without a limit, the bound is the weakest one.
         None => Bound::inclusive(f64::MIN),
     };
 
@@ -329,9 +341,10 @@ fn bound(schema: Node<'_>, side: BoundKeywords) -> Bound {
 /// Whether `number` is a multiple of `factor`. It calculates with decimal digits, because floats such as 0.1 are not exact.
 /// A missing `factor` allows everything. Otherwise a missing `number` is not a multiple.
 fn is_multiple(number: &Value, factor: &Value) -> bool {
-    let Some((divisor, divisor_exponent)) = decimal(factor) else { return true };
-    let Some((digits, exponent)) = decimal(number) else { return false };
+    let Some(Scientific { digits: divisor, exponent: divisor_exponent }) = decimal(factor) else { return true };
+    let Some(Scientific { digits, exponent }) = decimal(number) else { return false };
 
+    // The side with the greater exponent gets zeros appended, so that two integers can be divided.
     if divisor_exponent >= exponent {
         // A scaled divisor that overflows is greater than `digits`, so it cannot divide them.
         let power = 10u128.checked_pow(divisor_exponent.abs_diff(exponent));
@@ -349,13 +362,26 @@ fn is_multiple(number: &Value, factor: &Value) -> bool {
     remainder == 0
 }
 
-/// The digits of a positive number, and the power of ten by which they are multiplied.
-fn decimal(number: &Value) -> Option<(u128, i32)> {
+/// The number `digits` times ten to the power of `exponent`.
+struct Scientific {
+    digits: u128,
+    exponent: i32,
+}
+
+/// Splits a number into its decimal digits and exponent: 1.25 has 125 and -2. `None` unless the value is a positive number.
+fn decimal(number: &Value) -> Option<Scientific> {
     let float = number.as_f64().filter(|float| *float > 0.0)?;
-    let text = number.as_u64().map_or_else(|| format!("{float:e}"), |integer| format!("{integer}e0"));
-    let (digits, exponent) = text.split_once('e')?;
-    let places = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i32);
-    Some((digits.replace('.', "").parse().ok()?, exponent.parse::<i32>().ok()? - places))
+    if let Some(integer) = number.as_u64() {
+        return Some(Scientific { digits: integer.into(), exponent: 0 });
+    }
+
+    let text = format!("{float:e}");
+    let (mantissa, exponent) = text.split_once('e')?;
+    let fraction_length = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i32);
+    Some(Scientific {
+        digits: mantissa.replace('.', "").parse().ok()?,
+        exponent: exponent.parse::<i32>().ok()? - fraction_length,
+    })
 }
 
 /// Checks that the reader's `const` or `enum` has all values of these types that the writer allows. `None` if it does.
@@ -373,7 +399,7 @@ fn compare_listed(
     let reason = match listed_values(writer) {
         None => "the reader accepts only listed values, and the writer has no list".to_owned(),
         Some(writer_values) => {
-            // A writer with both keywords allows only what is in both.
+            // If the writer has both keywords, it allows its `const` only if its `enum` has that value too.
             let has_both = writer.get("const").is_some() && writer.get("enum").is_some();
             let missing_value = writer_values
                 .iter()

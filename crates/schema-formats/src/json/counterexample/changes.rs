@@ -4,17 +4,20 @@
 
 use serde_json::{Value, json};
 
-use super::Search;
-use super::validator::{Key, contains_limits, members, size, size_limits};
+use super::validator::{Evaluation, Key, contains_limits, members, size, size_limits};
+use super::{Search, Validity};
 use crate::SchemaError;
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::json::node::Node;
 
-/// Nested subschemas that a change follows.
+/// A change does not descend through more than this many nested subschemas.
 const MAX_NESTING: usize = 200;
-/// Members that one change adds at most.
+/// One change adds at most this many members.
 pub(super) const MAX_ADDED_MEMBERS: usize = 2_000;
-/// An address that no value has. A scope entry with this address never looks like a loop of references to the validator.
+/// How many property names a change draws from its schema, for use in later changes.
+const NAMES_PER_CHANGE: usize = 1;
+/// An address that no value has. The validator reports a loop when it meets a schema again for the same address, so it never
+/// mistakes a scope entry with this address for one.
 const NO_VALUE_ADDRESS: usize = 0;
 
 /// The result of a change. `Ok` does not mean that the change has reached its goal.
@@ -43,16 +46,15 @@ impl<'a> Search<'a> {
     pub(super) fn change(
         &mut self,
         schema: Node<'a>,
-        wants_valid: bool,
+        goal: Validity,
         value: &mut Value,
         change: impl FnOnce(&mut Self, &mut Value) -> Changed,
     ) -> Changed {
         if self.remaining == 0 || self.validator.scope.len() >= MAX_NESTING {
             return Ok(());
         }
-        let name_count = 1;
-        self.remember_names(schema, name_count)?;
-        if self.validator.accepts(schema, value)? == wants_valid {
+        self.remember_names(schema, NAMES_PER_CHANGE)?;
+        if Validity::of(self.validator.accepts(schema, value)?) == goal {
             return Ok(());
         }
 
@@ -65,8 +67,11 @@ impl<'a> Search<'a> {
     }
 
     /// Tries to make the value valid or invalid for the schema.
-    pub(super) fn make(&mut self, schema: Node<'a>, value: &mut Value, wants_valid: bool) -> Changed {
-        if wants_valid { self.satisfy(schema, value) } else { self.violate_anywhere(schema, value) }
+    pub(super) fn make(&mut self, schema: Node<'a>, value: &mut Value, goal: Validity) -> Changed {
+        match goal {
+            Validity::Valid => self.satisfy(schema, value),
+            Validity::Invalid => self.violate_anywhere(schema, value),
+        }
     }
 
     /// Tries to make the value invalid, without a route to the member that should fail.
@@ -74,19 +79,18 @@ impl<'a> Search<'a> {
         self.violate(schema, value, &[])
     }
 
-    /// Tries to make the value valid. It repairs its type and bounds, then its size, and then what the subschemas ask for.
+    /// Tries to make the value valid. It repairs the value's type and bounds, then its size, and then satisfies the subschemas.
     pub(super) fn satisfy(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
-        let wants_valid = true;
-        self.change(schema, wants_valid, value, |this, value| {
+        self.change(schema, Validity::Valid, value, |this, value| {
             if !this.validator.accepts_kind(schema, value)? {
-                this.replace(schema, value, wants_valid)?;
+                this.replace(schema, value, Validity::Valid)?;
             }
 
-            let (min_size, max_size) = size_limits(schema, value);
             for name in this.validator.missing_names(schema, value)? {
                 this.insert(value, &Key::Name(name.to_owned()))?;
             }
-            this.resize(schema, value, size(value).max(min_size).min(max_size))?;
+            let wanted_size = size_limits(schema, value).nearest_to(size(value));
+            this.resize(schema, value, wanted_size)?;
 
             this.satisfy_in_place(schema, value)?;
             this.satisfy_members(schema, value)
@@ -118,7 +122,11 @@ impl<'a> Search<'a> {
         }
 
         // Sometimes the condition is flipped, so that this consequence no longer applies.
-        if self.one_in(4) { self.make(condition, value, !holds) } else { self.satisfy(consequence, value) }
+        if self.one_in(4) {
+            self.make(condition, value, Validity::of(!holds))
+        } else {
+            self.satisfy(consequence, value)
+        }
     }
 
     /// Makes a branch of `anyOf` or `oneOf` valid if none is, and one of `oneOf` invalid if several are valid.
@@ -145,8 +153,8 @@ impl<'a> Search<'a> {
 
     fn satisfy_members(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
         let keys: Vec<_> = members(value).map(|(key, _)| key).collect();
-        for (key, is_evaluated) in keys.into_iter().zip(self.validator.evaluated(schema, value)?) {
-            self.satisfy_member(schema, value, &key, is_evaluated)?;
+        for (key, evaluation) in keys.into_iter().zip(self.validator.evaluated(schema, value)?) {
+            self.satisfy_member(schema, value, &key, evaluation)?;
         }
 
         // Replacing a random item may remove a duplicate.
@@ -160,20 +168,20 @@ impl<'a> Search<'a> {
         if value.is_array()
             && let Some(contained) = schema.child("contains")
         {
-            let (min_count, max_count) = contains_limits(schema);
-            self.set_contained(contained, value, |count| count.max(min_count).min(max_count))?;
+            let limits = contains_limits(schema);
+            self.set_contained(contained, value, |count| limits.nearest_to(count))?;
         }
         Ok(())
     }
 
-    /// Repairs the member at `key`, or removes it. `is_evaluated` says whether it is exempt from the `unevaluated…` keywords.
-    fn satisfy_member(&mut self, schema: Node<'a>, value: &mut Value, key: &Key, is_evaluated: bool) -> Changed {
+    /// Repairs the member at `key`, or removes it.
+    fn satisfy_member(&mut self, schema: Node<'a>, value: &mut Value, key: &Key, evaluation: Evaluation) -> Changed {
         let mut is_kept = self.validator.accepts_name(schema, key)?;
-        for subschema in self.validator.applying(schema, key, is_evaluated)? {
+        for subschema in self.validator.applying(schema, key, evaluation)? {
             let Some(member) = member_at(value, key) else { break };
             if !self.validator.accepts(subschema, member)? {
                 self.satisfy(subschema, member)?;
-                // Another schema may undo this change every time, so sometimes the member is dropped.
+                // No value satisfies `false`. Sometimes the member is dropped anyway, in case another schema keeps undoing the repair.
                 if *subschema.value == false || self.one_in(16) {
                     is_kept = false;
                 }
@@ -220,17 +228,34 @@ impl<'a> Search<'a> {
 
         let count = matching_indexes.len();
         let wanted_count = new_count(count);
-        let needs_fewer = wanted_count < count;
-        let mut changeable_indexes = if needs_fewer { matching_indexes } else { other_indexes };
-        self.shuffle(&mut changeable_indexes);
+        let change_count = count.abs_diff(wanted_count).min(MAX_ADDED_MEMBERS);
+        if wanted_count < count {
+            self.violate_items(contained, array, matching_indexes, change_count)
+        } else {
+            self.satisfy_items(contained, array, other_indexes, change_count)
+        }
+    }
 
-        for _ in 0..count.abs_diff(wanted_count).min(MAX_ADDED_MEMBERS) {
-            // An existing item is changed. If more matching items are needed, half of them are appended instead.
-            let changes_existing = !changeable_indexes.is_empty() && (needs_fewer || self.one_in(2));
-            let existing_index = if changes_existing { changeable_indexes.pop() } else { None };
+    /// Makes `count` random items among those at `indexes` fail the schema.
+    fn violate_items(&mut self, schema: Node<'a>, array: &mut Value, mut indexes: Vec<usize>, count: usize) -> Changed {
+        self.shuffle(&mut indexes);
+        for index in indexes.into_iter().rev().take(count) {
+            if let Some(item) = self.insert(array, &Key::Index(index))? {
+                self.violate_anywhere(schema, item)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes `count` more items satisfy the schema. About half are taken from those at `indexes`, and the others are appended.
+    fn satisfy_items(&mut self, schema: Node<'a>, array: &mut Value, mut indexes: Vec<usize>, count: usize) -> Changed {
+        self.shuffle(&mut indexes);
+        for _ in 0..count {
+            let changes_existing = !indexes.is_empty() && self.one_in(2);
+            let existing_index = if changes_existing { indexes.pop() } else { None };
             let index = existing_index.unwrap_or(size(array));
             if let Some(item) = self.insert(array, &Key::Index(index))? {
-                self.make(contained, item, !needs_fewer)?;
+                self.satisfy(schema, item)?;
             }
         }
         Ok(())
@@ -261,7 +286,7 @@ impl<'a> Search<'a> {
         Ok(member_at(value, key))
     }
 
-    /// Sometimes copies a sibling, because often all members have to be of one kind.
+    /// A value for a new member. Sometimes it is a copy of a sibling, because often all members have to be of one kind.
     fn new_member(&mut self, sibling: Option<&Value>) -> Result<Value, SchemaError> {
         match sibling {
             Some(sibling) if self.one_in(3) => self.copy(sibling),
@@ -304,8 +329,10 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
+    /// Adds members, or removes the last ones, to reach the wanted size.
     pub(super) fn resize(&mut self, schema: Node<'a>, value: &mut Value, wanted_size: usize) -> Changed {
-        for _ in size(value)..wanted_size.min(size(value) + MAX_ADDED_MEMBERS) {
+        let missing_count = wanted_size.saturating_sub(size(value)).min(MAX_ADDED_MEMBERS);
+        for _ in 0..missing_count {
             let key = if value.is_array() { Key::Index(size(value)) } else { Key::Name(self.name_for(schema)?) };
             self.insert(value, &key)?;
         }
@@ -320,9 +347,13 @@ impl<'a> Search<'a> {
     /// A name for a new property: a declared one, one that satisfies `propertyNames`, or any.
     pub(super) fn name_for(&mut self, schema: Node<'a>) -> Result<String, SchemaError> {
         let mut name = Value::from(self.any_name()?);
-        match (self.below(3), self.choose(schema.entries("properties"))?) {
-            (0, Some((declared_name, _))) => return Ok(declared_name.to_owned()),
-            (1, _) if let Some(name_schema) = schema.child("propertyNames") => self.satisfy(name_schema, &mut name)?,
+        let roll = self.below(3);
+        let declared_property = self.choose(schema.entries("properties"))?;
+
+        // Each of the three sources has the same chance. If the schema lacks the chosen source, the random name stays.
+        match roll {
+            0 if let Some((declared_name, _)) = declared_property => return Ok(declared_name.to_owned()),
+            1 if let Some(name_schema) = schema.child("propertyNames") => self.satisfy(name_schema, &mut name)?,
             _ => {}
         }
         Ok(name.as_str().unwrap_or_default().to_owned())

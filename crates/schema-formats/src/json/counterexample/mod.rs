@@ -1,6 +1,6 @@
 //! Searches for a document that a writer's schema accepts and a reader's refuses.
 //!
-//! First a document is built from the formulas of the failed proof, which suits small schemas. If that fails, a random search
+//! First [`exhaustive`] tries to build a document from its formulas, which suits small schemas. If that fails, a random search
 //! follows. Each attempt alternates between two changes: one that makes the writer accept the document, and one that makes the
 //! reader refuse it. The second usually follows a *route* to the place where the comparison has found a problem.
 //! Choices are pseudo-random from a fixed seed, so all brokers give the same answer.
@@ -15,7 +15,7 @@ use std::collections::HashMap;
 use indexmap::IndexSet;
 use serde_json::Value;
 
-use super::documents::{APPLICATORS, visit};
+use super::documents::{APPLICATORS, ROOT_POINTER, visit};
 use super::exhaustive;
 use super::node::{DEPENDENCIES, Node, REFERENCE_KEYWORDS};
 use super::patterns::Patterns;
@@ -24,7 +24,7 @@ use crate::limits::{MAX_COUNTEREXAMPLE_ATTEMPTS, MAX_COUNTEREXAMPLE_STEPS};
 use crate::{Budget, Incompatibility, SchemaError};
 use validator::Validator;
 
-/// Changes of the whole document in one attempt.
+/// How often one attempt may change the document.
 const TURNS: usize = 16;
 /// The number of subschemas that the shortest attempts may work on. Every second attempt gets twice as many, every fourth one
 /// four times as many, and so on.
@@ -33,21 +33,35 @@ const SHORTEST_ATTEMPT: usize = 100;
 const FIRST_WORDS: [&str; 3] = ["", "a", "0"];
 /// The number of recently seen words, which new names prefer.
 const RECENT_WORDS: usize = 4;
-/// Subschemas of each side whose names are known from the start.
+/// Before the first attempt, words are collected from this many subschemas of the reader, and as many of the writer.
 const FIRST_SUBSCHEMAS: usize = 100;
 /// How many names are drawn from each of those.
 const NAMES_PER_SUBSCHEMA: usize = 3;
 /// Memory (bytes) for each unit of a value's [`weight`].
 const VALUE_BYTES: usize = 700;
 
+/// Whether a schema accepts a value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Validity {
+    Valid,
+    Invalid,
+}
+
+impl Validity {
+    fn of(is_valid: bool) -> Self {
+        if is_valid { Self::Valid } else { Self::Invalid }
+    }
+}
+
 /// One level of a route to a value in a document.
 enum Step {
     Property(String),
     /// A property whose name matches this pattern.
     Matching(String),
+    /// A property that the schema does not declare.
     OtherProperty,
-    /// The item at this index, or any item.
-    Item(Option<usize>),
+    Item(usize),
+    AnyItem,
 }
 
 pub(super) struct Search<'a> {
@@ -60,7 +74,7 @@ pub(super) struct Search<'a> {
     held_bytes: usize,
     /// The schema against which a value was last replaced by an invalid one. Later replacements prefer values that fail it too.
     violated: Option<Node<'a>>,
-    /// Names that the schemas have, and texts for their patterns.
+    /// The parts of new property names: names that the schemas mention, and texts that match their patterns.
     words: IndexSet<String>,
     /// The words that were used last, as indexes in `words`.
     recent_words: [usize; RECENT_WORDS],
@@ -118,7 +132,8 @@ pub(super) fn by_changes<'a>(
         let length = if search.one_in(4) { search.below(route.len() + 1) } else { route.len() };
 
         let outcome = search.attempt(reader, writer, &route[..length]);
-        budget.release(std::mem::take(&mut search.held_bytes));
+        budget.release(search.held_bytes);
+        search.held_bytes = 0;
         if let Some(document) = outcome? {
             return Ok(Some(document));
         }
@@ -143,9 +158,8 @@ impl<'a> Search<'a> {
     /// Adds names from the first subschemas of `root` to the words.
     fn remember_first_names(&mut self, root: Node<'a>) -> Result<(), SchemaError> {
         let budget = self.validator.budget;
-        let root_pointer = "";
         let mut visit_count = 0;
-        visit(root, root_pointer, budget, &mut |schema, _| {
+        visit(root, ROOT_POINTER, budget, &mut |schema, _| {
             visit_count += 1;
             if visit_count <= FIRST_SUBSCHEMAS {
                 self.remember_names(schema, NAMES_PER_SUBSCHEMA)?;
@@ -161,7 +175,7 @@ impl<'a> Search<'a> {
     /// A short attempt to give the value this validity.
     pub(super) fn repair(&mut self, schema: Node<'a>, value: &mut Value, wants_valid: bool) -> Result<(), SchemaError> {
         self.remaining = SHORTEST_ATTEMPT;
-        self.make(schema, value, wants_valid)
+        self.make(schema, value, Validity::of(wants_valid))
     }
 
     /// Changes a random value until only the writer accepts it. `None` if that takes more than [`TURNS`] changes.
@@ -239,6 +253,8 @@ fn route(path: &str) -> Vec<Step> {
     let mut segments = path.split('/').peekable();
     let mut steps = Vec::new();
     while let Some(keyword) = segments.next() {
+        // The argument is the name or index after the keyword. A name may itself look like a keyword, so its first segment is
+        // taken without a check.
         let has_name = ["properties", "patternProperties"].contains(&keyword) || DEPENDENCIES.contains(&keyword);
         let mut argument = Vec::new();
         if has_name && let Some(name) = segments.next() {
@@ -253,7 +269,11 @@ fn route(path: &str) -> Vec<Step> {
             "properties" => steps.push(Step::Property(argument.join("/"))),
             "patternProperties" => steps.push(Step::Matching(argument.join("/"))),
             "additionalProperties" | "unevaluatedProperties" => steps.push(Step::OtherProperty),
-            "items" | "unevaluatedItems" => steps.push(Step::Item(argument.concat().parse().ok())),
+            "items" | "unevaluatedItems" => match argument.concat().parse() {
+                Ok(index) => steps.push(Step::Item(index)),
+                Err(_) => steps.push(Step::AnyItem),
+            },
+            // The other keywords add no step.
             _ => {}
         }
     }

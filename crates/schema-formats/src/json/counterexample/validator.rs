@@ -1,7 +1,7 @@
-//! Validates values within a budget. The library's validator cannot be interrupted, and some schemas take it exponential time.
+//! Validates values within a budget. The `jsonschema` crate cannot be interrupted, and takes exponential time for some schemas.
 //!
-//! A *member* is a property or an item. `marks` has one flag for each member of a value, which is set once a subschema has
-//! evaluated the member. `unevaluatedProperties` and `unevaluatedItems` apply to the members without a mark.
+//! A *member* is a property or an item. `marks` has one [`Evaluation`] for each member of a value. To *mark* a member is to note
+//! that a subschema has evaluated it. `unevaluatedProperties` and `unevaluatedItems` apply only to the other members.
 
 use serde_json::Value;
 
@@ -20,6 +20,31 @@ use crate::{Budget, SchemaError};
 const SCOPE_ENTRIES_PER_STEP: usize = 8;
 /// The work of finding a member's subschemas, apart from its name and the patterns.
 const MEMBER_STEPS: usize = 10;
+
+/// Whether a subschema has evaluated a member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Evaluation {
+    Evaluated,
+    Unevaluated,
+}
+
+/// Inclusive limits for a number of members. A schema may set `min` above `max`.
+#[derive(Clone, Copy)]
+pub(super) struct CountLimits {
+    pub(super) min: usize,
+    pub(super) max: usize,
+}
+
+impl CountLimits {
+    fn allow(self, count: usize) -> bool {
+        (self.min..=self.max).contains(&count)
+    }
+
+    /// The allowed count that is nearest to `count`. If the limits contradict each other, `max` wins.
+    pub(super) fn nearest_to(self, count: usize) -> usize {
+        count.max(self.min).min(self.max)
+    }
+}
 
 /// The place of a member in an object or an array.
 pub(super) enum Key {
@@ -51,22 +76,22 @@ pub(super) fn size(value: &Value) -> usize {
 }
 
 /// The minimum and the maximum that these keywords allow.
-fn limits(schema: Node<'_>, min_keyword: &str, max_keyword: &str, default_min: usize) -> (usize, usize) {
+fn limits(schema: Node<'_>, min_keyword: &str, max_keyword: &str, default_min: usize) -> CountLimits {
     let limit = |keyword| schema.keyword(keyword).as_f64().map(|limit| limit as usize);
-    (limit(min_keyword).unwrap_or(default_min), limit(max_keyword).unwrap_or(usize::MAX))
+    CountLimits { min: limit(min_keyword).unwrap_or(default_min), max: limit(max_keyword).unwrap_or(usize::MAX) }
 }
 
 /// The minimum and the maximum number of items that satisfy `contains`.
-pub(super) fn contains_limits(schema: Node<'_>) -> (usize, usize) {
+pub(super) fn contains_limits(schema: Node<'_>) -> CountLimits {
     limits(schema, "minContains", "maxContains", 1)
 }
 
 /// The minimum and the maximum number of members for a value of this type.
-pub(super) fn size_limits(schema: Node<'_>, value: &Value) -> (usize, usize) {
+pub(super) fn size_limits(schema: Node<'_>, value: &Value) -> CountLimits {
     match value {
         Value::Array(_) => limits(schema, "minItems", "maxItems", 0),
         Value::Object(_) => limits(schema, "minProperties", "maxProperties", 0),
-        _ => (0, 0),
+        _ => CountLimits { min: 0, max: 0 },
     }
 }
 
@@ -91,14 +116,14 @@ pub(super) struct ScopeEntry<'a> {
 
 impl<'a> Validator<'a> {
     pub(super) fn accepts(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
-        let mut no_marks = [];
-        self.accepts_and_marks(schema, value, &mut no_marks)
+        self.accepts_and_marks(schema, value, &mut [])
     }
 
     /// Adds a schema to the scope, and reserves memory for lists of its subschemas. Returns these bytes, for [`Self::leave`].
     pub(super) fn enter(&mut self, schema: Node<'a>, value_address: usize) -> Result<usize, SchemaError> {
-        let lists = ["allOf", "anyOf", "oneOf", "required"].into_iter().chain(DEPENDENCIES);
-        let bytes = 2 * ENTRY_BYTES * lists.map(|keyword| size(schema.keyword(keyword))).sum::<usize>();
+        let list_keywords = ["allOf", "anyOf", "oneOf", "required"].into_iter().chain(DEPENDENCIES);
+        let entry_count: usize = list_keywords.map(|keyword| size(schema.keyword(keyword))).sum();
+        let bytes = 2 * ENTRY_BYTES * entry_count;
         self.scope.push(ScopeEntry { schema, value_address });
         self.budget.reserve(bytes)?;
         Ok(bytes)
@@ -110,7 +135,13 @@ impl<'a> Validator<'a> {
     }
 
     /// Returns whether the value is valid. If it is, also marks the members that the schema evaluates.
-    fn accepts_and_marks(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
+    /// A caller that needs no marks passes an empty slice.
+    fn accepts_and_marks(
+        &mut self,
+        schema: Node<'a>,
+        value: &Value,
+        marks: &mut [Evaluation],
+    ) -> Result<bool, SchemaError> {
         self.budget.spend(1 + self.scope.len() / SCOPE_ENTRIES_PER_STEP + size(value))?;
         if let Some(accepts) = schema.value.as_bool() {
             return Ok(accepts);
@@ -118,7 +149,8 @@ impl<'a> Validator<'a> {
         if self.scope.len() > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
-        // The specification leaves a loop of references undefined. Like the library, this ends it with success.
+
+        // The specification leaves a loop of references undefined. As in the `jsonschema` crate, a loop accepts the value.
         let is_loop = self
             .scope
             .iter()
@@ -128,15 +160,17 @@ impl<'a> Validator<'a> {
         }
 
         let held_bytes = self.enter(schema, address(value))?;
-        let mut own_marks = vec![false; size(value)];
+        let mut own_marks = vec![Evaluation::Unevaluated; size(value)];
         let is_valid = self.accepts_itself(schema, value)?
             && self.accepts_in_place(schema, value, &mut own_marks)?
             && self.accepts_members(schema, value, &mut own_marks)?;
         self.leave(held_bytes);
 
         if is_valid {
-            for (mark, is_evaluated) in marks.iter_mut().zip(own_marks) {
-                *mark |= is_evaluated;
+            for (mark, own_mark) in marks.iter_mut().zip(own_marks) {
+                if own_mark == Evaluation::Evaluated {
+                    *mark = Evaluation::Evaluated;
+                }
             }
         }
         Ok(is_valid)
@@ -144,16 +178,17 @@ impl<'a> Validator<'a> {
 
     /// Checks the keywords without subschemas.
     fn accepts_itself(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
-        let unique_items = match value {
+        let items_to_compare = match value {
             Value::Array(items) if *schema.keyword("uniqueItems") == true => items.as_slice(),
             _ => &[],
         };
-        self.budget.spend(if unique_items.is_empty() { 0 } else { unique_items.len() * weight(value) })?;
+        // The search for duplicates compares each item with the rest of the array.
+        let duplicate_steps = if items_to_compare.is_empty() { 0 } else { items_to_compare.len() * weight(value) };
+        self.budget.spend(duplicate_steps)?;
 
-        let (min_size, max_size) = size_limits(schema, value);
         Ok(self.accepts_kind(schema, value)?
-            && (min_size..=max_size).contains(&size(value))
-            && !has_duplicates(unique_items)
+            && size_limits(schema, value).allow(size(value))
+            && !has_duplicates(items_to_compare)
             && self.missing_names(schema, value)?.is_empty())
     }
 
@@ -219,17 +254,19 @@ impl<'a> Validator<'a> {
     }
 
     /// Checks the subschemas that apply to the value itself, and not to its members.
-    fn accepts_in_place(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
-        for (keyword, max_valid) in [("anyOf", usize::MAX), ("oneOf", 1)] {
-            let mut valid_count = 0;
-            for branch in schema.list(keyword) {
-                if self.accepts_and_marks(branch, value, marks)? {
-                    valid_count += 1;
-                }
-            }
-            if schema.keyword(keyword).is_array() && !(1..=max_valid).contains(&valid_count) {
-                return Ok(false);
-            }
+    fn accepts_in_place(
+        &mut self,
+        schema: Node<'a>,
+        value: &Value,
+        marks: &mut [Evaluation],
+    ) -> Result<bool, SchemaError> {
+        let any_of_count = self.count_valid_branches(schema, "anyOf", value, marks)?;
+        if schema.keyword("anyOf").is_array() && any_of_count == 0 {
+            return Ok(false);
+        }
+        let one_of_count = self.count_valid_branches(schema, "oneOf", value, marks)?;
+        if schema.keyword("oneOf").is_array() && one_of_count != 1 {
+            return Ok(false);
         }
 
         let mut parts = self.parts(schema, value)?;
@@ -247,33 +284,59 @@ impl<'a> Validator<'a> {
         }
     }
 
+    /// Counts the branches of `anyOf` or `oneOf` that accept the value. Each of them also marks the members that it evaluates.
+    fn count_valid_branches(
+        &mut self,
+        schema: Node<'a>,
+        keyword: &str,
+        value: &Value,
+        marks: &mut [Evaluation],
+    ) -> Result<usize, SchemaError> {
+        let mut valid_count = 0;
+        for branch in schema.list(keyword) {
+            if self.accepts_and_marks(branch, value, marks)? {
+                valid_count += 1;
+            }
+        }
+        Ok(valid_count)
+    }
+
     /// Returns the marks that `allOf`, `anyOf` and the other subschemas for the value itself set. The value need not be valid.
-    pub(super) fn evaluated(&mut self, schema: Node<'a>, value: &Value) -> Result<Vec<bool>, SchemaError> {
-        let mut marks = vec![false; size(value)];
+    pub(super) fn evaluated(&mut self, schema: Node<'a>, value: &Value) -> Result<Vec<Evaluation>, SchemaError> {
+        let mut marks = vec![Evaluation::Unevaluated; size(value)];
         self.accepts_in_place(schema, value, &mut marks)?;
         Ok(marks)
     }
 
-    fn accepts_members(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
+    /// Checks the name and the subschemas of each member, and `contains`. Marks the members that these evaluate.
+    fn accepts_members(
+        &mut self,
+        schema: Node<'a>,
+        value: &Value,
+        marks: &mut [Evaluation],
+    ) -> Result<bool, SchemaError> {
         let contained = if value.is_array() { schema.child("contains") } else { None };
         let mut contained_count = 0;
-        for ((key, member), is_evaluated) in members(value).zip(marks) {
+        for ((key, member), mark) in members(value).zip(marks) {
             if let Some(contained) = contained
                 && self.accepts(contained, member)?
             {
                 contained_count += 1;
-                *is_evaluated |= schema.evaluating_contains().is_some();
+                if schema.evaluating_contains().is_some() {
+                    *mark = Evaluation::Evaluated;
+                }
             }
 
-            let subschemas = self.applying(schema, &key, *is_evaluated)?;
-            *is_evaluated |= !subschemas.is_empty();
+            let subschemas = self.applying(schema, &key, *mark)?;
+            if !subschemas.is_empty() {
+                *mark = Evaluation::Evaluated;
+            }
             if !self.accepts_name(schema, &key)? || !all(subschemas, |subschema| self.accepts(subschema, member))? {
                 return Ok(false);
             }
         }
 
-        let (min_count, max_count) = contains_limits(schema);
-        Ok(contained.is_none() || (min_count..=max_count).contains(&contained_count))
+        Ok(contained.is_none() || contains_limits(schema).allow(contained_count))
     }
 
     pub(super) fn accepts_name(&mut self, schema: Node<'a>, key: &Key) -> Result<bool, SchemaError> {
@@ -283,12 +346,12 @@ impl<'a> Validator<'a> {
         }
     }
 
-    /// The subschemas for a member. `is_evaluated` says whether a subschema for the whole value has evaluated it.
+    /// The subschemas that the member at `key` has to satisfy.
     pub(super) fn applying(
         &mut self,
         schema: Node<'a>,
         key: &Key,
-        is_evaluated: bool,
+        evaluation: Evaluation,
     ) -> Result<Vec<Node<'a>>, SchemaError> {
         let (declared_schema, rest_keyword) = match key {
             Key::Name(name) => (schema.keyword("properties").get(name), "additionalProperties"),
@@ -312,7 +375,9 @@ impl<'a> Validator<'a> {
         if subschemas.is_empty() {
             if let Some(additional) = schema.child(rest_keyword) {
                 subschemas.push(additional);
-            } else if !is_evaluated && let Some(unevaluated) = schema.child(key.unevaluated_keyword()) {
+            } else if evaluation == Evaluation::Unevaluated
+                && let Some(unevaluated) = schema.child(key.unevaluated_keyword())
+            {
                 subschemas.push(unevaluated);
             }
         }

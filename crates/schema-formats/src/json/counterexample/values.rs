@@ -6,20 +6,20 @@
 use indexmap::IndexSet;
 use serde_json::{Value, json};
 
-use super::{ExampleKey, FIRST_WORDS, RECENT_WORDS, Search};
+use super::{ExampleKey, FIRST_WORDS, RECENT_WORDS, Search, Validity};
 use crate::SchemaError;
 use crate::budget::BYTES_PER_LOOKUP_STEP;
 use crate::json::by_keyword::all;
 use crate::json::node::{DEPENDENCIES, Node};
 use crate::json::scalars::{Types, listed_values};
 
-/// Listed values that are tried at once.
+/// At most this many listed values of a schema become candidates.
 const MAX_LISTED: usize = 256;
 /// Longest text that is built (bytes).
 const MAX_TEXT_BYTES: usize = 1 << 16;
-/// Names that are tried for a combination of patterns.
+/// How many names are tried to find some for a combination of patterns.
 const MAX_TRIED_NAMES: usize = 512;
-/// Different texts for one pattern and length.
+/// How many different texts are built for one pattern and length.
 const VARIANTS: usize = 4;
 /// Building a text costs one step for this many bytes.
 const TEXT_BYTES_PER_STEP: usize = 8;
@@ -27,6 +27,8 @@ const TEXT_BYTES_PER_STEP: usize = 8;
 const TEXT_ENTRY_BYTES: usize = 128;
 /// Filtering listed values by their type costs one step for this many of them.
 const LISTED_VALUES_PER_STEP: usize = 8;
+/// The number of words in a random name is drawn from this list, so half of the names have one word.
+const WORD_COUNTS: [usize; 4] = [1, 1, 2, 3];
 
 fn simple_values() -> Vec<Value> {
     let scalars = [json!(null), json!(true), json!(false), json!(0), json!(1), json!(-1), json!(0.5), json!(1.5)];
@@ -41,6 +43,7 @@ fn number(float: f64) -> Value {
 /// Numbers, multiples and integers around each limit of the schema, and around the current value.
 fn numbers_near_limits(schema: Node<'_>, current: &Value) -> Vec<Value> {
     let bounds = ["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"].map(|name| schema.keyword(name));
+    // The multiples of 1 are the integers.
     let factors = [schema.keyword("multipleOf").as_f64(), Some(1.0)];
 
     let mut numbers = Vec::new();
@@ -66,6 +69,7 @@ fn lengths_near_limits(schema: Node<'_>, current: &Value) -> impl Iterator<Item 
     lengths.chain(current_length).chain([0]).filter(|length| *length <= MAX_TEXT_BYTES)
 }
 
+/// The runs of letters, digits, `-` and `_` in a pattern's text.
 fn words_of(pattern: &str) -> impl Iterator<Item = &str> {
     pattern.split(|character: char| !character.is_alphanumeric() && !"-_".contains(character))
 }
@@ -76,45 +80,78 @@ impl<'a> Search<'a> {
         values.swap_remove(self.below(values.len()))
     }
 
-    /// Replaces a value by one whose validity is `wants_valid`, judged by the keywords without subschemas. The value stays if none is found.
-    pub(super) fn replace(
-        &mut self,
-        schema: Node<'a>,
-        value: &mut Value,
-        wants_valid: bool,
-    ) -> Result<(), SchemaError> {
+    /// Replaces a value by one with the validity `goal`, judged by the keywords without subschemas. The value stays if none is found.
+    pub(super) fn replace(&mut self, schema: Node<'a>, value: &mut Value, goal: Validity) -> Result<(), SchemaError> {
         let mut generated_values = simple_values();
         generated_values.extend(self.near_limits(schema, value)?);
-        let enum_values = if wants_valid { listed_values(schema).unwrap_or_default() } else { &[] };
+        let enum_values = match goal {
+            Validity::Valid => listed_values(schema).unwrap_or_default(),
+            Validity::Invalid => &[],
+        };
         // Of a long `enum`, only a random window is tried.
         let window_start = self.below(enum_values.len().saturating_sub(MAX_LISTED) + 1);
         let mut candidates: Vec<_> =
             enum_values[window_start..].iter().take(MAX_LISTED).chain(&generated_values).collect();
         self.shuffle(&mut candidates);
 
-        // The best candidate also fails the schema that was violated last. If there is none, the first fitting candidate is used.
-        let keeps_failing = wants_valid && self.violated.is_some() && !self.one_in(4);
-        let schema_to_fail = if keeps_failing { self.violated } else { None };
-        let mut is_replaced = false;
+        match goal {
+            Validity::Valid => {
+                // Three out of four repairs try not to undo the last violation.
+                if let Some(violated_schema) = self.violated
+                    && !self.one_in(4)
+                {
+                    self.replace_keeping_violation(schema, violated_schema, value, &candidates)
+                } else {
+                    self.replace_by_first(schema, goal, value, &candidates)
+                }
+            }
+            Validity::Invalid => {
+                self.replace_by_first(schema, goal, value, &candidates)?;
+                self.violated = Some(schema);
+                Ok(())
+            }
+        }
+    }
+
+    /// Replaces the value by the first candidate with the validity `goal`, if there is one.
+    fn replace_by_first(
+        &mut self,
+        schema: Node<'a>,
+        goal: Validity,
+        value: &mut Value,
+        candidates: &[&Value],
+    ) -> Result<(), SchemaError> {
         for candidate in candidates {
-            if self.validator.accepts_kind(schema, candidate)? != wants_valid {
-                continue;
-            }
-            let is_best = match schema_to_fail {
-                Some(other_schema) => !self.validator.accepts_kind(other_schema, candidate)?,
-                None => true,
-            };
-            if is_best || !is_replaced {
+            if Validity::of(self.validator.accepts_kind(schema, candidate)?) == goal {
                 *value = self.copy(candidate)?;
-                is_replaced = true;
-            }
-            if is_best {
                 break;
             }
         }
+        Ok(())
+    }
 
-        if !wants_valid {
-            self.violated = Some(schema);
+    /// Replaces the value by the first candidate that satisfies `schema` and fails `violated_schema`. The fallback is the first
+    /// candidate that satisfies `schema`.
+    fn replace_keeping_violation(
+        &mut self,
+        schema: Node<'a>,
+        violated_schema: Node<'a>,
+        value: &mut Value,
+        candidates: &[&Value],
+    ) -> Result<(), SchemaError> {
+        let mut has_fallback = false;
+        for candidate in candidates {
+            if !self.validator.accepts_kind(schema, candidate)? {
+                continue;
+            }
+            if !self.validator.accepts_kind(violated_schema, candidate)? {
+                *value = self.copy(candidate)?;
+                break;
+            }
+            if !has_fallback {
+                *value = self.copy(candidate)?;
+                has_fallback = true;
+            }
         }
         Ok(())
     }
@@ -158,11 +195,12 @@ impl<'a> Search<'a> {
         }
 
         // Count through all triples of words: the three digits of a number in this base are indexes into `words`.
+        // One word is empty, so the triples include the shorter names.
         let base = words.len();
         let mut names = IndexSet::new();
         for number in 0..base.saturating_pow(3).min(MAX_TRIED_NAMES) {
-            let digits = [number, number / base, number / base / base];
-            let name = digits.map(|digit| words[digit % base].as_str()).concat();
+            let digits = [number % base, number / base % base, number / base / base % base];
+            let name = digits.map(|digit| words[digit].as_str()).concat();
             self.validator.budget.spend(digits.len() + name.len() / TEXT_BYTES_PER_STEP)?;
 
             let fits = !declared_names.contains(name.as_str())
@@ -237,7 +275,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Keeps a text as a part of later names.
+    /// Adds a word for later names. It also replaces a random one of the recent words.
     fn remember(&mut self, word: &str) -> Result<(), SchemaError> {
         self.validator.budget.spend(2 + word.len() / BYTES_PER_LOOKUP_STEP)?;
         if !self.words.contains(word) {
@@ -253,7 +291,7 @@ impl<'a> Search<'a> {
     /// Joins one to three random words. A name may need several words to match two patterns, or one and not another.
     pub(super) fn any_name(&mut self) -> Result<String, SchemaError> {
         let mut name = String::new();
-        let word_count = [1, 1, 2, 3][self.below(4)];
+        let word_count = WORD_COUNTS[self.below(WORD_COUNTS.len())];
         for _ in 0..word_count {
             // Half of the words are recent ones.
             let any_index = self.below(self.words.len());

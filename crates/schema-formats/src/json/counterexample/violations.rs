@@ -1,13 +1,13 @@
 //! Changes a value so that a schema probably refuses it.
 //!
 //! A *member* is a property or an item. A *route* is a list of steps from a value to the nested member that should fail. Until the
-//! route ends, only those violations are tried that can pass it on to a subschema.
+//! route ends, the search only tries violations that descend into a subschema, and hands the route on to them.
 
 use serde_json::{Value, json};
 
 use super::changes::{Changed, MAX_ADDED_MEMBERS, member_at, remove};
-use super::validator::{Key, contains_limits, size, size_limits};
-use super::{Search, Step};
+use super::validator::{CountLimits, Evaluation, Key, contains_limits, size, size_limits};
+use super::{Search, Step, Validity};
 use crate::SchemaError;
 use crate::json::documents::address;
 use crate::json::node::Node;
@@ -26,14 +26,14 @@ enum Violation<'a> {
     Member,
     /// Make too few or too many items satisfy `contains`.
     Contained(Node<'a>),
-    /// Add this property, and violate what its presence requires.
+    /// Add this property, and violate its dependency: a schema, or a list of required properties.
     Dependency(&'a str, Node<'a>),
     /// Violate a part of `allOf`, the target of a reference, or a dependent schema.
     Part(Node<'a>),
     /// Violate a branch of `anyOf` or `oneOf`.
     Branch(Node<'a>),
-    /// Violate `needed`, which is the schema of `then` or `else`. It applies if the value's validity for `condition` equals `holds`.
-    Consequence { needed: Node<'a>, condition: Node<'a>, holds: bool },
+    /// Violate the schema `needed`, which is `then` or `else`. It applies if the value has the validity `holds` for `condition`.
+    Consequence { needed: Node<'a>, condition: Node<'a>, holds: Validity },
     /// Satisfy the schema of `not`, or a second branch of `oneOf`.
     Excluded(Node<'a>),
 }
@@ -41,8 +41,7 @@ enum Violation<'a> {
 impl<'a> Search<'a> {
     /// Tries violations in random order until the schema refuses the value. `route` leads to the member that should fail.
     pub(super) fn violate(&mut self, schema: Node<'a>, value: &mut Value, route: &[Step]) -> Changed {
-        let wants_valid = false;
-        self.change(schema, wants_valid, value, |this, value| {
+        self.change(schema, Validity::Invalid, value, |this, value| {
             let mut violations = this.violations(schema, value, route.is_empty())?;
             this.shuffle(&mut violations);
 
@@ -53,6 +52,7 @@ impl<'a> Search<'a> {
                     *value = candidate;
                     break;
                 }
+                // The attempt may work on no more subschemas.
                 if this.remaining == 0 {
                     break;
                 }
@@ -77,7 +77,7 @@ impl<'a> Search<'a> {
         }
         violations.extend(schema.list("anyOf").chain(schema.list("oneOf")).map(Violation::Branch));
         violations.extend(schema.dependencies().map(|(name, dependency)| Violation::Dependency(name, dependency)));
-        for (keyword, holds) in [("then", true), ("else", false)] {
+        for (keyword, holds) in [("then", Validity::Valid), ("else", Validity::Invalid)] {
             if let Some(needed) = schema.child(keyword)
                 && let Some(condition) = schema.child("if")
             {
@@ -102,10 +102,7 @@ impl<'a> Search<'a> {
 
     fn apply(&mut self, violation: Violation<'a>, schema: Node<'a>, value: &mut Value, route: &[Step]) -> Changed {
         match violation {
-            Violation::Kind => {
-                let wants_valid = false;
-                self.replace(schema, value, wants_valid)
-            }
+            Violation::Kind => self.replace(schema, value, Validity::Invalid),
             Violation::Size => self.violate_size(schema, value),
             Violation::MissingName => self.remove_one_of(schema.items_of("required"), value),
             Violation::Member => self.violate_member(schema, value, route),
@@ -119,6 +116,7 @@ impl<'a> Search<'a> {
             }
             Violation::Part(part) => self.violate(part, value, route),
             Violation::Branch(branch) => {
+                // Starting from a valid value makes the branch fail only where the route ends.
                 self.satisfy(branch, value)?;
                 self.violate(branch, value, route)
             }
@@ -137,8 +135,7 @@ impl<'a> Search<'a> {
         if !value.is_array() {
             *value = json!([]);
         }
-        let (min_count, max_count) = contains_limits(schema);
-        let Some(wanted_count) = self.number_outside(min_count, max_count)? else { return Ok(()) };
+        let Some(wanted_count) = self.number_outside(contains_limits(schema))? else { return Ok(()) };
         self.set_contained(contained, value, |_| wanted_count)
     }
 
@@ -158,14 +155,15 @@ impl<'a> Search<'a> {
             items.extend([self.copy(&duplicate)?, duplicate]);
         }
 
-        let (min_size, max_size) = size_limits(schema, value);
-        let Some(wanted_size) = self.number_outside(min_size, max_size)? else { return Ok(()) };
+        let Some(wanted_size) = self.number_outside(size_limits(schema, value))? else { return Ok(()) };
         self.resize(schema, value, wanted_size)
     }
 
-    /// Chooses `least - 1` or `most + 1`. `None` if both are out of the range of `usize`.
-    fn number_outside(&mut self, least: usize, most: usize) -> Result<Option<usize>, SchemaError> {
-        self.choose([least.checked_sub(1), most.checked_add(1)].into_iter().flatten())
+    /// Chooses a count just below or just above the limits. `None` if they allow every count.
+    fn number_outside(&mut self, limits: CountLimits) -> Result<Option<usize>, SchemaError> {
+        let too_few = limits.min.checked_sub(1);
+        let too_many = limits.max.checked_add(1);
+        self.choose(too_few.into_iter().chain(too_many))
     }
 
     fn remove_one_of(&mut self, names: &[Value], value: &mut Value) -> Changed {
@@ -188,18 +186,24 @@ impl<'a> Search<'a> {
             Some(Step::Matching(step_pattern)) => {
                 let entries = schema.entries("patternProperties").filter(|(pattern, _)| pattern == step_pattern);
                 let Some((pattern, _)) = self.choose(entries)? else { return Ok(None) };
-                let mut pieces = vec![self.text_for(pattern, 0)?];
-                if self.one_in(2) {
-                    pieces.push(self.any_name()?);
-                }
-                self.shuffle(&mut pieces);
-                Key::Name(pieces.concat())
+                Key::Name(self.name_for_pattern(pattern)?)
             }
-            Some(Step::Item(index)) => Key::Index(index.unwrap_or(any_index).min(MAX_ADDED_MEMBERS)),
+            Some(Step::Item(index)) => Key::Index(MAX_ADDED_MEMBERS.min(*index)),
+            Some(Step::AnyItem) => Key::Index(MAX_ADDED_MEMBERS.min(any_index)),
             None if self.treats_as_array(value) => Key::Index(any_index),
             Some(Step::OtherProperty) | None => Key::Name(self.name_for(schema)?),
         };
         Ok(Some(key))
+    }
+
+    /// A text for the pattern. Half of the time it gets a random prefix or suffix, so that it may match other patterns too.
+    fn name_for_pattern(&mut self, pattern: &'a str) -> Result<String, SchemaError> {
+        let mut pieces = vec![self.text_for(pattern, 0)?];
+        if self.one_in(2) {
+            pieces.push(self.any_name()?);
+        }
+        self.shuffle(&mut pieces);
+        Ok(pieces.concat())
     }
 
     /// Adds the next member of the route if it is missing, and makes it fail one of its subschemas.
@@ -207,8 +211,7 @@ impl<'a> Search<'a> {
         let Some(key) = self.next_key(schema, value, route)? else { return Ok(()) };
         self.insert(value, &key)?;
 
-        let is_evaluated = false;
-        let subschemas = self.validator.applying(schema, &key, is_evaluated)?;
+        let subschemas = self.validator.applying(schema, &key, Evaluation::Unevaluated)?;
         let Some(subschema) = self.choose(subschemas)? else { return Ok(()) };
         let Some(member) = member_at(value, &key) else { return Ok(()) };
 

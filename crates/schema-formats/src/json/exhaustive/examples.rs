@@ -7,6 +7,9 @@
 //! 1. Try simple values, and those that the schemas suggest.
 //! 2. For an object or an array, solve the formula, and build each member from a query of its own.
 //! 3. Validate the result, and repair it if necessary: the formulas also allow some values that cannot exist.
+//!
+//! A *literal* says that a value satisfies or fails one subschema. A *statement* says whether a group has at least a number of
+//! members for which some literals hold: a true statement is a lower bound, and a false one is an upper bound.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -14,7 +17,7 @@ use std::collections::{BTreeMap, HashMap};
 use indexmap::IndexMap;
 use serde_json::Value;
 
-use super::formulas::{AtomValue, Term};
+use super::formulas::{AtomValue, Term, Verdict};
 use super::translation::{Atom, Group, Translation};
 use super::{BYTES_PER_STEP, Literal, MAX_LEVELS, Query, Search, Statement};
 use crate::json::counterexample;
@@ -23,7 +26,7 @@ use crate::json::scalars::{self, Types};
 use crate::limits::MAX_CONSTRUCTION_STEPS;
 use crate::{Budget, Cost, SchemaError};
 
-/// Solutions that are tried for one object or array.
+/// At most this many solutions are tried for one object or array.
 const MAX_SOLUTIONS: usize = 16;
 
 /// The work of moving one entry in the cache of queries.
@@ -42,7 +45,7 @@ struct Contents {
     members: Vec<Value>,
 }
 
-/// A document that only the writer accepts. `None` proves nothing.
+/// Builds a document that only the writer accepts. `None` if it finds none, although one may exist.
 pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Built<Value> {
     let memory_bytes = BYTES_PER_STEP * MAX_CONSTRUCTION_STEPS;
     // Check that the request has room for the builder's own budget, and as much again for the formulas. A lack of memory is not an
@@ -55,19 +58,27 @@ pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget
     build_budget.set_limits(Cost { steps: MAX_CONSTRUCTION_STEPS, memory_bytes });
     let search = Search::new(reader, writer, &build_budget);
     let values = counterexample::Search::new(&build_budget);
-    let built = Builder { search, values, known: IndexMap::new(), levels: 0 }.value(Query::only_for_writer());
+    let mut builder = Builder { search, values, known: IndexMap::new(), levels: 0 };
+    let outcome = builder.value(Query::only_for_writer());
 
     budget.spend(build_budget.cost().steps.min(MAX_CONSTRUCTION_STEPS))?;
     // A failure of the builder, such as the end of its budget, only means that no document was found.
-    Ok(built.ok().flatten())
+    Ok(outcome.unwrap_or(None))
+}
+
+enum QueryState {
+    Solved(Value),
+    /// The query has failed or is in progress. Treating both alike ends recursion.
+    Unsolved,
 }
 
 struct Builder<'a> {
+    /// The exhaustive search, which holds the subschemas that literals refer to.
     search: Search<'a>,
     /// The random search, which here only proposes, validates and repairs values.
     values: counterexample::Search<'a>,
-    /// The value that was built for each query. A query in progress has `None`, like a failed one, which ends recursion.
-    known: IndexMap<Query, Option<Value>>,
+    /// A cache of the queries, in the order in which they were added.
+    known: IndexMap<Query, QueryState>,
     /// The number of objects and arrays around the value that is being built.
     levels: usize,
 }
@@ -76,15 +87,18 @@ impl<'a> Builder<'a> {
     /// Builds a value that fits the query, of the first type for which that succeeds.
     fn value(&mut self, mut query: Query) -> Built<Value> {
         query.normalize(self.search.comparison.budget)?;
-        if let Some(cached_value) = self.known.get(&query) {
-            return cached_value.as_ref().map(|value| self.values.copy(value)).transpose();
+        match self.known.get(&query) {
+            Some(QueryState::Solved(cached_value)) => return Ok(Some(self.values.copy(cached_value)?)),
+            Some(QueryState::Unsolved) => return Ok(None),
+            None => {}
         }
         if self.levels == MAX_LEVELS {
             return Ok(None);
         }
 
-        let (index, _) = self.known.insert_full(query.clone(), None);
-        if self.levels > 0 && self.search.has_implied_failure(&query)? {
+        let (cache_index, _) = self.known.insert_full(query.clone(), QueryState::Unsolved);
+        let is_member = self.levels > 0;
+        if is_member && self.search.has_implied_failure(&query)? {
             return Ok(None);
         }
 
@@ -100,14 +114,15 @@ impl<'a> Builder<'a> {
 
         if let Some(value) = &example {
             // Later queries may have failed only because this one was in progress, so their failures are forgotten.
-            let later_queries = self.known.split_off(index);
+            let later_queries = self.known.split_off(cache_index);
             self.search.comparison.budget.spend(CACHE_ENTRY_STEPS * later_queries.len())?;
-            self.known.extend(later_queries.into_iter().filter(|(_, value)| value.is_some()));
-            self.known.insert(query, Some(self.values.copy(value)?));
+            self.known.extend(later_queries.into_iter().filter(|(_, state)| matches!(state, QueryState::Solved(_))));
+            self.known.insert(query, QueryState::Solved(self.values.copy(value)?));
         }
         Ok(example)
     }
 
+    /// Builds a value of one type that fits the query.
     fn value_as(&mut self, json_type: Types, query: &Query) -> Built<Value> {
         let (goal, translation) = Translation::of(&mut self.search, json_type, query)?;
         if goal == Term::FALSE {
@@ -140,15 +155,15 @@ impl<'a> Builder<'a> {
         let mut solution_count = 0;
         let mut name_cache = NameCache::new();
 
-        // The callback returns false to make the solver try other values. True for a complete solution ends the search.
-        translation.formulas.is_satisfiable(goal, budget, |values, is_complete| {
-            budget.spend(values.len())?;
-            let Some(groups) = statements_by_group(translation, values) else { return Ok(false) };
+        // The solver proposes partial and complete solutions, until a complete one is accepted.
+        translation.formulas.is_satisfiable(goal, budget, |atom_values, is_complete| {
+            budget.spend(atom_values.len())?;
+            let Some(groups) = statements_by_group(translation, atom_values) else { return Ok(Verdict::Reject) };
             let Some(contents) = self.contents(json_type, groups, translation, &mut name_cache)? else {
-                return Ok(false);
+                return Ok(Verdict::Reject);
             };
             if !is_complete {
-                return Ok(true);
+                return Ok(Verdict::Accept);
             }
 
             let value = match json_type {
@@ -157,7 +172,8 @@ impl<'a> Builder<'a> {
             };
             example = self.repaired(value, query)?;
             solution_count += 1;
-            Ok(example.is_some() || solution_count == MAX_SOLUTIONS)
+            let should_stop = example.is_some() || solution_count == MAX_SOLUTIONS;
+            Ok(if should_stop { Verdict::Accept } else { Verdict::Reject })
         })?;
         Ok(example)
     }
@@ -185,7 +201,8 @@ impl<'a> Builder<'a> {
                 Entry::Vacant(entry) => entry.insert(self.names(translation, group, count)?),
             };
             names.extend(group_names.iter().cloned());
-            if names.len() < members.len() {
+            let has_unnamed_member = names.len() < members.len();
+            if has_unnamed_member {
                 return Ok(None);
             }
         }
@@ -198,13 +215,15 @@ impl<'a> Builder<'a> {
             statements.iter().partition(|statement| statement.is_true);
         let base_query = Query::for_each_member(statements);
 
+        // The query for one member that serves all true statements at once.
         let mut combined_query = base_query.clone();
         combined_query.holding.extend(true_statements.iter().flat_map(|statement| statement.literals));
         if matches!(group, Group::One(_)) {
             return Ok(self.value(combined_query)?.map(|value| vec![value]));
         }
 
-        // A false "at least n members" is an upper bound. To stay below it, first try one member that serves all true statements.
+        // A single member for all true statements is the best way to stay below upper bounds, so it is tried first. The bounds with
+        // a count of 1 are already part of `base_query`.
         let upper_bounds: Vec<_> = false_statements.iter().filter(|statement| statement.count > 1).collect();
         let mut members = Vec::new();
         if !upper_bounds.is_empty() && true_statements.len() > 1 {
@@ -255,7 +274,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Tries to change a value until it fits the query. Its members alone may not satisfy `propertyNames`, `minProperties` and `uniqueItems`.
+    /// Tries to change a value until it fits the query. A value with the right members may still violate `propertyNames`,
+    /// `minProperties` or `uniqueItems`.
     fn repaired(&mut self, mut value: Value, query: &Query) -> Built<Value> {
         if self.fits(&value, query)? {
             return Ok(Some(value));
@@ -297,11 +317,11 @@ fn statements_by_group<'l>(translation: &'l Translation<'_>, values: &[AtomValue
             Atom::Keywords(index) if is_true && scalars::listed_values(translation.own[*index]).is_some() => {
                 return None;
             }
-            Atom::Members(group, literals, count) if *group != Group::Names => {
+            Atom::Members { group, literals, count } if *group != Group::Names => {
                 let statement = Statement { literals: literals.as_slice(), count: *count, is_true };
                 groups.entry(*group).or_default().push(statement);
             }
-            _ => {}
+            Atom::Keywords(_) | Atom::Members { .. } | Atom::Matches { .. } => {}
         }
     }
 

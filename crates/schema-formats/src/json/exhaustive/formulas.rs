@@ -12,6 +12,8 @@ use crate::{Budget, SchemaError};
 
 /// A round of propagation costs one step for this many gates and inputs.
 const SIZE_PER_STEP: usize = 4;
+/// The first gate is an AND without inputs, which is always true.
+const CONSTANT_GATE: usize = 0;
 
 /// A gate or its negation. Equal formulas are the same term.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -21,19 +23,22 @@ pub(super) struct Term {
 }
 
 impl Term {
-    pub(super) const TRUE: Self = Self { gate: 0, is_negated: false };
-    pub(super) const FALSE: Self = Self { gate: 0, is_negated: true };
+    pub(super) const TRUE: Self = Self { gate: CONSTANT_GATE, is_negated: false };
+    pub(super) const FALSE: Self = Self { gate: CONSTANT_GATE, is_negated: true };
 
     pub(super) fn constant(value: bool) -> Self {
         if value { Self::TRUE } else { Self::FALSE }
     }
 
+    /// The truth value of this term. `None` while its gate is undecided.
     fn value(self, values: &[Option<bool>]) -> Option<bool> {
-        values[self.gate].map(|value| value != self.is_negated)
+        let gate_value = values[self.gate]?;
+        Some(if self.is_negated { !gate_value } else { gate_value })
     }
 
+    /// Decides the gate so that this term has the value.
     fn set(self, values: &mut [Option<bool>], value: bool) {
-        values[self.gate] = Some(value != self.is_negated);
+        values[self.gate] = Some(if self.is_negated { !value } else { value });
     }
 }
 
@@ -59,6 +64,15 @@ pub(super) struct AtomValue {
     pub(super) is_true: bool,
 }
 
+/// The caller's answer to the values that the search proposes.
+#[derive(PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The search continues from these values, or ends if they are complete.
+    Accept,
+    /// The search backtracks.
+    Reject,
+}
+
 /// The outcome of deriving values from others.
 #[derive(PartialEq, Eq)]
 enum Propagation {
@@ -74,7 +88,6 @@ pub(super) struct Formulas {
 
 impl Formulas {
     pub(super) fn new() -> Self {
-        // Gate 0 has no inputs, so it is always true.
         Self { gates: IndexSet::from([Gate::All(Vec::new())]), size: 1 }
     }
 
@@ -101,7 +114,7 @@ impl Formulas {
         inputs.sort_unstable();
         inputs.dedup();
         match inputs[..] {
-            // `FALSE` is gate 0, so it comes first if it is among the inputs.
+            // `FALSE` has the first gate, so it is sorted to the front.
             [Term::FALSE, ..] => Term::FALSE,
             [only] => only,
             _ => self.add(Gate::All(inputs)),
@@ -113,19 +126,19 @@ impl Formulas {
         !self.all(terms.into_iter().map(Term::not))
     }
 
-    /// Whether some values of the atoms make `goal` true and are accepted by `is_consistent`.
+    /// Whether some values of the atoms make `goal` true and are accepted by `judge`.
     ///
-    /// `is_consistent` gets the number and value of each atom that is decided so far, and whether these already make `goal` true.
+    /// `judge` gets the atoms that are decided so far, and whether they are *complete*: enough to make `goal` true.
     pub(super) fn is_satisfiable(
         &self,
         goal: Term,
         budget: &Budget,
-        mut is_consistent: impl FnMut(&[AtomValue], bool) -> Result<bool, SchemaError>,
+        mut judge: impl FnMut(&[AtomValue], bool) -> Result<Verdict, SchemaError>,
     ) -> Result<bool, SchemaError> {
         let mut initial_values = vec![None; self.gates.len()];
         goal.set(&mut initial_values, true);
 
-        // The guesses that are still to be tried. To backtrack is to take the next one.
+        // A stack with the values of each guess that is still to be tried. The search backtracks by popping the next entry.
         let mut pending = vec![initial_values];
         while let Some(mut values) = pending.pop() {
             let propagation = self.propagate(&mut values, budget)?;
@@ -135,7 +148,8 @@ impl Formulas {
 
             let next_guess = self.undecided(&values);
             let is_complete = next_guess.is_none();
-            if !is_consistent(&self.decided_atoms(&values), is_complete)? {
+            let verdict = judge(&self.decided_atoms(&values), is_complete)?;
+            if verdict == Verdict::Reject {
                 continue;
             }
 
@@ -161,6 +175,7 @@ impl Formulas {
     }
 
     /// The next term to guess: an undecided input of the last AND gate that has to be false but has no false input yet.
+    /// `None` if there is no such gate, which means that the values are complete.
     fn undecided(&self, values: &[Option<bool>]) -> Option<Term> {
         for (gate, value) in self.gates.iter().zip(values).rev() {
             let Gate::All(inputs) = gate else { continue };
@@ -218,6 +233,7 @@ impl Formulas {
             }
             values[index] = Some(output);
         } else if values[index] == Some(true) {
+            // A true AND needs all its inputs to be true.
             for input in inputs {
                 input.set(values, true);
             }

@@ -1,6 +1,6 @@
 //! A second way to show compatibility, for small schemas: no value can satisfy the writer and fail the reader.
 //!
-//! The comparison by structure takes one constraint of the writer at a time, so it misses what only several of them exclude together.
+//! The comparison by structure takes one constraint of the writer at a time, so it misses that several together exclude a value.
 //! This search asks instead whether a value can exist that fits a [`Query`]. For each JSON type, it does this:
 //! 1. Translate the query's schemas into one formula over statements such as "the property `a` fails this subschema".
 //! 2. Let the solver find truth values for the statements that make the formula true.
@@ -23,7 +23,7 @@ use super::node::Node;
 use super::scalars::{self, Types};
 use crate::{Budget, SchemaError};
 pub(super) use examples::counterexample;
-use formulas::AtomValue;
+use formulas::{AtomValue, Verdict};
 use translation::{Atom, Group, Translation};
 
 /// Work (steps) of the first attempt, which is enough for most schemas, and of the second.
@@ -36,8 +36,11 @@ const NUMBERING_STEPS: usize = 5;
 const STATEMENT_STEPS: usize = 10;
 /// Checking a value against keywords is this many times cheaper than comparing the keywords of two schemas.
 const VALUE_CHECKS_PER_COMPARISON: usize = 4;
-/// Levels of properties and items.
+/// The search descends through at most this many levels of properties and items.
 const MAX_LEVELS: usize = 16;
+/// The indexes of the two root schemas in `Search::schemas`.
+const WRITER_SCHEMA: usize = 0;
+const READER_SCHEMA: usize = 1;
 
 /// Says that a value satisfies a subschema, or that it fails it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -61,12 +64,39 @@ struct KeywordStatement<'a> {
     is_satisfied: bool,
 }
 
-/// All that is stated about the members of one group.
+/// All statements about the members of one group.
 #[derive(PartialEq, Eq, Hash)]
 struct GroupStatements<'l> {
     /// Whether the group is a single property or item.
     is_single_member: bool,
     statements: Vec<Statement<'l>>,
+}
+
+/// The meaning of the truth values that the solver has given to the atoms of a formula.
+struct Statements<'l, 'a> {
+    keywords: Vec<KeywordStatement<'a>>,
+    groups: BTreeMap<Group, Vec<Statement<'l>>>,
+}
+
+impl<'l, 'a> Statements<'l, 'a> {
+    fn of(translation: &'l Translation<'a>, values: &[AtomValue]) -> Self {
+        let mut keywords = Vec::new();
+        let mut groups = BTreeMap::<_, Vec<Statement<'_>>>::new();
+        for &AtomValue { atom, is_true } in values {
+            match &translation.atoms[atom] {
+                Atom::Keywords(index) => {
+                    keywords.push(KeywordStatement { schema: translation.own[*index], is_satisfied: is_true })
+                }
+                Atom::Members { group, literals, count } => {
+                    let statement = Statement { literals: literals.as_slice(), count: *count, is_true };
+                    groups.entry(*group).or_default().push(statement);
+                }
+                // The pattern cannot be evaluated, so both truth values count as possible.
+                Atom::Matches { .. } => {}
+            }
+        }
+        Self { keywords, groups }
+    }
 }
 
 /// The conditions on a value that is searched for.
@@ -81,9 +111,8 @@ struct Query {
 impl Query {
     /// The query for a counterexample: a value that satisfies the writer and fails the reader.
     fn only_for_writer() -> Self {
-        // `Search::new` puts the writer first, and the reader second.
-        let writer = Literal { schema: 0, is_satisfied: true };
-        let reader = Literal { schema: 1, is_satisfied: false };
+        let writer = Literal { schema: WRITER_SCHEMA, is_satisfied: true };
+        let reader = Literal { schema: READER_SCHEMA, is_satisfied: false };
         Self { holding: vec![writer, reader], excluded: Vec::new() }
     }
 
@@ -96,6 +125,7 @@ impl Query {
         query
     }
 
+    /// Sorts the literals, so that queries can be compared, and charges the budget for the query.
     fn normalize(&mut self, budget: &Budget) -> Result<(), SchemaError> {
         // The square pays for `has_implied_failure`, which looks at pairs of literals.
         budget.spend(QUERY_STEPS + self.holding.len().pow(2) + self.excluded.len())?;
@@ -124,6 +154,7 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget)
         let mut search = Search::new(reader, writer, &attempt_budget);
         match search.is_possible(Query::only_for_writer()) {
             Ok(is_possible) => return Ok(!is_possible),
+            // The schemas cannot be translated, so a larger budget would not help.
             Err(SchemaError::Invalid(_)) => break,
             // The attempt has used up its budget.
             Err(_) => {}
@@ -134,6 +165,7 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget)
 
 struct Search<'a> {
     comparison: Comparison<'a>,
+    /// The schemas that literals refer to: the writer, the reader, and then the subschemas that [`Self::number`] has added.
     schemas: Vec<Node<'a>>,
     /// The index in `schemas` of each subschema, by its address.
     numbers: HashMap<usize, usize>,
@@ -150,7 +182,8 @@ impl<'a> Search<'a> {
         Self { comparison, schemas, numbers: HashMap::new(), by_text: HashMap::new(), open: Vec::new() }
     }
 
-    /// The index of a subschema in `schemas`. Equivalent subschemas of reader and writer share one, so most of their formulas are equal.
+    /// Returns the index of a subschema in `schemas`, and adds it if it is new. Equivalent subschemas of reader and writer share
+    /// an index, so that they yield the same literals.
     fn number(&mut self, schema: Node<'a>) -> Result<usize, SchemaError> {
         if let Some(number) = self.numbers.get(&address(schema.value)) {
             return Ok(*number);
@@ -159,10 +192,12 @@ impl<'a> Search<'a> {
         self.comparison.budget.spend(NUMBERING_STEPS + 2 * scalars::weight(schema.value))?;
         let new_number = self.schemas.len();
         let first_with_same_json = *self.by_text.entry(schema.value).or_insert(new_number);
-        // Equal JSON is not enough, because its references may have different targets.
-        let is_equivalent = match self.schemas.get(first_with_same_json) {
-            Some(other) => self.comparison.implies(schema, *other)? && self.comparison.implies(*other, schema)?,
-            None => false,
+        let is_equivalent = if first_with_same_json == new_number {
+            false
+        } else {
+            // Equal JSON is not enough, because its references may have different targets.
+            let other = self.schemas[first_with_same_json];
+            self.comparison.implies(schema, other)? && self.comparison.implies(other, schema)?
         };
 
         let number = if is_equivalent {
@@ -202,7 +237,7 @@ impl<'a> Search<'a> {
         Ok(is_possible)
     }
 
-    /// Whether the value has to fail a schema that follows from one that it satisfies.
+    /// Whether the query contradicts itself: the value has to satisfy a schema A and fail a schema B, although A implies B.
     fn has_implied_failure(&mut self, query: &Query) -> Result<bool, SchemaError> {
         for conclusion in query.holding.iter().filter(|literal| !literal.is_satisfied) {
             for premise in query.holding.iter().filter(|literal| literal.is_satisfied) {
@@ -224,22 +259,10 @@ impl<'a> Search<'a> {
         let mut group_results = HashMap::new();
         translation.formulas.is_satisfiable(goal, budget, |values, _is_complete| {
             budget.spend(values.len())?;
-            let mut keywords = Vec::new();
-            let mut groups = BTreeMap::<_, Vec<Statement<'_>>>::new();
-            for &AtomValue { atom, is_true } in values {
-                match &translation.atoms[atom] {
-                    Atom::Keywords(index) => {
-                        keywords.push(KeywordStatement { schema: translation.own[*index], is_satisfied: is_true })
-                    }
-                    Atom::Members(group, literals, count) => {
-                        let statement = Statement { literals: literals.as_slice(), count: *count, is_true };
-                        groups.entry(*group).or_default().push(statement);
-                    }
-                    Atom::Matches(..) => {}
-                }
-            }
-
-            Ok(self.groups_fit(groups, &mut group_results)? && keywords_fit(&keywords, json_type, budget)?)
+            let Statements { keywords, groups } = Statements::of(&translation, values);
+            let is_possible =
+                self.groups_fit(groups, &mut group_results)? && keywords_fit(&keywords, json_type, budget)?;
+            Ok(if is_possible { Verdict::Accept } else { Verdict::Reject })
         })
     }
 
@@ -274,22 +297,26 @@ impl<'a> Search<'a> {
         let (true_statements, false_statements): (Vec<&Statement<'_>>, Vec<_>) =
             statements.iter().partition(|statement| statement.is_true);
         let mut base_query = Query::for_each_member(statements);
+
+        // A single member has to serve all true statements at once.
         if group.is_single_member {
             base_query.holding.extend(true_statements.iter().flat_map(|statement| statement.literals));
             return self.is_possible(base_query);
         }
 
+        // In a larger group, each true statement may be served by other members.
         for statement in true_statements {
             let mut query = base_query.clone();
             query.holding.extend(statement.literals);
-            // With at least n members of kind A and fewer than n of kind B, some member is of kind A and not of kind B.
-            // A count of 1 is already part of `base_query`.
-            for upper_bound in
-                false_statements.iter().filter(|upper_bound| (2..=statement.count).contains(&upper_bound.count))
-            {
-                let mut query = query.clone();
-                query.exclude(upper_bound.literals);
-                if !self.is_possible(query)? {
+
+            // A false statement is an upper bound. If it allows fewer members than `statement` demands, one of the demanded members
+            // must not count towards it. The bounds with a count of 1 are already part of `base_query`.
+            let tighter_bounds =
+                false_statements.iter().filter(|bound| bound.count > 1 && bound.count <= statement.count);
+            for upper_bound in tighter_bounds {
+                let mut uncounted_member = query.clone();
+                uncounted_member.exclude(upper_bound.literals);
+                if !self.is_possible(uncounted_member)? {
                     return Ok(false);
                 }
             }
@@ -306,6 +333,7 @@ fn keywords_fit(statements: &[KeywordStatement<'_>], json_type: Types, budget: &
     let steps: usize = statements.iter().map(|statement| STATEMENT_STEPS + scalars::steps(statement.schema)).sum();
     let satisfied_schemas =
         statements.iter().filter(|statement| statement.is_satisfied).map(|statement| statement.schema);
+    // Each statement is read once, and compared with each satisfied schema.
     budget.spend(steps * (1 + satisfied_schemas.clone().count()))?;
 
     // If the type or an `enum` allows only a few values, one of them has to meet all statements.

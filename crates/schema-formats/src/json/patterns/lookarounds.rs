@@ -1,4 +1,10 @@
-//! Splits the text of a pattern at its lookarounds, which automata cannot express.
+//! Splits a regular expression at its lookarounds, which automata cannot express. There are two ways:
+//!
+//! - [`without_lookaheads`] returns *parts*: patterns that each apply to the whole property name.
+//! - [`pieces`] returns *pieces*: the lookarounds and the texts between them, which are matched one after the other.
+
+use std::iter::Enumerate;
+use std::str::Bytes;
 
 /// The kind of a piece of a pattern.
 #[derive(Clone, Copy)]
@@ -29,6 +35,7 @@ pub(super) struct Part {
 }
 
 /// Splits a pattern into parts that together mean the same: `^(?!a)b` is "not `^(?:a)`" and `^b`.
+/// A pattern that cannot be split in this way is returned as a single part.
 pub(super) fn without_lookaheads(pattern: &str) -> Vec<Part> {
     split_lookaheads(pattern).unwrap_or_else(|| vec![Part { text: pattern.to_owned(), must_match: true }])
 }
@@ -38,6 +45,7 @@ fn split_lookaheads(pattern: &str) -> Option<Vec<Part>> {
     let mut rest = pattern.strip_prefix('^')?;
     let mut parts = Vec::new();
     while rest.starts_with("(?=") || rest.starts_with("(?!") {
+        // The first `)` that leaves no group open closes this lookahead.
         let (end, _) = outside_groups(rest).find(|(_, byte)| *byte == b')')?;
         let content = &rest["(?=".len()..end];
         parts.push(Part { text: format!("^(?:{content})"), must_match: rest.starts_with("(?=") });
@@ -52,7 +60,8 @@ fn split_lookaheads(pattern: &str) -> Option<Vec<Part>> {
     Some(parts)
 }
 
-/// Splits a pattern at the lookarounds that are in no group. `None` without any, or if the pieces depend on each other.
+/// Splits a pattern at the lookarounds that are in no group, and returns the kind and the text of each piece. `None` if there is no
+/// such lookaround, or if an alternative or a flag affects several pieces.
 pub(super) fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
     let mut pieces = Vec::new();
     // Where the text after the last lookaround begins.
@@ -69,8 +78,8 @@ pub(super) fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
                     pieces.push((Piece::Plain, &pattern[plain_start..element_start]));
                     pieces.push(lookaround);
                     plain_start = offset + 1;
-                } else if group.starts_with("(?") && !group.contains([':', '<']) {
-                    // Flags such as `(?i)` reach across pieces too.
+                } else if sets_flags(group) {
+                    // Flags reach across pieces too.
                     return None;
                 }
             }
@@ -89,26 +98,52 @@ pub(super) fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
 
 /// The kind and the content of a group, if it is a lookaround. `group` lacks its closing parenthesis.
 fn as_lookaround(group: &str) -> Option<(Piece, &str)> {
-    LOOKAROUNDS.iter().find_map(|(opening, piece)| Some((*piece, group.strip_prefix(opening)?)))
+    for (opening, piece) in LOOKAROUNDS {
+        if let Some(content) = group.strip_prefix(opening) {
+            return Some((piece, content));
+        }
+    }
+    None
 }
 
-/// The bytes of a pattern, with their offsets, that are not escaped and after which no group or class is open.
-fn outside_groups(pattern: &str) -> impl Iterator<Item = (usize, u8)> {
-    let mut depth = 0;
-    let mut in_class = false;
-    let mut escaped = false;
-    pattern.bytes().enumerate().filter(move |(_, byte)| {
-        if escaped {
-            escaped = false;
-            return false;
+/// Whether a group that is not a lookaround only sets flags, like `(?i)` and unlike `(?:a)` or `(?<name>a)`.
+fn sets_flags(group: &str) -> bool {
+    group.starts_with("(?") && !group.contains([':', '<'])
+}
+
+fn outside_groups(pattern: &str) -> TopLevelBytes<'_> {
+    TopLevelBytes { bytes: pattern.bytes().enumerate(), open_groups: 0, in_class: false }
+}
+
+/// Iterates over the offsets and bytes at the top level of a pattern. It yields only the closing bracket of a group or class, and
+/// only the backslash of an escape. So for `a(b|c)\d`, it yields `a`, `)` and `\`.
+struct TopLevelBytes<'a> {
+    bytes: Enumerate<Bytes<'a>>,
+    open_groups: i32,
+    in_class: bool,
+}
+
+impl Iterator for TopLevelBytes<'_> {
+    type Item = (usize, u8);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            let (offset, byte) = self.bytes.next()?;
+            match byte {
+                b'\\' => {
+                    // Skip the escaped byte.
+                    self.bytes.next();
+                }
+                b'[' => self.in_class = true,
+                b']' => self.in_class = false,
+                b'(' if !self.in_class => self.open_groups += 1,
+                b')' if !self.in_class => self.open_groups -= 1,
+                _ => {}
+            }
+
+            if self.open_groups == 0 && !self.in_class {
+                return Some((offset, byte));
+            }
         }
-        match byte {
-            b'\\' => escaped = true,
-            b'[' | b']' => in_class = *byte == b'[',
-            b'(' if !in_class => depth += 1,
-            b')' if !in_class => depth -= 1,
-            _ => {}
-        }
-        depth == 0 && !in_class
-    })
+    }
 }

@@ -41,7 +41,7 @@ const COPIED_BYTES_PER_STEP: usize = 8;
 const ROTATION_PER_VARIANT: usize = 7;
 /// A longer pattern (bytes) does not fit an automaton.
 const MAX_PATTERN_BYTES: usize = 1 << 14;
-/// Combinations of states that are searched for a name that two patterns match.
+/// A search through the states of automata gives up when it has reached more than this many.
 const MAX_SEARCHED_STATES: usize = 2_000;
 
 /// Whether a pattern matches a name. The order of the variants sets the order of [`Patterns::combinations`].
@@ -65,13 +65,28 @@ struct CompiledPiece {
     automaton: AutomatonId,
 }
 
-/// What an automaton is built for.
+/// Whether an automaton is built for a part or for a piece.
 #[derive(Clone, Copy)]
 enum Role {
     /// A part may match anywhere in the name.
     Part { must_match: bool },
     /// A piece has to match from a given offset.
     Piece,
+}
+
+/// A text that [`Patterns::example`] has yet to test and to extend.
+struct Candidate {
+    text: Vec<u8>,
+    /// The state of each automaton after the text.
+    states: Vec<LazyStateID>,
+}
+
+/// A position in a name from which [`Patterns::reachable`] has yet to continue.
+struct Position {
+    /// The state of each automaton.
+    states: Vec<LazyStateID>,
+    /// The first bytes of a character that is not complete yet. Empty between characters.
+    partial_character: Vec<u8>,
 }
 
 struct Automaton {
@@ -124,8 +139,7 @@ impl<'a> Patterns<'a> {
     fn matches_pieces(&mut self, pattern: &'a str, name: &str) -> Result<Match, SchemaError> {
         let Some(pieces) = self.compile_pieces(pattern)? else { return Ok(Match::Maybe) };
 
-        let offsets = || (0..=name.len()).filter(|offset| name.is_char_boundary(*offset));
-        let mut reached_offsets: BTreeSet<_> = offsets().collect();
+        let mut reached_offsets: BTreeSet<_> = char_boundaries(name).collect();
         for CompiledPiece { piece, automaton } in pieces {
             // The automaton may run from each offset to the end of the name, which takes quadratic time.
             self.budget.spend(self.steps(&[automaton]) * (2 + name.len()).pow(2) / 2)?;
@@ -134,7 +148,7 @@ impl<'a> Patterns<'a> {
             let starts_anywhere = matches!(piece, Piece::Behind { .. });
             let mut starts = BTreeSet::new();
             let mut ends = BTreeSet::new();
-            for start in offsets().filter(|start| starts_anywhere || reached_offsets.contains(start)) {
+            for start in char_boundaries(name).filter(|start| starts_anywhere || reached_offsets.contains(start)) {
                 let Some(match_ends) = self.ends(automaton, name.as_bytes(), start) else { return Ok(Match::Maybe) };
                 if !match_ends.is_empty() {
                     starts.insert(start);
@@ -172,6 +186,7 @@ impl<'a> Patterns<'a> {
     }
 
     /// Searches breadth first for a shortest matching text of at least `min_bytes`. `variant` selects among such texts.
+    /// `None` if there is no such text, or if the search has to give up.
     pub(super) fn example(
         &mut self,
         pattern: &'a str,
@@ -188,8 +203,8 @@ impl<'a> Patterns<'a> {
         bytes.sort_by_key(|byte| !byte.is_ascii());
 
         let mut seen = HashSet::new();
-        let mut pending = VecDeque::from([(start, Vec::new())]);
-        while let Some((states, text)) = pending.pop_front()
+        let mut pending = VecDeque::from([Candidate { text: Vec::new(), states: start }]);
+        while let Some(Candidate { text, states }) = pending.pop_front()
             && seen.len() <= MAX_SEARCHED_STATES
         {
             // The work is one transition for each candidate byte, and copying the text.
@@ -207,7 +222,7 @@ impl<'a> Patterns<'a> {
                 let capped_length = min_bytes.min(text.len() + 1);
                 let is_new = seen.insert((next.clone(), capped_length));
                 if is_new {
-                    pending.push_back((next, [&text[..], &[*byte]].concat()));
+                    pending.push_back(Candidate { text: with_byte(&text, *byte), states: next });
                 }
             }
         }
@@ -216,9 +231,10 @@ impl<'a> Patterns<'a> {
 
     /// Returns false only if it is certain that no name matches both patterns.
     pub(super) fn may_overlap(&mut self, left: &'a str, right: &'a str) -> Result<bool, SchemaError> {
-        let (Some(left_parts), Some(right_parts)) = (self.compile(left)?, self.compile(right)?) else {
-            return Ok(true);
-        };
+        let left_parts = self.compile(left)?;
+        let right_parts = self.compile(right)?;
+        let Some(left_parts) = left_parts else { return Ok(true) };
+        let Some(right_parts) = right_parts else { return Ok(true) };
         if let Some(cached_result) = self.overlaps.get(&[left, right]) {
             return Ok(*cached_result);
         }
@@ -252,27 +268,29 @@ impl<'a> Patterns<'a> {
     }
 
     /// Visits all states that a UTF-8 name can lead to, and collects their combinations. `None` if there are too many states.
+    /// In `parts_by_pattern`, a pattern that could not be compiled has `None`.
     fn reachable(&mut self, parts_by_pattern: &[Option<Parts>]) -> Result<Option<Vec<Combination>>, SchemaError> {
         let parts: Vec<_> = parts_by_pattern.iter().flatten().flatten().copied().collect();
         let bytes = self.distinct_bytes(&parts)?;
         let mut combinations = BTreeSet::new();
         let Some(start) = self.start(&parts) else { return Ok(None) };
 
-        // The automata read bytes, so they may be inside a character. `partial_character` holds that character's bytes so far.
-        // `seen` has the states that were reached, each with the number of these bytes.
+        // Two positions count as the same if they have the same states, and equally many bytes of a partial character.
         let mut seen = HashSet::from([(start.clone(), 0)]);
-        let mut pending = vec![(start, Vec::new())];
-        while let Some((states, partial_character)) = pending.pop() {
+        let mut pending = vec![Position { states: start, partial_character: Vec::new() }];
+        while let Some(Position { states, partial_character }) = pending.pop() {
             // The work is one result for each pattern, and one transition for each candidate byte at half the full rate.
             self.budget.spend(parts_by_pattern.len() + self.steps(&parts) * bytes.len() / 2)?;
             let combination = self.combination(parts_by_pattern, &states);
+            // A name can end only between characters.
             if partial_character.is_empty() {
                 combinations.insert(combination);
             }
 
             for byte in &bytes {
-                let mut character = [&partial_character[..], &[*byte]].concat();
+                let mut character = with_byte(&partial_character, *byte);
                 match str::from_utf8(&character) {
+                    // The character is complete.
                     Ok(_) => character.clear(),
                     // No character begins with these bytes.
                     Err(error) if error.error_len().is_some() => continue,
@@ -286,7 +304,7 @@ impl<'a> Patterns<'a> {
                 }
                 let is_new = seen.insert((next.clone(), character.len()));
                 if is_new {
-                    pending.push((next, character));
+                    pending.push(Position { states: next, partial_character: character });
                 }
             }
         }
@@ -339,6 +357,7 @@ impl<'a> Patterns<'a> {
 
             for byte in &bytes {
                 let Some(next) = self.next(parts, &states, *byte) else { return Ok(true) };
+                // An automaton in its dead state can never match, so no longer name needs to be tried.
                 let has_failed =
                     parts.iter().zip(&next).any(|(part, state)| state.is_dead() && self.automata[*part].must_match);
                 if has_failed {
@@ -467,6 +486,16 @@ impl<'a> Patterns<'a> {
         self.automata.push(Automaton { dfa, cache, must_match, steps });
         Ok(Some(self.automata.len() - 1))
     }
+}
+
+/// The offsets at which a character of the text starts, and the offset of the text's end.
+fn char_boundaries(text: &str) -> impl Iterator<Item = usize> {
+    (0..=text.len()).filter(|offset| text.is_char_boundary(*offset))
+}
+
+/// A copy of `bytes` with one more byte at the end.
+fn with_byte(bytes: &[u8], byte: u8) -> Vec<u8> {
+    [bytes, &[byte]].concat()
 }
 
 fn to_flags(combination: Combination) -> Vec<bool> {

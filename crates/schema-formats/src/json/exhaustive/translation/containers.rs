@@ -6,7 +6,7 @@
 
 use serde_json::Value;
 
-use super::{Atom, Condition, Group, Translator, required_names};
+use super::{Atom, Condition, Group, GuardedSchema, Translator, required_names};
 use crate::SchemaError;
 use crate::budget::BYTES_PER_LOOKUP_STEP;
 use crate::json::exhaustive::formulas::Term;
@@ -26,6 +26,9 @@ const PROPERTY_LIMITS: LimitKeywords = LimitKeywords { min: "minProperties", max
 const ITEM_LIMITS: LimitKeywords = LimitKeywords { min: "minItems", max: "maxItems", default_min: 0 };
 const CONTAINS_LIMITS: LimitKeywords = LimitKeywords { min: "minContains", max: "maxContains", default_min: 1 };
 
+/// Items have no names that patterns could tell apart, so all items after the prefix form one group.
+const ITEMS_AFTER_PREFIX: Group = Group::Others(0);
+
 /// A way in which a member can fail `unevaluatedProperties` or `unevaluatedItems`.
 #[derive(Clone)]
 struct UnevaluatedCase<'a> {
@@ -37,7 +40,7 @@ struct UnevaluatedCase<'a> {
 
 impl<'a> Translator<'_, 'a> {
     /// The subschemas of `schema` for a group, and when each applies.
-    fn applying(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
+    fn applying(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
         self.spend(4)?;
         if self.only != Types::ARRAY {
             return self.property_schemas(schema, group);
@@ -49,13 +52,13 @@ impl<'a> Translator<'_, 'a> {
             Group::Others(_) | Group::Names => None,
         };
         Ok(match prefix_schema.or(schema.child(rest_keyword)) {
-            Some(item) => vec![(Term::TRUE, item)],
+            Some(item) => vec![GuardedSchema::always(item)],
             None => Vec::new(),
         })
     }
 
     /// [`Self::applying`] for a group of properties.
-    fn property_schemas(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
+    fn property_schemas(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
         let name = if let Group::One(index) = group { Some(self.result.names[index]) } else { None };
         self.spend(name.unwrap_or_default().len() / BYTES_PER_LOOKUP_STEP)?;
 
@@ -63,17 +66,17 @@ impl<'a> Translator<'_, 'a> {
         if let Some(name) = name
             && let Some(declared) = schema.keyword("properties").get(name)
         {
-            subschemas.push((Term::TRUE, schema.with(declared)));
+            subschemas.push(GuardedSchema::always(schema.with(declared)));
         }
         for (pattern, subschema) in schema.entries("patternProperties") {
-            subschemas.push((self.matches(pattern, group)?, subschema));
+            subschemas.push(GuardedSchema { guard: self.matches(pattern, group)?, schema: subschema });
         }
 
-        let is_additional = self.all(subschemas.iter().map(|(applies, _)| !*applies));
+        let no_other_applies = self.all(subschemas.iter().map(|subschema| !subschema.guard));
         if let Some(additional) = schema.child("additionalProperties") {
-            subschemas.push((is_additional, additional));
+            subschemas.push(GuardedSchema { guard: no_other_applies, schema: additional });
         }
-        subschemas.retain(|(applies, _)| *applies != Term::FALSE);
+        subschemas.retain(|subschema| subschema.guard != Term::FALSE);
         Ok(subschemas)
     }
 
@@ -92,7 +95,7 @@ impl<'a> Translator<'_, 'a> {
         Ok(match self.search.comparison.patterns.matches(pattern, name)? {
             Match::Yes => Term::TRUE,
             Match::No => Term::FALSE,
-            Match::Maybe => self.atom(Atom::Matches(pattern, name)),
+            Match::Maybe => self.atom(Atom::Matches { pattern, name }),
         })
     }
 
@@ -112,7 +115,7 @@ impl<'a> Translator<'_, 'a> {
             let is_present = self.has_property(name)?;
             // If the dependency is a list of names, it is translated like a schema that requires them.
             let is_satisfied = self.schema(subschema)?;
-            terms.push(self.any([!is_present, is_satisfied]));
+            terms.push(self.implication(is_present, is_satisfied));
         }
 
         if let Some(subschema) = schema.child("propertyNames") {
@@ -135,12 +138,8 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "the object or array has at least `count` members".
     fn has_size_at_least(&mut self, count: u64) -> Result<Term, SchemaError> {
-        let no_conditions = &[];
-        if self.only == Types::ARRAY {
-            self.items(no_conditions, count)
-        } else {
-            self.members(Group::Names, no_conditions, count)
-        }
+        // Without conditions, every member counts.
+        if self.only == Types::ARRAY { self.items(&[], count) } else { self.members(Group::Names, &[], count) }
     }
 
     /// The term for "the object or array is as large as one of these values".
@@ -178,14 +177,15 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "at least `count` items meet all these conditions".
     fn items(&mut self, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
-        // The term is built from the back: first for the items after the prefix, then with one more prefix item in each round.
-        // `enough[n]` says that the items covered so far complete the count, if `n` of the items before them qualify.
-        let items_after_prefix = Group::Others(0);
+        // An item *qualifies* if it meets the conditions. `enough[n]` is the term for "at least `count - n` items of the tail
+        // qualify", which is enough if `n` earlier items do. At first, the tail is the items after the prefix.
         let mut enough = Vec::new();
         for earlier_count in 0..=count.min(self.prefix as u64) {
-            enough.push(self.members(items_after_prefix, conditions, count - earlier_count)?);
+            enough.push(self.members(ITEMS_AFTER_PREFIX, conditions, count - earlier_count)?);
         }
 
+        // Each round extends the tail by the item before it. The longer tail has enough if the old tail had, or if the new item
+        // qualifies and the old tail lacked only one.
         for index in (0..self.prefix).rev() {
             self.spend(4 * enough.len())?;
             let item_qualifies = self.members(Group::One(index), conditions, 1)?;
@@ -194,6 +194,8 @@ impl<'a> Translator<'_, 'a> {
                 enough[earlier_count] = self.any([enough[earlier_count], enough_with_item]);
             }
         }
+
+        // Now the tail is the whole array, so there are no earlier items.
         Ok(enough[0])
     }
 
@@ -204,9 +206,9 @@ impl<'a> Translator<'_, 'a> {
         let evaluators = if unevaluated_schema.is_some() { self.evaluators(schema)? } else { Vec::new() };
 
         for group in self.groups.clone() {
-            for (applies, subschema) in self.applying(schema, group)? {
-                let fails = self.has_failing_member(group, subschema)?;
-                terms.push(!self.all([applies, fails]));
+            for subschema in self.applying(schema, group)? {
+                let fails = self.has_failing_member(group, subschema.schema)?;
+                terms.push(!self.all([subschema.guard, fails]));
             }
             if let Some(unevaluated_schema) = unevaluated_schema {
                 self.unevaluated_members(group, keyword, unevaluated_schema, &evaluators, &mut terms)?;
@@ -221,29 +223,31 @@ impl<'a> Translator<'_, 'a> {
         group: Group,
         keyword: &str,
         unevaluated_schema: Node<'a>,
-        evaluators: &[(Term, Node<'a>)],
+        evaluators: &[GuardedSchema<'a>],
         terms: &mut Vec<Term>,
     ) -> Result<(), SchemaError> {
         let mut ways_to_evaluate = Vec::new();
         let mut cases =
             vec![UnevaluatedCase { failed: vec![Condition::fails(unevaluated_schema)], harmless: Vec::new() }];
-        for (index, (guard, evaluator)) in evaluators.iter().enumerate() {
+        for (index, evaluator) in evaluators.iter().enumerate() {
             // The first evaluator is the schema itself. A nested one with the same keyword evaluates every member.
             let is_nested = index > 0;
-            let is_closed = Term::constant(is_nested && evaluator.get(keyword).is_some());
-            let applying = self.applying(*evaluator, group)?.into_iter().map(|(applies, _)| applies);
-            let covers_group = self.any(applying.chain([is_closed]));
-            ways_to_evaluate.push(self.all([*guard, covers_group]));
+            let evaluates_all = Term::constant(is_nested && evaluator.schema.get(keyword).is_some());
+            let subschema_guards = self.applying(evaluator.schema, group)?.into_iter().map(|subschema| subschema.guard);
+            let covers_group = self.any(subschema_guards.chain([evaluates_all]));
+            ways_to_evaluate.push(self.all([evaluator.guard, covers_group]));
 
+            // `contains` evaluates single items and not a whole group, so it needs a distinction of cases.
             if self.only == Types::ARRAY
-                && let Some(contained) = evaluator.evaluating_contains()
+                && let Some(contained) = evaluator.schema.evaluating_contains()
             {
                 // Each case is copied, and has up to one entry for each earlier evaluator.
                 self.spend(cases.len() * (10 + index))?;
-                split_by_contains(&mut cases, contained, *guard);
+                split_by_contains(&mut cases, contained, evaluator.guard);
             }
         }
 
+        // In each case, the failure is harmless, or the whole group is evaluated, or no member fails in that way.
         let is_evaluated = self.any(ways_to_evaluate);
         for UnevaluatedCase { failed, harmless } in cases {
             let fails = self.members(group, &failed, 1)?;
@@ -253,25 +257,34 @@ impl<'a> Translator<'_, 'a> {
     }
 
     /// The evaluators with their guards: first the schema itself, then its subschemas that apply to the same value.
-    fn evaluators(&mut self, schema: Node<'a>) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
+    fn evaluators(&mut self, schema: Node<'a>) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
         let mut evaluators = Vec::new();
-        let mut pending = vec![(Term::TRUE, schema)];
-        while let Some((guard, schema)) = pending.pop() {
-            evaluators.push((guard, schema));
-
-            let mut subschemas = self.consequences(schema)?;
-            subschemas.extend(self.parts(schema)?.into_iter().map(|part| (Term::TRUE, part)));
-            for branch in schema.list("anyOf").chain(schema.list("oneOf")).chain(schema.child("if")) {
-                subschemas.push((self.schema(branch)?, branch));
+        let mut pending = vec![GuardedSchema::always(schema)];
+        while let Some(evaluator) = pending.pop() {
+            evaluators.push(evaluator);
+            for child in self.child_evaluators(evaluator.schema)? {
+                let guard = self.all([evaluator.guard, child.guard]);
+                pending.push(GuardedSchema { guard, schema: child.schema });
             }
-            if self.only == Types::OBJECT {
-                for (name, dependent) in schema.entries("dependentSchemas") {
-                    subschemas.push((self.has_property(name)?, dependent));
-                }
-            }
-            pending.extend(subschemas.into_iter().map(|(own_guard, part)| (self.all([guard, own_guard]), part)));
         }
         Ok(evaluators)
+    }
+
+    /// The evaluators directly inside a schema. Their guards do not include the guard of that schema.
+    fn child_evaluators(&mut self, schema: Node<'a>) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
+        let mut children = self.consequences(schema)?;
+        children.extend(self.parts(schema)?.into_iter().map(GuardedSchema::always));
+
+        // A branch or a condition evaluates members only if the value satisfies it.
+        for branch in schema.list("anyOf").chain(schema.list("oneOf")).chain(schema.child("if")) {
+            children.push(GuardedSchema { guard: self.schema(branch)?, schema: branch });
+        }
+        if self.only == Types::OBJECT {
+            for (name, dependent) in schema.entries("dependentSchemas") {
+                children.push(GuardedSchema { guard: self.has_property(name)?, schema: dependent });
+            }
+        }
+        Ok(children)
     }
 }
 

@@ -23,7 +23,7 @@ use crate::json::node::Node;
 use crate::json::scalars::{self, Types};
 use crate::json::unevaluated::prefix_length;
 
-/// Nested schemas for the same value.
+/// How deeply schemas for the same value may be nested, through `allOf`, references and the like.
 const MAX_NESTING: usize = 64;
 /// The work for an atom about members, and for each of its literals.
 const ATOM_STEPS: usize = 5;
@@ -41,12 +41,13 @@ pub(super) enum Group {
 
 #[derive(PartialEq, Eq, Hash)]
 pub(super) enum Atom<'a> {
-    /// The value satisfies the keywords without subschemas of the schema with this index in `own`.
+    /// The value satisfies those keywords of a schema that have no terms of their own, such as `enum` and `minimum`. The number is
+    /// the schema's index in [`Translation::own`].
     Keywords(usize),
-    /// The group has at least this number of members with these literals.
-    Members(Group, Vec<Literal>, u64),
+    /// The group has at least `count` members for which all these literals hold.
+    Members { group: Group, literals: Vec<Literal>, count: u64 },
     /// A pattern that cannot be evaluated matches this name.
-    Matches(&'a str, &'a str),
+    Matches { pattern: &'a str, name: &'a str },
 }
 
 /// Demands that a member satisfies a subschema, or that it fails it. It becomes a [`Literal`] once the subschema is numbered.
@@ -63,6 +64,19 @@ impl<'a> Condition<'a> {
 
     fn fails(schema: Node<'a>) -> Self {
         Self { schema, is_satisfied: false }
+    }
+}
+
+/// A subschema that applies only if the term `guard` is true.
+#[derive(Clone, Copy)]
+struct GuardedSchema<'a> {
+    guard: Term,
+    schema: Node<'a>,
+}
+
+impl<'a> GuardedSchema<'a> {
+    fn always(schema: Node<'a>) -> Self {
+        Self { guard: Term::TRUE, schema }
     }
 }
 
@@ -85,6 +99,7 @@ struct Translator<'s, 'a> {
     result: Translation<'a>,
     /// The number of items that have schemas of their own.
     prefix: usize,
+    /// The groups of an object's or array's members, without [`Group::Names`]. Empty for other types.
     groups: Vec<Group>,
     /// The terms of the schemas that are translated already, by the schema's address.
     terms: HashMap<usize, Term>,
@@ -142,6 +157,7 @@ impl<'a> Translator<'_, 'a> {
         self.result.formulas.atom(number)
     }
 
+    /// The term for "all these literals hold".
     fn literals(&mut self, literals: &[Literal]) -> Result<Term, SchemaError> {
         let mut terms = Vec::new();
         for literal in literals {
@@ -187,10 +203,11 @@ impl<'a> Translator<'_, 'a> {
         }
 
         self.spend(self.prefix)?;
-        self.result.combinations =
-            self.search.comparison.patterns.combinations(&Vec::from_iter(self.result.patterns.clone()))?;
-        // Only one of these two numbers can be above 0: that of the names for an object, and the prefix for an array.
-        let single_members = (0..self.result.names.len().max(self.prefix)).map(Group::One);
+        let patterns: Vec<_> = self.result.patterns.iter().copied().collect();
+        self.result.combinations = self.search.comparison.patterns.combinations(&patterns)?;
+
+        let single_member_count = if self.only == Types::ARRAY { self.prefix } else { self.result.names.len() };
+        let single_members = (0..single_member_count).map(Group::One);
         let other_members = (0..self.result.combinations.len()).map(Group::Others);
         self.groups = single_members.chain(other_members).collect();
         Ok(())
@@ -209,7 +226,7 @@ impl<'a> Translator<'_, 'a> {
         Ok(())
     }
 
-    /// The term for what holds for all values: an array has no gaps, and an object has names if it has properties.
+    /// The term for the rules that every real value obeys: an array has no gaps, and an object has names exactly if it has properties.
     fn rules_of_groups(&mut self) -> Result<Term, SchemaError> {
         let mut group_has_member = Vec::new();
         for group in self.groups.clone() {
@@ -260,7 +277,7 @@ impl<'a> Translator<'_, 'a> {
                 None => literals.push(Literal { schema: self.search.number(schema)?, is_satisfied }),
             }
         }
-        Ok(self.atom(Atom::Members(group, literals, count)))
+        Ok(self.atom(Atom::Members { group, literals, count }))
     }
 
     /// The term for "the value satisfies this schema".
@@ -277,6 +294,16 @@ impl<'a> Translator<'_, 'a> {
         }
 
         self.nesting += 1;
+        let terms = self.keyword_terms(schema)?;
+        self.nesting -= 1;
+
+        let term = self.all(terms);
+        self.terms.insert(address(schema.value), term);
+        Ok(term)
+    }
+
+    /// The terms that all hold if the value satisfies the schema's keywords.
+    fn keyword_terms(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.applicators(schema)?;
         match self.only {
             Types::OBJECT => terms.extend(self.object(schema)?),
@@ -296,17 +323,14 @@ impl<'a> Translator<'_, 'a> {
         let has_other_keywords = match self.only {
             Types::OBJECT => scalars::listed_values(schema).is_some(),
             Types::ARRAY => scalars::listed_values(schema).is_some() || *schema.keyword("uniqueItems") == true,
+            // A schema restricts scalars unless it accepts all values that the schema `true` allows.
             _ => !scalars::is_compatible(schema, schema.anything(), self.only),
         };
         if has_other_keywords {
             terms.push(self.atom(Atom::Keywords(self.result.own.len())));
             self.result.own.push(schema);
         }
-
-        self.nesting -= 1;
-        let term = self.all(terms);
-        self.terms.insert(address(schema.value), term);
-        Ok(term)
+        Ok(terms)
     }
 
     fn schemas(&mut self, schemas: impl IntoIterator<Item = Node<'a>>) -> Result<Vec<Term>, SchemaError> {
@@ -331,21 +355,21 @@ impl<'a> Translator<'_, 'a> {
         if let Some(excluded) = schema.child("not") {
             terms.push(!self.schema(excluded)?);
         }
-        for (guard, consequence) in self.consequences(schema)? {
-            let consequence = self.schema(consequence)?;
-            terms.push(self.implication(guard, consequence));
+        for consequence in self.consequences(schema)? {
+            let is_satisfied = self.schema(consequence.schema)?;
+            terms.push(self.implication(consequence.guard, is_satisfied));
         }
         Ok(terms)
     }
 
     /// `then` and `else`, and when each applies.
-    fn consequences(&mut self, schema: Node<'a>) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
+    fn consequences(&mut self, schema: Node<'a>) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
         let Some(condition) = schema.child("if") else { return Ok(Vec::new()) };
         let holds = self.schema(condition)?;
         let mut consequences = Vec::new();
         for (guard, keyword) in [(holds, "then"), (!holds, "else")] {
             if let Some(consequence) = schema.child(keyword) {
-                consequences.push((guard, consequence));
+                consequences.push(GuardedSchema { guard, schema: consequence });
             }
         }
         Ok(consequences)
@@ -354,5 +378,9 @@ impl<'a> Translator<'_, 'a> {
 
 /// The names in `required`, or in the list of a dependency.
 fn required_names(schema: Node<'_>) -> impl Iterator<Item = &str> {
-    schema.value.as_array().map_or(schema.items_of("required"), Vec::as_slice).iter().filter_map(Value::as_str)
+    let names = match schema.value {
+        Value::Array(dependent_names) => dependent_names.as_slice(),
+        _ => schema.items_of("required"),
+    };
+    names.iter().filter_map(Value::as_str)
 }
