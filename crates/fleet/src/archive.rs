@@ -25,11 +25,11 @@ impl Run<'_> {
 
         let _lock = member.host.lock(self.holder).await.map_err(|error| member.refusal(error))?;
         let inspection = member.host.inspect().await.map_err(|error| member.refusal(error))?;
-        let home = BrokerHome::of(&member.files.config).url;
+        let data_url = BrokerHome::of(&member.files.config).url;
         let has_broker =
-            inspection.parsed_config().is_some_and(|config| is_same_cluster(&BrokerHome::of(&config).url, &home));
+            inspection.parsed_config().is_some_and(|config| is_same_cluster(&BrokerHome::of(&config).url, &data_url));
         if !has_broker {
-            return Err(member.refusal(format!("has no broker on {home}; run `lockgate fleet apply` first")));
+            return Err(member.refusal(format!("has no broker on {data_url}; run `lockgate fleet apply` first")));
         }
 
         let result = member.host.archive(action, path, self.ready_limit).await;

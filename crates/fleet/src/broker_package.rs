@@ -7,11 +7,11 @@ use crate::debian;
 use crate::package::PackageFormat;
 use crate::payload::{self, Payload, PayloadKind};
 
-/// Oldest glibc of the images that the Terraform modules start: Ubuntu 24.04.
+/// The oldest glibc (major, minor) of the *stock images*, the machine images that the Terraform modules start: Ubuntu 24.04.
 const IMAGE_GLIBC: (u32, u32) = (2, 39);
 /// Oldest glibc of the hosts that Lockgate supports: EL 9.
 const HOST_GLIBC: (u32, u32) = (2, 34);
-/// Paths of the dynamic loader in these images, for x86-64 and ARM.
+/// Paths of the dynamic loader in the stock images, for x86-64 and ARM.
 const IMAGE_LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];
 
 /// A `.deb` of the broker.
@@ -93,6 +93,7 @@ fn check_system(program: &[u8]) -> Result<(), String> {
 /// Returns the path of the dynamic loader that a 64-bit little-endian ELF file names in its program headers, or `None`
 /// if the program is linked statically.
 fn loader(program: &[u8]) -> Option<&[u8]> {
+    // The type of the program header that names the loader. Each header starts with its type.
     const PT_INTERP: [u8; 4] = [3, 0, 0, 0];
     const HEADER_BYTES: usize = 56;
     // Positions in the file's header (`e_phoff`, `e_phnum`), and in a program header (`p_offset`).

@@ -30,13 +30,13 @@ type Files = Vec<(String, Vec<u8>)>;
 
 pub(crate) async fn collect(run: &Run<'_>) -> Result<Vec<u8>, FleetError> {
     let status = serde_json::to_vec_pretty(&run.status().await).unwrap_or_default();
-    let collected = run.call_each(run.members.values(), host_files).await;
+    let host_reports = run.call_each(run.members.values(), host_files).await;
 
     let mut files = vec![("status.json".to_owned(), status)];
-    for (host, reports) in collected.results {
+    for (host, reports) in host_reports.results {
         files.extend(reports.into_iter().map(|(name, content)| (format!("{host}/{name}"), content)));
     }
-    for problem in collected.problems {
+    for problem in host_reports.problems {
         files.push((format!("{}/problem.txt", problem.host), problem.message.into()));
     }
 
@@ -46,12 +46,11 @@ pub(crate) async fn collect(run: &Run<'_>) -> Result<Vec<u8>, FleetError> {
 async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
     let mut files = member.host.report().await?;
     for (name, content) in &mut files {
-        let redact = match name.as_str() {
-            "unit.txt" => without_environment,
-            "log.txt" => without_ignored_assignments,
-            _ => continue,
-        };
-        *content = redact(&String::from_utf8_lossy(content)).into_bytes();
+        match name.as_str() {
+            "unit.txt" => *content = without_environment(&String::from_utf8_lossy(content)).into_bytes(),
+            "log.txt" => *content = without_ignored_assignments(&String::from_utf8_lossy(content)).into_bytes(),
+            _ => {}
+        }
     }
 
     if let Some(config) = member.host.inspect().await?.config {
@@ -77,6 +76,7 @@ fn without_environment(unit: &str) -> String {
         if let Some((key, value)) = line.split_once('=')
             && SECRET_DIRECTIVES.contains(&key.trim_matches(['#', ';', ' ', '\t']))
         {
+            // Only the first name is kept. A variable has the form `NAME=value`, and a credential `NAME:value`.
             let name = value.split_once(['=', ':']).map_or("", |(name, _)| name.trim_matches(['"', '\'', ' ']));
             redacted.extend([key, "=", name, "=", REPLACED]);
             is_inside_secret = continues_on_next_line;
@@ -160,9 +160,9 @@ fn archive(files: &[(String, Vec<u8>)]) -> io::Result<Vec<u8>> {
         archive.append_data(&mut header, format!("{FOLDER}/{name}"), content.as_slice())?;
     }
 
-    let mut packed = archive.into_inner()?;
-    packed.flush()?;
-    packed.finish()
+    let mut encoder = archive.into_inner()?;
+    encoder.flush()?;
+    encoder.finish()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What `lockgate --json cluster status` prints.
+//! The output of `lockgate --json cluster status`.
 
 use serde::Deserialize;
 
@@ -45,9 +45,9 @@ impl ClusterStatus {
         self.brokers.iter().find(|broker| broker.address.as_ref().is_some_and(|address| addresses.contains(address)))
     }
 
-    /// The addresses of brokers that run on none of the fleet's hosts. `listed` has all addresses that the hosts may have.
-    pub(crate) fn unlisted(&self, listed: &[String]) -> Vec<String> {
+    /// The addresses of brokers that run on none of the fleet's hosts.
+    pub(crate) fn unlisted(&self, fleet_addresses: &[String]) -> Vec<String> {
         let addresses = self.brokers.iter().filter_map(|broker| broker.address.clone());
-        addresses.filter(|address| !listed.contains(address)).collect()
+        addresses.filter(|address| !fleet_addresses.contains(address)).collect()
     }
 }

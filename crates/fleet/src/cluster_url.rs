@@ -1,6 +1,7 @@
 //! Compares the URLs of clusters.
 
-/// Prefixes of the regions in AWS's special partitions, where the same name is another bucket.
+/// The region prefixes of AWS's special *partitions*, such as China and GovCloud. A partition is a group of regions with
+/// its own bucket names, and has nothing to do with Kafka's partitions.
 const PARTITIONS: [&str; 4] = ["cn-", "us-gov-", "us-iso", "eusc-"];
 
 /// Whether two URLs lead to the same data. Within one AWS partition, the region only says where to send requests.
@@ -10,7 +11,8 @@ pub fn is_same_cluster(one: &str, other: &str) -> bool {
     }
 
     match (option(one, "region="), option(other, "region=")) {
-        (Some(one), Some(other)) => partition(one) == partition(other),
+        (Some(one_region), Some(other_region)) => partition(one_region) == partition(other_region),
+        // A URL without a region matches any region.
         _ => true,
     }
 }
@@ -25,6 +27,7 @@ fn place(url: &str) -> &str {
     url.split_once('?').map_or(url, |(place, _)| place).trim_end_matches('/')
 }
 
+/// The value of the query parameter that starts with `prefix`, such as `region=`.
 fn option<'a>(url: &'a str, prefix: &str) -> Option<&'a str> {
     let (_, query) = url.split_once('?')?;
     let value = query.split('&').find_map(|option| option.strip_prefix(prefix))?;

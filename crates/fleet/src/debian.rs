@@ -21,6 +21,7 @@ const SCRIPTS: [(&str, &str); 3] = [
     ("postrm", include_str!("../../../packaging/deb/postrm")),
 ];
 
+/// Expands file names to pairs of the installed path and the content.
 macro_rules! monitoring_files {
     ($($name:literal),* $(,)?) => {
         &[$((
@@ -70,8 +71,13 @@ pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
 
 /// Appends a member to an `ar` archive, padded to an even length.
 fn append_member(package: &mut Vec<u8>, name: &str, content: &[u8]) -> io::Result<()> {
-    // The header has the name, the time, the owner, the group, the mode in octal digits, and the size.
-    writeln!(package, "{name:<16}{:<12}{:<6}{:<6}{:<8}{:<10}`", 0, 0, 0, 100_644, content.len())?;
+    // The header consists of text fields of fixed width.
+    let time = 0;
+    let root_id = 0;
+    let octal_mode = "100644";
+    let size = content.len();
+    writeln!(package, "{name:<16}{time:<12}{root_id:<6}{root_id:<6}{octal_mode:<8}{size:<10}`")?;
+
     package.extend_from_slice(content);
     if content.len() % 2 == 1 {
         package.push(b'\n');
@@ -84,16 +90,19 @@ fn control_file(program: &Payload) -> String {
     // A program that needs no glibc gets a minimum version that every system satisfies.
     let (major, minor) = glibc.unwrap_or((2, 0));
     let architecture = if program.architecture == Some("aarch64") { "arm64" } else { "amd64" };
+    let size_kib = program.size.div_ceil(1024);
+
     include_str!("../../../packaging/deb/control")
         .replace("@VERSION@", &program.version)
         .replace("@GLIBC@", &format!("{major}.{minor}"))
-        .replace("@SIZE@", &program.size.div_ceil(1024).to_string())
+        .replace("@SIZE@", &size_kib.to_string())
         .replace("@ARCHITECTURE@", architecture)
 }
 
-/// A compressed tar archive with the folders of its files. The same files always make the same bytes.
+/// Builds a reproducible `.tar.gz`: the same files always give the same bytes.
 struct Archive {
     tar: Builder<GzEncoder<Vec<u8>>>,
+    /// The folders that already have an entry.
     folders: BTreeSet<String>,
 }
 

@@ -173,12 +173,13 @@ impl FleetDefinition {
 }
 
 impl HostDefinition {
-    /// What SSH connects to.
+    /// Parses the address for SSH, which defaults to the host's `name` in the fleet.
     pub(crate) fn ssh_address(&self, name: &str) -> Result<SshAddress, String> {
         self.address.as_deref().unwrap_or(name).parse()
     }
 
-    /// The host at which others reach the broker. Empty if the address cannot be read.
+    /// The name or IP address at which clients and other brokers reach this broker. It defaults to the host of the SSH
+    /// address, and is empty if that address is invalid, which validation reports.
     pub(crate) fn advertised_host(&self, name: &str) -> String {
         match &self.advertised {
             Some(advertised) => advertised.clone(),
@@ -204,7 +205,7 @@ pub(crate) fn split_port(address: &str) -> Option<(&str, u16)> {
     Some((host.trim_matches(['[', ']']), port.parse().ok()?))
 }
 
-/// Replaces a leading `~`.
+/// Expands a leading `~` to the home folder.
 pub(crate) fn with_home(path: &Path) -> PathBuf {
     match (path.strip_prefix("~"), std::env::home_dir()) {
         (Ok(rest), Some(home)) => home.join(rest),

@@ -66,6 +66,7 @@ fn first_line(text: &str) -> &str {
     text.split_inclusive('\n').next().unwrap_or_default()
 }
 
+/// Checks that all names are valid and that no value contains a NUL character.
 pub(crate) fn check(variables: &BTreeMap<String, Secret>) -> Result<(), Vec<String>> {
     let mut problems = Vec::new();
     for (name, value) in variables {
@@ -87,13 +88,17 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
+/// The text between the quotes, if the value starts and ends with `quote`.
+fn between_quotes(value: &str, quote: char) -> Option<&str> {
+    value.strip_prefix(quote)?.strip_suffix(quote)
+}
+
 /// Removes the quotes around a value. Between double quotes, a backslash escapes the next character.
 fn unquote(value: &str) -> String {
-    let inner = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    if let Some(text) = inner('\'') {
+    if let Some(text) = between_quotes(value, '\'') {
         return text.to_owned();
     }
-    let Some(text) = inner('"') else { return value.to_owned() };
+    let Some(text) = between_quotes(value, '"') else { return value.to_owned() };
 
     let mut unquoted = String::new();
     let mut characters = text.chars();

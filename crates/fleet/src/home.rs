@@ -1,4 +1,4 @@
-//! Where a broker keeps its records, and when a change may move it away from them.
+//! A broker's *home*: the place where it keeps its records. This module refuses changes that would abandon them.
 
 use toml::{Table, Value};
 
@@ -12,7 +12,7 @@ pub struct BrokerHome {
     is_cluster: bool,
 }
 
-/// What systemd does with the broker's service.
+/// The state of the broker's systemd service.
 #[derive(Clone, Copy)]
 pub struct ServiceUse {
     pub is_active: bool,

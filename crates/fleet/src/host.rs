@@ -44,6 +44,13 @@ pub(crate) enum Readiness {
     Failed(String),
 }
 
+/// Whether a cluster's shards are balanced.
+pub(crate) enum Balance {
+    Reached,
+    /// The shards are not balanced yet, for this reason.
+    Pending(String),
+}
+
 /// The inputs for checking a new configuration on a host, before anything changes there.
 pub(crate) struct ConfigCheck<'a> {
     /// The program or package that checks it. `None` means the installed program.
@@ -101,7 +108,7 @@ pub(crate) trait Host: Send + Sync {
     /// Whether the host's name is only an alias in the SSH config, which this machine cannot resolve otherwise.
     async fn is_ssh_alias(&self) -> bool;
 
-    /// Looks up names on the host, except its own, and returns their addresses.
+    /// Resolves names on the host. The host skips its own name, which resolves there even if no other machine knows it.
     async fn resolve(&self, names: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>>;
 
     /// Starts a temporary listener that sends the greeting. `false` if the host cannot do that.
@@ -112,10 +119,10 @@ pub(crate) trait Host: Send + Sync {
     /// Connects to the targets from the host. Returns the results by target name, or an empty map if the host lacks bash.
     async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>>;
 
-    /// Sends the program or package to its file system, without installing it.
+    /// Copies the program or package to the host, without installing it.
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult;
 
-    /// Lets the program check the new configuration, and whether the bucket can be used from here.
+    /// Runs `lockgate` on the host to check the new configuration and the access to the bucket.
     async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport>;
 
     /// Installs the uploaded payload. Only a bare program needs `service_files`. A running broker is not restarted.
@@ -132,6 +139,7 @@ pub(crate) trait Host: Send + Sync {
     /// Stops and disables the service, and removes the scheduled copy.
     async fn stop(&self) -> HostResult;
 
+    /// Backs up or restores a single broker with the archive at `path`. Returns messages for the user.
     async fn archive(&self, action: ArchiveAction, path: &str, ready_limit: Duration) -> HostResult<String>;
 
     /// Returns at once if the broker is ready or has failed, otherwise after `at_most`.
@@ -145,9 +153,8 @@ pub(crate) trait Host: Send + Sync {
     /// Lets a drained broker take shards again.
     async fn resume(&self, broker: i32) -> HostResult;
 
-    /// Waits until the shards are balanced over at least this many brokers. Returns `None` once they are, or the reason
-    /// why they are not after `at_most`.
-    async fn balanced(&self, brokers: usize, at_most: Duration) -> HostResult<Option<String>>;
+    /// Waits up to `at_most` until the shards are balanced over at least this many brokers.
+    async fn balanced(&self, brokers: usize, at_most: Duration) -> HostResult<Balance>;
 
     async fn set_mark(&self, mark: Mark, is_set: bool) -> HostResult;
 

@@ -78,6 +78,7 @@ impl HostConfig {
         listeners.iter_mut().filter_map(Value::as_table_mut).find(|listener| files::is_clients(listener))
     }
 
+    /// Removes the advertised address of the listener `clients`, and returns it without the port.
     fn take_advertised(&mut self) -> Option<String> {
         let advertised = self.clients()?.remove("advertised")?;
         let (host, _) = advertised.as_str()?.rsplit_once(':')?;
@@ -104,7 +105,9 @@ impl HostConfig {
         };
 
         if let Some(clients) = self.clients() {
-            definition.port = clients.remove("bind").as_ref().and_then(port).filter(|port| *port != DEFAULT_PORT);
+            let client_port = clients.remove("bind").and_then(|address| port(&address));
+            definition.port = client_port.filter(|port| *port != DEFAULT_PORT);
+            // `SASL_SSL` is the fleet's default.
             if clients.get("protocol").and_then(Value::as_str) == Some("SASL_SSL") {
                 clients.remove("protocol");
             }

@@ -62,7 +62,7 @@ pub(crate) struct ServiceState {
     pub started: String,
     /// The broker's process runs a program that is no longer there.
     pub runs_replaced_program: bool,
-    /// What the broker tells systemd about itself.
+    /// The status text that the broker reports to systemd.
     pub status: String,
 }
 
@@ -91,7 +91,8 @@ impl SandboxState {
 pub(crate) enum Mark {
     /// This broker is still to be restarted. Shared with the playbook `rolling_restart`.
     Restart,
-    /// A rolling restart has set [`Mark::Restart`] on all hosts. Also shared with the playbook.
+    /// A rolling restart has finished setting [`Mark::Restart`] on all hosts, so a host without that mark has already
+    /// been restarted. Also shared with the playbook.
     Roll,
     /// The fleet's tools have drained this broker in order to restart it.
     Drain,
@@ -165,6 +166,7 @@ impl Inspection {
             "first_port" => self.sandbox.first_unprivileged_port = value.parse().unwrap_or_default(),
             "data" => self.sandbox.real_data = Some(value.to_owned()),
             "closed" => self.sandbox.closed_folder = Some(value.to_owned()),
+            // The value is the path of the executable that the broker's process runs.
             "running" => self.service.runs_replaced_program = value != "/usr/bin/lockgate",
             _ => match name.strip_prefix("free.") {
                 Some(folder) => {
@@ -175,6 +177,7 @@ impl Inspection {
         }
     }
 
+    /// Parses the value of a `file=` line. Its sixth and last field, the modification time, contains spaces.
     fn add_file(&mut self, value: &str) {
         let fields: Vec<_> = value.splitn(6, ' ').collect();
         if let [path, sha256, mode, user, group, modified] = fields[..] {
@@ -221,8 +224,10 @@ impl ServiceState {
 
 /// Parses the major and minor number of a version such as `2.34` or `2.34.1`.
 fn two_numbers(text: &str) -> Option<(u32, u32)> {
-    let (first, second) = text.split_once('.')?;
-    Some((first.parse().ok()?, second.split('.').next()?.parse().ok()?))
+    let mut numbers = text.split('.');
+    let major = numbers.next()?.parse().ok()?;
+    let minor = numbers.next()?.parse().ok()?;
+    Some((major, minor))
 }
 
 /// Parses a socket's port and state, both hexadecimal, such as `2385 0A`. Returns the port if the socket listens.

@@ -1,13 +1,13 @@
 //! Installs, upgrades and restarts brokers on hosts that are reached over SSH. `lockgate fleet` and the Terraform resource
 //! `lockgate_fleet` are two front ends of it.
 //!
-//! The hosts are the state: every operation reads them first, changes what differs from the [`FleetDefinition`], and continues where an
-//! interrupted one stopped.
+//! There is no state file. Every operation first inspects the hosts, and then corrects their differences from the
+//! [`FleetDefinition`], so it also continues where an interrupted operation stopped.
 //!
 //! | module | responsible for |
 //! | --- | --- |
-//! | `definition`, `validation`, `environment` | what the user writes |
-//! | `files`, `payload`, `package` | what a host gets |
+//! | `definition`, `validation`, `environment` | the user's input |
+//! | `files`, `payload`, `package` | the files and the program that a host gets |
 //! | `broker_package`, `debian` | a package for machines that install it themselves |
 //! | `inspection`, `planning` | the current state of a host, and what has to change |
 //! | `home`, `sandbox`, `names`, `connections` | whether brokers will work there, before anything changes |

@@ -1,4 +1,7 @@
 //! Prints the logs of several brokers, merged by time.
+//!
+//! A *cursor* is the position in systemd's journal of the last line that was read from a host. While following the
+//! logs, each poll continues after it.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -46,9 +46,15 @@ pub(crate) fn read(content: &[u8]) -> Result<PackageDescription, String> {
 
 /// The SHA-256 checksum of `/usr/bin/lockgate` in the package, if that can be read.
 pub(crate) fn program_sha256(content: &[u8]) -> Option<String> {
-    let Some(members) = content.strip_prefix(DEB_MAGIC) else { return rpm_program_sha256(content) };
-    let archive = deb_archive(members, "data.tar").ok()??;
-    let program = read_file(archive.take(MAX_BYTES), "usr/bin/lockgate").ok()??;
+    match content.strip_prefix(DEB_MAGIC) {
+        Some(members) => deb_program_sha256(members),
+        None => rpm_program_sha256(content),
+    }
+}
+
+fn deb_program_sha256(members: &[u8]) -> Option<String> {
+    let Ok(Some(archive)) = deb_archive(members, "data.tar") else { return None };
+    let Ok(Some(program)) = read_file(archive.take(MAX_BYTES), "usr/bin/lockgate") else { return None };
     Some(sha256(&program))
 }
 
@@ -61,8 +67,6 @@ fn architecture(name: &str) -> Result<Option<&'static str>, String> {
         other => Err(format!("the package is for {other}; brokers run on x86_64 and aarch64")),
     }
 }
-
-type Described = Result<PackageDescription, String>;
 
 /// Reads the file `control`, which describes the package. `None` if it is missing.
 fn deb_control(members: &[u8]) -> io::Result<Option<Vec<u8>>> {
@@ -87,20 +91,20 @@ fn deb_archive<'a>(mut members: &'a [u8], wanted: &str) -> io::Result<Option<Box
         match compression_suffix {
             Some("") => return Ok(Some(Box::new(content))),
             Some(".gz") => return Ok(Some(Box::new(flate2::read::GzDecoder::new(content)))),
-            Some(".xz") => {
-                let allow_multiple_streams = true;
-                return Ok(Some(Box::new(lzma_rust2::XzReader::new(content, allow_multiple_streams))));
-            }
+            // `true` allows several concatenated XZ streams.
+            Some(".xz") => return Ok(Some(Box::new(lzma_rust2::XzReader::new(content, true)))),
             Some(".zst") => return Ok(Some(Box::new(zstd::Decoder::new(content)?))),
             _ => {}
         }
 
         // Each member is padded to an even length.
-        members = rest.get(content.len() % 2..).unwrap_or_default();
+        let padding_bytes = content.len() % 2;
+        members = rest.get(padding_bytes..).unwrap_or_default();
     }
     Ok(None)
 }
 
+/// Reads a file from a tar archive. Returns `None` if it is missing.
 fn read_file(archive: impl Read, path: &str) -> io::Result<Option<Vec<u8>>> {
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
@@ -113,7 +117,7 @@ fn read_file(archive: impl Read, path: &str) -> io::Result<Option<Vec<u8>>> {
     Ok(None)
 }
 
-fn deb_description(control: &str) -> Described {
+fn deb_description(control: &str) -> Result<PackageDescription, String> {
     let field = |name: &str| {
         let value = control.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         value.map(|value| value.trim().to_owned()).ok_or_else(|| format!("the package has no field {name}"))
@@ -145,9 +149,10 @@ fn rpm_program_sha256(content: &[u8]) -> Option<String> {
 
     let header = rpm_header(content)?;
     let wanted_folder = header.texts(FOLDERS)?.position(|folder| folder == b"/usr/bin/")?;
-    let (folder_numbers, _) = header.list(FOLDER_NUMBERS)?;
+    let folder_numbers = header.list(FOLDER_NUMBERS)?.bytes;
+    let files = header.texts(NAMES)?.zip(header.texts(CHECKSUMS)?);
 
-    for (index, (name, checksum)) in header.texts(NAMES)?.zip(header.texts(CHECKSUMS)?).enumerate() {
+    for (index, (name, checksum)) in files.enumerate() {
         if name != b"lockgate" {
             continue;
         }
@@ -160,7 +165,7 @@ fn rpm_program_sha256(content: &[u8]) -> Option<String> {
     None
 }
 
-fn rpm_description(content: &[u8]) -> Described {
+fn rpm_description(content: &[u8]) -> Result<PackageDescription, String> {
     const NAME: u32 = 1000;
     const VERSION: u32 = 1001;
     const ARCHITECTURE: u32 = 1022;
@@ -178,6 +183,13 @@ struct RpmHeader<'a> {
     values: &'a [u8],
     /// The size of the whole header (bytes).
     size: usize,
+}
+
+/// The values of one tag in an [`RpmHeader`].
+struct TagValues<'a> {
+    /// The bytes from the first value to the end of the header. The index does not say where a tag's values end.
+    bytes: &'a [u8],
+    count: usize,
 }
 
 impl<'a> RpmHeader<'a> {
@@ -199,8 +211,8 @@ impl<'a> RpmHeader<'a> {
         Some(Self { index, values, size })
     }
 
-    /// Looks up a tag. Returns the bytes from its first value to the end of the header, and how many values it has.
-    fn list(&self, tag: u32) -> Option<(&'a [u8], usize)> {
+    /// Looks up a tag in the index.
+    fn list(&self, tag: u32) -> Option<TagValues<'a>> {
         // Positions in an entry of the index.
         const TAG_AT: usize = 0;
         const OFFSET_AT: usize = 8;
@@ -209,13 +221,13 @@ impl<'a> RpmHeader<'a> {
         let entry = self.index.chunks_exact(RPM_INDEX_ENTRY_BYTES).find(|entry| number(entry, TAG_AT) == Some(tag))?;
         let offset = usize::try_from(number(entry, OFFSET_AT)?).ok()?;
         let count = usize::try_from(number(entry, COUNT_AT)?).ok()?;
-        Some((self.values.get(offset..)?, count))
+        Some(TagValues { bytes: self.values.get(offset..)?, count })
     }
 
     /// The values of a tag that holds NUL-terminated strings.
     fn texts(&self, tag: u32) -> Option<impl Iterator<Item = &'a [u8]>> {
-        let (values, count) = self.list(tag)?;
-        Some(values.split(|byte| *byte == 0).take(count))
+        let TagValues { bytes, count } = self.list(tag)?;
+        Some(bytes.split(|byte| *byte == 0).take(count))
     }
 
     fn text(&self, tag: u32) -> Option<String> {

@@ -1,4 +1,4 @@
-//! What gets installed: the program `lockgate` itself, or a package.
+//! The *payload* that is installed on the hosts: the program `lockgate` itself, or a package.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -84,7 +84,8 @@ impl Payload {
         self.packaged_program_sha256.get_or_init(|| package::program_sha256(&self.content)).as_deref()
     }
 
-    /// Returns the bytes to upload: a package as it is, or a program compressed with gzip, which takes a second once.
+    /// Returns the bytes to upload: a package as it is, or a program compressed with gzip. Compressing takes about a
+    /// second, so its result is cached.
     pub(crate) async fn upload(&self) -> Arc<[u8]> {
         if self.is_package() {
             return self.content.clone();
@@ -100,18 +101,18 @@ impl Payload {
     /// Reads a `.deb` or `.rpm`.
     pub(crate) fn package(path: &Path) -> Result<Self, String> {
         let content = read(path)?;
-        let described = package::read(&content).map_err(|reason| format!("{}: {reason}", path.display()))?;
-        if described.name != "lockgate" {
-            return Err(format!("{} is the package {:?}, not lockgate", path.display(), described.name));
+        let description = package::read(&content).map_err(|reason| format!("{}: {reason}", path.display()))?;
+        if description.name != "lockgate" {
+            return Err(format!("{} is the package {:?}, not lockgate", path.display(), description.name));
         }
 
         Ok(Self {
             kind: PayloadKind::Package {
-                format: described.format,
+                format: description.format,
                 name: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             },
-            version: described.version,
-            architecture: described.architecture,
+            version: description.version,
+            architecture: description.architecture,
             sha256: sha256(&content),
             size: content.len() as u64,
             content: content.into(),
@@ -182,11 +183,13 @@ fn gzip(content: &[u8]) -> Arc<[u8]> {
 
 /// The architecture of a little-endian ELF file with 64 bits, if brokers run on it.
 pub(crate) fn elf_architecture(program: &[u8]) -> Option<&'static str> {
+    const ELF_64_BIT_LITTLE_ENDIAN: &[u8] = b"\x7fELF\x02\x01";
+    // The position of the header field `e_machine`, and two of its values.
     const MACHINE_AT: usize = 18;
     const EM_X86_64: u16 = 0x3E;
     const EM_AARCH64: u16 = 0xB7;
 
-    if !program.starts_with(b"\x7fELF\x02\x01") {
+    if !program.starts_with(ELF_64_BIT_LITTLE_ENDIAN) {
         return None;
     }
     match u16::from_le_bytes(*program.get(MACHINE_AT..)?.first_chunk()?) {

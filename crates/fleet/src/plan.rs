@@ -1,4 +1,4 @@
-//! What an operation would do, and what the hosts are now.
+//! The results that users see: the plan of an operation, and the status of the hosts.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ pub struct FleetPlan {
     pub hosts: BTreeMap<String, HostPlan>,
     /// Addresses of brokers of the cluster that the definition does not name. They are reported and never touched.
     pub unlisted_brokers: Vec<String>,
-    /// What may not work, or could not be checked: one sentence each, which begins with the host.
+    /// Possible problems and skipped checks. Each is one sentence that begins with the host's name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -18,13 +18,13 @@ pub struct FleetPlan {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct HostPlan {
     pub state: HostState,
-    /// What differs from the definition.
+    /// The host's differences from the definition.
     pub changes: Vec<Change>,
     /// Whether the running broker has to be restarted.
     pub restart: bool,
 }
 
-/// One thing that differs.
+/// One difference between a host and the definition.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Change {
@@ -47,7 +47,7 @@ pub enum HostState {
     Running,
 }
 
-/// What `lockgate fleet status` shows of a host.
+/// A host's entry in `lockgate fleet status`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct HostStatus {
     pub state: HostState,

@@ -1,4 +1,4 @@
-//! What an operation reports while it runs.
+//! The progress events of a running operation.
 
 use serde::Serialize;
 

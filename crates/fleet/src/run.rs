@@ -47,7 +47,17 @@ pub(crate) struct Run<'a> {
     pub holder: &'a str,
 }
 
-type BoxedStep<'a, 'f, T> = (&'a Member, BoxFuture<'f, Result<T, HostProblem>>);
+/// A step on one host that has not started yet.
+struct BoxedStep<'a, 'f, T> {
+    member: &'a Member,
+    work: BoxFuture<'f, Result<T, HostProblem>>,
+}
+
+/// The status of a cluster, with the member that has reported it.
+pub(crate) struct StatusAnswer<'a> {
+    pub member: &'a Member,
+    pub status: ClusterStatus,
+}
 
 /// The results of the hosts on which a step succeeded, by name, and the problems of those on which it failed.
 pub(crate) struct HostResults<'a, T> {
@@ -56,12 +66,12 @@ pub(crate) struct HostResults<'a, T> {
 }
 
 impl<'a, T> HostResults<'a, T> {
-    /// The results of a step that has to succeed on all hosts before anything is changed.
+    /// Returns the results, or [`FleetError::Refused`] if any host has a problem. For steps before the first change.
     pub(crate) fn or_refused(self) -> Result<BTreeMap<&'a str, T>, FleetError> {
         if self.problems.is_empty() { Ok(self.results) } else { Err(FleetError::Refused(self.problems)) }
     }
 
-    /// Fails if a host has a problem after something was changed.
+    /// Returns [`FleetError::Failed`] if any host has a problem. For steps that change hosts.
     pub(crate) fn or_failed(self) -> Result<(), FleetError> {
         if self.problems.is_empty() { Ok(()) } else { Err(FleetError::Failed(self.problems)) }
     }
@@ -108,10 +118,12 @@ impl Member {
 
     /// The addresses at which other brokers may know this one: that of its new config, and that of its current one.
     pub(crate) fn peer_addresses(&self, inspection: Option<&Inspection>) -> Vec<String> {
-        let address = |config: &toml::Table| files::setting(config, "cluster", "advertised").map(str::to_owned);
-        let wanted = address(&self.files.config);
-        let present = inspection.and_then(Inspection::parsed_config).and_then(|config| address(&config));
-        [wanted, present].into_iter().flatten().collect()
+        let current_config = inspection.and_then(Inspection::parsed_config);
+        std::iter::once(&self.files.config)
+            .chain(&current_config)
+            .filter_map(|config| files::setting(config, "cluster", "advertised"))
+            .map(str::to_owned)
+            .collect()
     }
 }
 
@@ -132,7 +144,7 @@ impl<'a> Run<'a> {
     {
         let mut steps: Vec<BoxedStep<'a, '_, T>> = Vec::new();
         for member in members {
-            steps.push((member, Box::pin(step(member))));
+            steps.push(BoxedStep { member, work: Box::pin(step(member)) });
         }
         self.run_steps(steps, at_once).await
     }
@@ -156,7 +168,7 @@ impl<'a> Run<'a> {
     /// Runs the steps, and reports those that fail. They are boxed so that `join_all` is not compiled for each kind of step.
     async fn run_steps<T>(&self, steps: Vec<BoxedStep<'a, '_, T>>, at_once: usize) -> HostResults<'a, T> {
         let permits = &Semaphore::new(at_once);
-        let steps = steps.into_iter().map(|(member, work)| async move {
+        let steps = steps.into_iter().map(|BoxedStep { member, work }| async move {
             let _permit = permits.acquire().await;
             (member, work.await)
         });
@@ -176,8 +188,8 @@ impl<'a> Run<'a> {
         outcome
     }
 
-    /// Locks all hosts that can be reached. The first host is locked before the others: it decides between runs that begin
-    /// at the same time, so that one of them succeeds.
+    /// Locks all hosts that can be reached. The first host is locked before the others, as a tie-breaker: two runs that
+    /// start together could otherwise each lock some of the hosts, and both fail.
     pub(crate) async fn lock(&self) -> HostResults<'a, HostLock> {
         let logins = self
             .call_each(self.members.values(), |member| async move {
@@ -210,21 +222,21 @@ impl<'a> Run<'a> {
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
     ) -> HostResult<ClusterStatus> {
-        let mut active = Vec::new();
+        let mut active_members = Vec::new();
         for (name, inspection) in inspections {
             if self.is_cluster && inspection.service.is_active {
-                active.push(&self.members[*name]);
+                active_members.push(&self.members[*name]);
             }
         }
-        self.first_status(active).await.map(|(_, status)| status)
+        Ok(self.first_status(active_members).await?.status)
     }
 
-    /// Asks the members in order for the cluster's status. Returns the first member that answers, with its answer.
-    pub(crate) async fn first_status(&self, members: Vec<&'a Member>) -> HostResult<(&'a Member, ClusterStatus)> {
+    /// Asks up to [`STATUS_ATTEMPTS`] members in order for the cluster's status, and returns the first answer.
+    pub(crate) async fn first_status(&self, members: Vec<&'a Member>) -> HostResult<StatusAnswer<'a>> {
         let mut last_error = HostError::Failed("no broker of a cluster is running".to_owned());
         for member in members.into_iter().take(STATUS_ATTEMPTS) {
             match member.host.cluster_status().await {
-                Ok(status) => return Ok((member, status)),
+                Ok(status) => return Ok(StatusAnswer { member, status }),
                 Err(error) => last_error = error,
             }
         }

@@ -38,6 +38,7 @@ impl BackupDefinition {
         self.copy_seconds.map_or(DEFAULT_COPY_SECONDS, NonZeroU32::get)
     }
 
+    /// Explains why this backup cannot be used with the cluster at this URL. `cluster` is `None` for single brokers.
     pub(crate) fn problem(&self, cluster: Option<&str>) -> Option<&'static str> {
         let is_bucket = |url: &str| ["s3://", "az://", "gs://"].iter().any(|scheme| url.starts_with(scheme));
         let Some(cluster) = cluster.filter(|url| is_bucket(url)) else {
@@ -69,7 +70,7 @@ impl BackupDefinition {
 /// The timer's files for a host. On all hosts but the one that copies, they must not exist.
 pub(crate) fn files(definition: &FleetDefinition, host: &str, credentials: &BTreeMap<String, Secret>) -> [HostFile; 3] {
     let Some(backup) = definition.backup.as_ref().filter(|backup| backup.host == host) else {
-        return PATHS.map(|path| HostFile::secret(path, None));
+        return PATHS.map(HostFile::absent);
     };
 
     let keep = backup.keep.map_or(DEFAULT_KEPT_POINTS, NonZeroU32::get);

@@ -1,4 +1,7 @@
 //! Shell scripts that run as root on a host. Values get into them through [`quote`] only.
+//!
+//! SSH passes a command to the user's login shell, which may be csh or fish. So [`portable_words`] encodes the script in
+//! a form that every shell leaves alone, and [`AS_ROOT`] decodes it on the host and runs it with `sh`.
 
 /// Shell code that decodes the script in its arguments, and runs it as root. It is sent in single quotes as it is, so it
 /// must not contain any character that [`portable_words`] would escape.
@@ -34,6 +37,7 @@ impl Script {
         Self { variables: String::new(), body }
     }
 
+    /// Sets a shell variable for the script.
     pub(crate) fn set(mut self, name: &str, value: &str) -> Self {
         self.variables.push_str(&format!("{name}={}\n", quote(value)));
         self
@@ -77,17 +81,18 @@ fn portable_words(text: &str) -> String {
 /// Quotes the text as one word of a script. Single quotes and backslashes are escaped outside of the quotes.
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
+    // Each part is plain text, followed by at most one quote or backslash.
     for part in text.split_inclusive(['\'', '\\']) {
-        let plain = part.trim_end_matches(['\'', '\\']);
-        let escaped = &part[plain.len()..];
-        if !plain.is_empty() {
+        let plain_text = part.trim_end_matches(['\'', '\\']);
+        let special_character = &part[plain_text.len()..];
+        if !plain_text.is_empty() {
             quoted.push('\'');
-            quoted.push_str(plain);
+            quoted.push_str(plain_text);
             quoted.push('\'');
         }
-        if !escaped.is_empty() {
+        if !special_character.is_empty() {
             quoted.push('\\');
-            quoted.push_str(escaped);
+            quoted.push_str(special_character);
         }
     }
 

@@ -87,9 +87,9 @@ fn check_ports(definition: &FleetDefinition, problems: &mut Vec<String>) {
 
 fn check_config(definition: &FleetDefinition, problems: &mut Vec<String>) {
     let settings = files::flatten(&definition.config);
-    for (setting, place) in DEDICATED_SETTINGS {
+    for (setting, replacement) in DEDICATED_SETTINGS {
         if settings.contains_key(*setting) {
-            problems.push(format!("config.{setting}: set {place} instead"));
+            problems.push(format!("config.{setting}: set {replacement} instead"));
         }
     }
 
@@ -159,8 +159,8 @@ fn check_duplicates(definition: &FleetDefinition, problems: &mut Vec<String>) {
         for setting_and_value in [("address", ssh_address), ("advertised", host.advertised_host(name))] {
             if let Some(other) = host_by_setting.get(&setting_and_value) {
                 let (setting, value) = &setting_and_value;
-                let shown = value.trim_end_matches(":22");
-                problems.push(format!("hosts.{name}: {setting}: {shown} is also used by {other}"));
+                let without_default_port = value.trim_end_matches(":22");
+                problems.push(format!("hosts.{name}: {setting}: {without_default_port} is also used by {other}"));
             } else {
                 host_by_setting.insert(setting_and_value, name);
             }

@@ -9,7 +9,7 @@ const FORBIDDEN_IN_HOST: &str = "'`\"$\\;&<>|(){},/@*?![]";
 /// Characters that are refused in user names, because a config may pass them to a shell.
 const FORBIDDEN_IN_USER: &str = "'`\";&<>|(){}";
 
-/// A host to connect to. `host` may be a name of `~/.ssh/config`; what is not set comes from there.
+/// A host to connect to. `host` may be an alias from `~/.ssh/config`, which also supplies a missing user or port.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SshAddress {
     pub user: Option<String>,
@@ -33,7 +33,7 @@ impl FromStr for SshAddress {
 
     /// Parses `host`, `user@host:port`, `[::1]:22`, or the same after `ssh://`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = |reason: String| {
+        let invalid_address = |reason: String| {
             format!("{text:?} is not a valid SSH address such as admin@bastion or bastion:2222: {reason}")
         };
 
@@ -43,25 +43,25 @@ impl FromStr for SshAddress {
         }
 
         // A user name may contain `@`, a host name may not.
-        let (user, place) = match address.rsplit_once('@') {
-            Some((user, place)) => (Some(user.to_owned()), place),
+        let (user, endpoint) = match address.rsplit_once('@') {
+            Some((user, endpoint)) => (Some(user.to_owned()), endpoint),
             None => (None, address),
         };
-        let (host, port) = host_and_port(place).map_err(wrong)?;
+        let (host, port) = host_and_port(endpoint).map_err(invalid_address)?;
         let port = match port {
-            Some(port) => Some(port.parse().map_err(|_| wrong(format!("{port:?} is not a valid port")))?),
+            Some(port) => Some(port.parse().map_err(|_| invalid_address(format!("{port:?} is not a valid port")))?),
             None => None,
         };
 
         let address = Self { user, host: host.to_owned(), port };
-        address.check().map_err(wrong)?;
+        address.check().map_err(invalid_address)?;
         Ok(address)
     }
 }
 
 /// Splits `host:port`, where an IPv6 address needs brackets if there is a port.
-fn host_and_port(place: &str) -> Result<(&str, Option<&str>), String> {
-    if let Some(rest) = place.strip_prefix('[') {
+fn host_and_port(endpoint: &str) -> Result<(&str, Option<&str>), String> {
+    if let Some(rest) = endpoint.strip_prefix('[') {
         let (host, rest) = rest.split_once(']').ok_or("a closing bracket is missing")?;
         return match rest.strip_prefix(':') {
             Some(port) => Ok((host, Some(port))),
@@ -70,9 +70,10 @@ fn host_and_port(place: &str) -> Result<(&str, Option<&str>), String> {
         };
     }
 
-    match place.split_once(':') {
+    match endpoint.split_once(':') {
         Some((host, port)) if !port.contains(':') => Ok((host, Some(port))),
-        _ => Ok((place, None)),
+        // Without a colon there is no port. With several, the whole text is an IPv6 address.
+        _ => Ok((endpoint, None)),
     }
 }
 

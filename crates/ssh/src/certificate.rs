@@ -13,25 +13,27 @@ use tokio::net::UnixStream;
 use crate::text_file;
 
 pub(crate) struct CertificateFile {
-    /// What messages call the file.
+    /// The file's name in messages.
     name: String,
     pub(crate) certificate: Certificate,
 }
 
 impl CertificateFile {
-    /// Reads a certificate. Returns `None` if there is no such file, and as an error a sentence that names the file.
-    pub(crate) fn read(file: &Path) -> Option<Result<Self, String>> {
+    /// Reads a certificate. Returns `None` if there is no such file. An error is a sentence that names the file.
+    pub(crate) fn read(file: &Path) -> Result<Option<Self>, String> {
         let name = file.display().to_string();
-        let certificate = match text_file::read(file) {
-            Ok(text) => {
-                Certificate::from_openssh(text.trim()).map_err(|_| format!("{name} is not a valid certificate"))
-            }
-            Err(error) if error.kind() == ErrorKind::NotFound => return None,
-            Err(error) => Err(format!("{name} cannot be read: {error}")),
+        let text = match text_file::read(file) {
+            Ok(text) => text,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(format!("{name} cannot be read: {error}")),
         };
-        Some(certificate.map(|certificate| Self { name, certificate }))
+
+        let certificate =
+            Certificate::from_openssh(text.trim()).map_err(|_| format!("{name} is not a valid certificate"))?;
+        Ok(Some(Self { name, certificate }))
     }
 
+    /// Whether the certificate was issued for `key`.
     pub(crate) fn is_of(&self, key: &PublicKey) -> bool {
         self.certificate.public_key() == key.key_data()
     }
@@ -40,13 +42,14 @@ impl CertificateFile {
     pub(crate) fn description(&self) -> String {
         #[expect(clippy::disallowed_methods, reason = "the host compares it with the real time")]
         let now = std::time::SystemTime::now();
-        let now = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let state = if self.certificate.valid_before() <= now { " (expired)" } else { "" };
+        let unix_seconds = now.duration_since(UNIX_EPOCH).map_or(0, |elapsed| elapsed.as_secs());
+        let state = if self.certificate.valid_before() <= unix_seconds { " (expired)" } else { "" };
         format!("the certificate {}{state}", self.name)
     }
 }
 
-/// Signs with one of the agent's keys. The agent does not know a certificate from a file, and refuses a request that names it.
+/// Signs with one of the agent's keys. It always asks the agent for `identity`, and ignores the identity that russh
+/// passes: that may be a certificate from a file, which the agent does not know and would refuse.
 pub(crate) struct AgentKey<'a> {
     pub(crate) agent: &'a mut AgentClient<UnixStream>,
     pub(crate) identity: &'a AgentIdentity,

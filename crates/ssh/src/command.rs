@@ -43,23 +43,24 @@ pub(crate) async fn run(
     command: &str,
     input: impl AsyncRead + Send + Unpin,
 ) -> Result<CommandOutput, CommandProblem> {
-    let (messages, channel) = channel.split();
-    let channel = CloseOnDrop::new(channel);
-    let want_reply = true;
-    channel.channel().exec(want_reply, command).await.map_err(|_| CommandProblem::Disconnected)?;
+    let (read_half, write_half) = channel.split();
+    let writer = CloseOnDrop::new(write_half);
+    // `true` requests a reply, from which `receive` learns whether the server refuses the command.
+    writer.channel().exec(true, command).await.map_err(|_| CommandProblem::Disconnected)?;
 
-    let mut output = pin!(receive(messages));
+    let mut receive_output = pin!(receive(read_half));
     {
-        let mut sending = pin!(send(channel.channel(), input));
+        let mut send_input = pin!(send(writer.channel(), input));
         tokio::select! {
-            // A command may end before it has read everything.
-            output = &mut output => return output,
-            sent = &mut sending => sent?,
+            // A command may end before it has read all of its input.
+            output = &mut receive_output => return output,
+            send_result = &mut send_input => send_result?,
         }
     }
-    output.await
+    receive_output.await
 }
 
+/// Sends the command's standard input, followed by EOF. Fails only if `input` cannot be read.
 async fn send(channel: &ChannelWriteHalf<Msg>, mut input: impl AsyncRead + Unpin) -> Result<(), CommandProblem> {
     let mut buffer = BytesMut::new();
     loop {
@@ -77,18 +78,19 @@ async fn send(channel: &ChannelWriteHalf<Msg>, mut input: impl AsyncRead + Unpin
     }
 }
 
+/// Collects the command's output and exit status until the channel closes.
 async fn receive(mut messages: ChannelReadHalf) -> Result<CommandOutput, CommandProblem> {
     let mut output = CommandOutput { status: None, stdout: Vec::new(), stderr: Vec::new() };
-    let mut ended = false;
+    let mut has_exited = false;
     while let Some(message) = messages.wait().await {
         match message {
             ChannelMsg::Data { data } => output.stdout.extend_from_slice(&data),
             ChannelMsg::ExtendedData { data, ext: STDERR_DATA } => output.stderr.extend_from_slice(&data),
             ChannelMsg::ExitStatus { exit_status } => {
                 output.status = Some(exit_status);
-                ended = true;
+                has_exited = true;
             }
-            ChannelMsg::ExitSignal { .. } => ended = true,
+            ChannelMsg::ExitSignal { .. } => has_exited = true,
             ChannelMsg::Failure => return Err(CommandProblem::Refused),
             ChannelMsg::Close => break,
             _ => {}
@@ -99,5 +101,5 @@ async fn receive(mut messages: ChannelReadHalf) -> Result<CommandOutput, Command
         }
     }
 
-    if ended { Ok(output) } else { Err(CommandProblem::Disconnected) }
+    if has_exited { Ok(output) } else { Err(CommandProblem::Disconnected) }
 }

@@ -1,4 +1,8 @@
-//! Reads what `~/.ssh/config` says about a host. It asks `ssh -G`, because only OpenSSH knows all of the format.
+//! Reads a host's options from `~/.ssh/config`.
+//!
+//! Only OpenSSH knows all of the format, so `ssh -G` is run to print the options as `keyword value` lines. On a machine
+//! without `ssh`, [`config_file`] produces such lines. [`Lines`] then turns them into a [`HostConfig`], and expands the
+//! *tokens* in their values: placeholders such as `%h` for the host name.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -21,11 +25,11 @@ const OPENSSH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Keys that OpenSSH tries if the config names none.
 const DEFAULT_IDENTITY_FILES: [&str; 3] = ["~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "~/.ssh/id_ed25519"];
 
-/// An option that makes `ssh -G` print values that only OpenSSH knows. It replaces the tokens in `ControlPath`, which
-/// has no other use here.
+/// An option that makes `ssh -G` reveal the values of three tokens. OpenSSH expands the tokens in `ControlPath` before
+/// printing it, and we have no other use for that keyword.
 const TOKEN_QUERY: &str = "controlpath %C:%u:%d";
 
-/// The values that [`TOKEN_QUERY`] asks for, in its order.
+/// The values that [`TOKEN_QUERY`] asks for.
 #[derive(Clone, Copy)]
 enum Queried {
     ConnectionHash,
@@ -71,7 +75,7 @@ pub(crate) enum AddressFamily {
     V6,
 }
 
-/// What `StrictHostKeyChecking` says to do with an unknown key.
+/// How `StrictHostKeyChecking` treats an unknown key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NewHostKeys {
     Refuse,
@@ -82,7 +86,7 @@ pub(crate) enum NewHostKeys {
 }
 
 impl HostConfig {
-    /// Reads the config that applies to an address, which must have been checked.
+    /// Reads the config that applies to an address. The address must have passed [`SshAddress::check`].
     pub(crate) async fn read(address: &SshAddress, settings: &SshSettings) -> Result<Self, SshError> {
         let file = settings.config_file.as_deref();
         let overrides = Self::set(address, settings);
@@ -98,7 +102,7 @@ impl HostConfig {
         self.proxy_command.is_none() && settings.jump_hosts.as_ref().unwrap_or(&self.jump_hosts).is_empty()
     }
 
-    /// Writes what the address and the settings specify as config lines. These lines override the config file.
+    /// Returns the user, port and proxy choice of the address and the settings as lines that override the config file.
     fn set(address: &SshAddress, settings: &SshSettings) -> String {
         let mut lines = String::new();
         if let Some(user) = &address.user {
@@ -131,7 +135,8 @@ async fn openssh(address: &SshAddress, overrides: &str, file: Option<&Path>) -> 
     }
 
     let problem = |reason: String| SshError::Settings(format!("the SSH config for {address} cannot be read: {reason}"));
-    let output = match tokio::time::timeout(OPENSSH_TIMEOUT, command.arg("--").arg(&address.host).output()).await {
+    command.arg("--").arg(&address.host);
+    let output = match tokio::time::timeout(OPENSSH_TIMEOUT, command.output()).await {
         Ok(Ok(output)) => output,
         Ok(Err(error)) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Ok(Err(error)) => return Err(problem(format!("`ssh -G`: {error}"))),
@@ -155,6 +160,7 @@ struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
+    /// All values of a keyword, in the order of their lines.
     fn all(&self, keyword: &'a str) -> impl Iterator<Item = &'a str> {
         let pairs = self.text.lines().filter_map(|line| line.split_once(' '));
         pairs.filter(move |(found, _)| *found == keyword).map(|(_, value)| value.trim())
@@ -165,15 +171,17 @@ impl<'a> Lines<'a> {
         self.all(keyword).next().filter(|value| !value.is_empty() && *value != "none")
     }
 
+    /// Whether a yes/no option is enabled.
     fn yes(&self, keyword: &'a str) -> bool {
         matches!(self.choice(keyword).as_str(), "yes" | "true")
     }
 
-    /// A value of a fixed set, which may be written in any case.
+    /// The first value of a keyword in lower case, for comparing with fixed choices. Empty if it is not set.
     fn choice(&self, keyword: &'a str) -> String {
         self.first(keyword).unwrap_or_default().to_lowercase()
     }
 
+    /// A duration in seconds. Zero counts as not set.
     fn seconds(&self, keyword: &'a str) -> Option<Duration> {
         let seconds = self.first(keyword).and_then(|value| value.parse().ok());
         seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs)
@@ -239,7 +247,16 @@ impl<'a> Lines<'a> {
         if values.starts_with('%') {
             return None;
         }
-        values.splitn(3, ':').nth(value as usize)
+
+        let mut values = values.splitn(3, ':');
+        let connection_hash = values.next();
+        let local_user = values.next();
+        let home_folder = values.next();
+        match value {
+            Queried::ConnectionHash => connection_hash,
+            Queried::LocalUser => local_user,
+            Queried::HomeFolder => home_folder,
+        }
     }
 
     /// The values of `%h`, `%p` and the other tokens that `man ssh_config` lists under TOKENS.
@@ -286,11 +303,12 @@ impl<'a> Lines<'a> {
         Ok(Some(ProxyCommand { text, passes_socket: self.yes("proxyusefdpass") }))
     }
 
-    /// The value of `ProxyCommand` or `ProxyJump`. The one that comes first excludes the other.
+    /// The value of `keyword`, which is `proxycommand` or `proxyjump`. If the config has both, only the earlier one
+    /// applies, and the result for the later one is `None`.
     fn proxy(&self, keyword: &'a str) -> Option<&'a str> {
         let mut keywords = self.text.lines().filter_map(|line| line.split(' ').next());
-        let first = keywords.find(|found| ["proxycommand", "proxyjump"].contains(found));
-        if first == Some(keyword) { self.first(keyword) } else { None }
+        let earlier_keyword = keywords.find(|candidate| ["proxycommand", "proxyjump"].contains(candidate));
+        if earlier_keyword == Some(keyword) { self.first(keyword) } else { None }
     }
 
     fn known_hosts_command(&self, tokens: &Tokens) -> Result<Option<KnownHostsCommand>, SshError> {
@@ -331,6 +349,7 @@ impl<'a> Lines<'a> {
             None | Some("SSH_AUTH_SOCK") => from_environment("SSH_AUTH_SOCK"),
             Some("none") => None,
             Some(socket) => match socket.strip_prefix('$') {
+                // `$NAME` names an environment variable with the whole path. `${NAME}` is expanded as in any file name.
                 Some(name) if !name.starts_with('{') => from_environment(name),
                 _ => Some(path(socket, tokens)),
             },
@@ -341,7 +360,8 @@ impl<'a> Lines<'a> {
 /// Replaces `~` and the tokens in a file name.
 fn path(name: &str, tokens: &Tokens) -> PathBuf {
     match name.strip_prefix("~/") {
-        Some(inside) => tokens.expand(&format!("%d/{inside}")).into(),
+        // The token `%d` is the home folder.
+        Some(relative_path) => tokens.expand(&format!("%d/{relative_path}")).into(),
         None => tokens.expand(name).into(),
     }
 }

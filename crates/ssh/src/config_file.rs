@@ -111,44 +111,65 @@ fn split_line(line: &str) -> Option<(&str, &str)> {
 /// The lines of one file that apply to a host.
 fn applying(text: &str, file: &Path, host: &str) -> Result<String, SshError> {
     let mut lines = String::new();
-    let mut applies = true;
-    for (number, line) in (1..).zip(text.lines()) {
-        let Some((as_written, value)) = split_line(line) else { continue };
-        let keyword = as_written.to_lowercase();
-        let arguments = || {
-            words(value)
-                .ok_or_else(|| SshError::Settings(format!("{} line {number}: a quote is not closed", file.display())))
-        };
+    // Lines before the first `Host` line apply to every host.
+    let mut section_applies = true;
 
-        if keyword == "host" {
-            applies = names_host(&arguments()?, host);
-        } else if applies && SUPPORTED.contains(&keyword.as_str()) {
-            let value = match keyword.as_str() {
-                // A command keeps its quotes.
-                "proxycommand" | "knownhostscommand" => value.to_owned(),
-                "hostname" => arguments()?.join(" ").replace("%h", host),
-                _ => arguments()?.join(" "),
-            };
-            lines += &format!("{keyword} {value}\n");
-        } else if keyword == "match" || (applies && !IGNORED_KEYWORDS.contains(&keyword.as_str())) {
-            return Err(SshError::Settings(format!(
-                "{} line {number}: {} needs the program `ssh`, which is missing: install OpenSSH's client",
-                file.display(),
-                as_written
-            )));
+    for (line_number, line) in (1..).zip(text.lines()) {
+        let Some((written_keyword, value)) = split_line(line) else { continue };
+        let line = ConfigLine { file, number: line_number, keyword: written_keyword, value };
+
+        match written_keyword.to_lowercase().as_str() {
+            "host" => section_applies = names_host(&line.arguments()?, host),
+            // `Match` starts a new section, and only OpenSSH can tell whether that applies.
+            "match" => return Err(line.needs_openssh()),
+            _ if !section_applies => {}
+            keyword if SUPPORTED.contains(&keyword) => {
+                let value = match keyword {
+                    // A command keeps its quotes.
+                    "proxycommand" | "knownhostscommand" => value.to_owned(),
+                    "hostname" => line.arguments()?.join(" ").replace("%h", host),
+                    _ => line.arguments()?.join(" "),
+                };
+                lines += &format!("{keyword} {value}\n");
+            }
+            keyword if IGNORED_KEYWORDS.contains(&keyword) => {}
+            _ => return Err(line.needs_openssh()),
         }
     }
     Ok(lines)
 }
 
-/// Whether the patterns of a `Host` line include a host. A pattern with `!` excludes it, wherever that stands.
-fn names_host(patterns: &[String], host: &str) -> bool {
-    let excepted =
-        patterns.iter().filter_map(|pattern| pattern.strip_prefix('!')).any(|pattern| matches(pattern, host));
-    !excepted && patterns.iter().any(|pattern| matches(pattern, host))
+/// A `Keyword value` line as it is written, with its location for error messages.
+struct ConfigLine<'a> {
+    file: &'a Path,
+    number: usize,
+    keyword: &'a str,
+    value: &'a str,
 }
 
-/// The user of this machine, whose name is the default on others.
+impl ConfigLine<'_> {
+    /// Splits the value into words and removes their quotes.
+    fn arguments(&self) -> Result<Vec<String>, SshError> {
+        words(self.value).ok_or_else(|| self.error("a quote is not closed"))
+    }
+
+    fn needs_openssh(&self) -> SshError {
+        self.error(&format!("{} needs the program `ssh`, which is missing: install OpenSSH's client", self.keyword))
+    }
+
+    fn error(&self, reason: &str) -> SshError {
+        SshError::Settings(format!("{} line {}: {reason}", self.file.display(), self.number))
+    }
+}
+
+/// Whether the patterns of a `Host` line include a host. A matching `!pattern` overrides all other patterns.
+fn names_host(patterns: &[String], host: &str) -> bool {
+    let is_excluded =
+        patterns.iter().filter_map(|pattern| pattern.strip_prefix('!')).any(|pattern| matches(pattern, host));
+    !is_excluded && patterns.iter().any(|pattern| matches(pattern, host))
+}
+
+/// The name of the local user, which is the default for logins.
 pub(crate) fn local_user() -> Option<String> {
     ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok().filter(|user| !user.is_empty()))
 }

@@ -1,4 +1,12 @@
-//! The steps of a connection: config, jump host, proxy command or TCP, handshake with the check of the host's key, login.
+//! Opens an SSH connection, a [`Link`], in these steps:
+//!
+//! 1. Read the host's config, its known keys and the user's keys.
+//! 2. Reach the host's SSH port through a jump host, through a proxy command, or by TCP.
+//! 3. Run the handshake, during which russh calls [`Events`] to check the host's key.
+//! 4. Log in.
+//!
+//! A jump host is connected by the same steps, recursively. `jump_chain` lists the jump hosts that this recursion has
+//! entered so far, so that a loop is detected. It is empty for the final host.
 
 use std::borrow::Cow;
 use std::io::ErrorKind;
@@ -38,7 +46,7 @@ const KEEP_ALIVE_COUNT: usize = 3;
 /// Time for the end of a connection to be noticed after the server has refused a login.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is known about a connection apart from its channels.
+/// The state of a connection that its [`Link`] shares with its event handler, [`Events`].
 pub(crate) struct Connection {
     /// The address as it was given, for messages.
     pub(crate) host: String,
@@ -47,10 +55,12 @@ pub(crate) struct Connection {
     host_key: OnceLock<Result<PublicKey, SshError>>,
     /// Why the connection has ended.
     end: Mutex<Option<String>>,
+    /// The messages and exit status of the `ProxyCommand`, if one is used.
     proxy: Option<ProxyReport>,
 }
 
 impl Connection {
+    /// The error to report after the connection was lost.
     pub(crate) fn lost(&self) -> SshError {
         let reason = match &*self.end.lock() {
             Some(end) => format!(": {end}"),
@@ -88,10 +98,10 @@ impl client::Handler for Events {
 
     async fn check_server_key(&mut self, presented: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {
         let Self(connection) = self;
-        let checked = connection.check.verify(presented).await;
-        let accepted = checked.is_ok();
-        let _ = connection.host_key.set(checked);
-        Ok(accepted)
+        let verdict = connection.check.verify(presented).await;
+        let is_accepted = verdict.is_ok();
+        let _ = connection.host_key.set(verdict);
+        Ok(is_accepted)
     }
 
     async fn disconnected(&mut self, end: DisconnectReason<russh::Error>) -> Result<(), russh::Error> {
@@ -115,20 +125,21 @@ fn reason(error: &russh::Error) -> String {
     }
 }
 
-/// Connects and logs in. `behind` lists the jump hosts whose connections are being opened, and is empty for the final host.
+/// Starts a session by opening its first connection.
 pub(crate) async fn connect(
     address: &SshAddress,
     settings: &SshSettings,
-    behind: &[SshAddress],
+    jump_chain: &[SshAddress],
 ) -> Result<SshSession, SshError> {
-    Ok(SshSession::new(link(address, settings, behind).await?, address, settings))
+    let first_link = link(address, settings, jump_chain).await?;
+    Ok(SshSession::new(first_link, address, settings))
 }
 
 /// Opens one connection of a session, and logs in.
 pub(crate) async fn link(
     address: &SshAddress,
     settings: &SshSettings,
-    behind: &[SshAddress],
+    jump_chain: &[SshAddress],
 ) -> Result<Link, SshError> {
     let mut address = address.clone();
     address.user = address.user.or_else(|| settings.user.clone());
@@ -144,12 +155,12 @@ pub(crate) async fn link(
 
     let host = address.to_string();
     let check = HostKeyCheck::read(&host, &config, host_key_policy(settings, &config))?;
-    let is_jump_host = !behind.is_empty();
+    let is_jump_host = !jump_chain.is_empty();
     let keys = read_keys(settings, &config, is_jump_host).await?;
     let step_timeout = settings.connect_timeout.or(config.connect_timeout).unwrap_or(STEP_TIMEOUT);
-    let russh_config = Arc::new(library_config(&config, &check.with_command_keys(None).await?));
+    let russh_config = Arc::new(library_config(&config, &check.before_handshake().await?));
 
-    let jump_host = jump_host(settings, &config, behind).await?;
+    let jump_host = jump_host(settings, &config, jump_chain).await?;
     let (stream, proxy) = open_transport(&host, &config, jump_host.as_deref(), step_timeout).await?;
     let connection = Arc::new(Connection { host, check, host_key: OnceLock::new(), end: Mutex::new(None), proxy });
 
@@ -157,24 +168,26 @@ pub(crate) async fn link(
     let handshake_and_login_time = step_timeout * 2 + DISCONNECT_TIMEOUT;
     let stream = WatchedTransport::new(stream, WRITE_TIMEOUT, handshake_and_login_time, is_logged_in.clone());
     let handshake = client::connect_stream(russh_config, stream, Events(connection.clone()));
-    let handshake = tokio::time::timeout(step_timeout, handshake).await;
+    let handshake_result = tokio::time::timeout(step_timeout, handshake).await;
 
     // If the host key was refused, report that rather than the handshake error that it caused.
     let host_key = match connection.host_key.get() {
         Some(Err(error)) => return Err(error.clone()),
         Some(Ok(key)) => host_key_text(key),
+        // The handshake failed before the host presented a key. That error is returned below.
         None => String::new(),
     };
-    let mut handle = match handshake {
+    let mut handle = match handshake_result {
         Ok(Ok(handle)) => handle,
         Ok(Err(error)) => return Err(connection.handshake_failure(error).await),
         Err(_) => return Err(connection.handshake_timeout(step_timeout).await),
     };
 
     let login = log_in(&mut handle, &config.user, &keys, &connection);
-    tokio::time::timeout(step_timeout, login)
-        .await
-        .map_err(|_| connection.timeout_error("SSH login", step_timeout))??;
+    match tokio::time::timeout(step_timeout, login).await {
+        Ok(login_result) => login_result?,
+        Err(_) => return Err(connection.timeout_error("SSH login", step_timeout)),
+    }
     is_logged_in.store(true, Ordering::Relaxed);
     tracing::debug!(host = connection.host, user = config.user, "SSH session opened");
 
@@ -231,14 +244,15 @@ async fn read_keys(settings: &SshSettings, config: &HostConfig, is_jump_host: bo
     reading.await.expect("reading keys does not panic")
 }
 
-/// Files in settings may start with `~`, because not every program that passes them has a shell.
+/// Expands a leading `~` to the home folder. A path in the settings may not have passed through a shell.
 fn with_home(file: &Path) -> PathBuf {
     match (file.strip_prefix("~"), std::env::home_dir()) {
-        (Ok(inside), Some(home)) => home.join(inside),
+        (Ok(relative_path), Some(home)) => home.join(relative_path),
         _ => file.to_owned(),
     }
 }
 
+/// The configuration for russh: algorithms and keep-alive messages.
 fn library_config(config: &HostConfig, check: &HostKeyCheck) -> client::Config {
     let mut exchanges = Preferred::DEFAULT.kex.to_vec();
     let mut ciphers = Preferred::DEFAULT.cipher.to_vec();
@@ -265,20 +279,20 @@ fn library_config(config: &HostConfig, check: &HostKeyCheck) -> client::Config {
 async fn jump_host(
     settings: &SshSettings,
     config: &HostConfig,
-    behind: &[SshAddress],
+    jump_chain: &[SshAddress],
 ) -> Result<Option<Arc<JumpHost>>, SshError> {
     let jump_hosts = settings.jump_hosts.as_ref().unwrap_or(&config.jump_hosts);
-    let Some((last, earlier)) = jump_hosts.split_last() else { return Ok(None) };
+    let Some((last_hop, earlier_hops)) = jump_hosts.split_last() else { return Ok(None) };
 
-    let settings = SshSettings {
+    let hop_settings = SshSettings {
         // The config has its own users for the jump hosts that it names.
         user: if settings.jump_hosts.is_some() { settings.user.clone() } else { None },
         // `None` lets the config name a further jump host in front of the first one.
-        jump_hosts: if earlier.is_empty() { None } else { Some(earlier.to_vec()) },
+        jump_hosts: if earlier_hops.is_empty() { None } else { Some(earlier_hops.to_vec()) },
         host_key: HostKeyPolicy::KnownHosts,
         ..settings.clone()
     };
-    JumpHost::connect(last, &settings, behind).await.map(Some)
+    JumpHost::connect(last_hop, &hop_settings, jump_chain).await.map(Some)
 }
 
 fn handshake_problem(host: &str, error: &russh::Error) -> SshError {
@@ -306,16 +320,16 @@ async fn log_in(handle: &mut Handle<Events>, user: &str, keys: &Keys, connection
     let explanation = login.explanation();
 
     let host = &connection.host;
-    let whose = if host.starts_with(&format!("{user}@")) { String::new() } else { format!(" of {user}") };
+    let of_user = if host.starts_with(&format!("{user}@")) { String::new() } else { format!(" of {user}") };
     match attempt {
         Attempt::Accepted => Ok(()),
-        Attempt::Refused => Err(SshError::Login(format!("{host} refuses the login{whose}. {explanation}"))),
+        Attempt::Refused => Err(SshError::Login(format!("{host} refuses the login{of_user}. {explanation}"))),
         Attempt::Disconnected => {
             // Wait for the connection's task to finish: it stores the reason in `connection.end`.
             let _ = tokio::time::timeout(DISCONNECT_TIMEOUT, handle).await;
             let reason = connection.end.lock().clone().unwrap_or_else(|| "closed by the host".to_owned());
             Err(SshError::Login(format!(
-                "{host} closed the connection during the login{whose}: {reason}. {explanation}"
+                "{host} closed the connection during the login{of_user}: {reason}. {explanation}"
             )))
         }
     }

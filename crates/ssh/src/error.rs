@@ -6,7 +6,7 @@ pub enum SshError {
     /// A setting, key or config file cannot be used. Nothing was sent.
     #[error("{0}")]
     Settings(String),
-    /// The host does not answer, or no SSH server does. This may pass, such as while a machine starts.
+    /// The host or its SSH server does not answer. This may be temporary, such as while a machine starts.
     #[error("{0}")]
     Unreachable(String),
     /// The host's key is unknown, has changed, or is revoked.
@@ -18,10 +18,10 @@ pub enum SshError {
     /// The connection to the host has ended.
     #[error("{0}")]
     Disconnected(String),
-    /// The host does not make TCP connections for others.
+    /// The host does not allow TCP forwarding.
     #[error("{0}")]
     ForwardingRefused(String),
-    /// The host works, but cannot connect to what is behind it.
+    /// The host works, but cannot connect to the target of a tunnel.
     #[error("{0}")]
     TargetUnreachable(String),
     #[error("{0}")]
@@ -29,7 +29,7 @@ pub enum SshError {
 }
 
 impl SshError {
-    /// Whether the host may be reachable soon without any change, as a machine is that has just been started.
+    /// Whether the error may be temporary, so that a retry makes sense.
     pub fn may_pass(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::Disconnected(_))
     }

@@ -1,4 +1,5 @@
-//! Jump hosts: connections to them are shared, because servers refuse many logins at once (`MaxStartups`), and each takes time.
+//! Connections to jump hosts. Sessions share them, because a login takes time and servers limit the number of
+//! simultaneous logins (`MaxStartups`).
 
 use std::sync::{Arc, Weak};
 
@@ -18,13 +19,13 @@ const MAX_JUMP_HOSTS: usize = 8;
 /// All jump hosts that are in use.
 static JUMP_HOSTS: Mutex<Vec<Weak<JumpHost>>> = Mutex::new(Vec::new());
 
-/// A connection that carries others, or the attempt to make it.
+/// A connection to a jump host, which may still be opening.
 pub(crate) struct JumpHost {
-    /// A connection only works while its runtime does.
+    /// The Tokio runtime that drives the connection. Other runtimes must not share it, because they may outlive this one.
     runtime: Id,
     address: SshAddress,
     settings: SshSettings,
-    /// Hosts that are reached through this one, if they are jump hosts themselves.
+    /// The other jump hosts that are reached through this one.
     behind: Vec<SshAddress>,
     session: OnceCell<Result<SshSession, SshError>>,
 }

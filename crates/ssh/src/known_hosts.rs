@@ -13,7 +13,7 @@ const KEY_TYPES: [&str; 5] =
 /// The length of a hashed name's salt. As in OpenSSH, it is that of a SHA-1 hash.
 const SALT_BYTES: usize = 20;
 
-/// What a line says about its key.
+/// The meaning of a line's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRole {
     /// The host has this key.
@@ -33,11 +33,11 @@ pub struct KnownKey {
     pub key: PublicKey,
 }
 
-/// What a file says about one host.
+/// The entries of one host in a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownKeys {
     pub keys: Vec<KnownKey>,
-    /// Lines for this host whose key is damaged or of an unsupported type. As in OpenSSH, they are ignored.
+    /// The numbers of the host's lines whose key is damaged or of an unsupported type. As in OpenSSH, they are ignored.
     pub unusable: Vec<usize>,
 }
 
@@ -47,20 +47,20 @@ pub fn listed_name(host: &str, port: u16) -> String {
     if port == 22 { host } else { format!("[{host}]:{port}") }
 }
 
-/// The lines of a file that are about the host with this listed name. Lines about other hosts may have any content.
-pub fn keys_of(file: &str, name: &str) -> KnownKeys {
-    let mut known = KnownKeys::default();
-    for (line, text) in (1..).zip(file.lines()) {
+/// Finds a host's entries in the text of a file. `name` is its [`listed_name`]. Keys of other hosts are not parsed.
+pub fn keys_of(file_text: &str, name: &str) -> KnownKeys {
+    let mut entries = KnownKeys::default();
+    for (line, text) in (1..).zip(file_text.lines()) {
         let Some(Fields { role, names, key }) = fields(text) else { continue };
         if !lists(names, name) {
             continue;
         }
         match public_key(key) {
-            Some(key) => known.keys.push(KnownKey { line, role, key }),
-            None => known.unusable.push(line),
+            Some(key) => entries.keys.push(KnownKey { line, role, key }),
+            None => entries.unusable.push(line),
         }
     }
-    known
+    entries
 }
 
 /// The line that lists a key, with the host's name hidden in a hash if `hashed`.
@@ -83,7 +83,7 @@ struct Fields<'a> {
     key: &'a str,
 }
 
-/// Splits a line. Returns `None` for comments and empty lines.
+/// Splits a line. Returns `None` for comments, empty lines and lines with an unknown `@` marker.
 fn fields(line: &str) -> Option<Fields<'_>> {
     let (first, rest) = next_field(line);
     if first.is_empty() || first.starts_with('#') {
@@ -101,7 +101,7 @@ fn fields(line: &str) -> Option<Fields<'_>> {
     Some(Fields { role, names, key })
 }
 
-/// Splits behind the first word.
+/// Returns the first word and the rest of the line.
 fn next_field(line: &str) -> (&str, &str) {
     let line = line.trim_ascii_start();
     line.split_at(line.find(|c: char| c.is_ascii_whitespace()).unwrap_or(line.len()))
@@ -121,49 +121,56 @@ fn lists(names: &str, name: &str) -> bool {
         return is_hash_of(hash, name);
     }
 
-    let mut listed = false;
+    let mut is_listed = false;
     for pattern in names.split(',') {
         match pattern.strip_prefix('!') {
-            // A pattern with `!` excludes the host, wherever it stands.
-            Some(excepted) if matches(excepted, name) => return false,
+            // A matching `!pattern` overrides all other patterns.
+            Some(negated_pattern) if matches(negated_pattern, name) => return false,
             Some(_) => {}
-            None => listed |= matches(pattern, name),
+            None => is_listed |= matches(pattern, name),
         }
     }
-    listed
+    is_listed
+}
+
+/// The point from which matching continued after a `*`.
+struct AfterStar {
+    pattern_index: usize,
+    /// The end of the bytes that the `*` has matched so far.
+    name_index: usize,
 }
 
 /// Compares with a pattern of `*` and `?`, without regard to case.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     let pattern = pattern.as_bytes();
     let name = name.as_bytes();
-    let mut in_pattern = 0;
-    let mut in_name = 0;
-    // The positions in the pattern and in the name that follow the last `*`.
-    let mut after_star: Option<(usize, usize)> = None;
+    let mut pattern_index = 0;
+    let mut name_index = 0;
+    let mut last_star: Option<AfterStar> = None;
 
-    while in_name < name.len() {
-        match pattern.get(in_pattern) {
+    while name_index < name.len() {
+        match pattern.get(pattern_index) {
             Some(b'*') => {
-                in_pattern += 1;
-                after_star = Some((in_pattern, in_name));
+                pattern_index += 1;
+                last_star = Some(AfterStar { pattern_index, name_index });
             }
-            Some(c) if *c == b'?' || c.eq_ignore_ascii_case(&name[in_name]) => {
-                in_pattern += 1;
-                in_name += 1;
+            Some(c) if *c == b'?' || c.eq_ignore_ascii_case(&name[name_index]) => {
+                pattern_index += 1;
+                name_index += 1;
             }
             // On a mismatch, backtrack: let the last `*` match one more byte. Earlier stars never need to match more, so
             // the loop takes at most pattern length × name length steps.
             _ => {
-                let Some((pattern_after_star, name_after_star)) = after_star else { return false };
-                in_pattern = pattern_after_star;
-                in_name = name_after_star + 1;
-                after_star = Some((in_pattern, in_name));
+                let Some(star) = &mut last_star else { return false };
+                star.name_index += 1;
+                pattern_index = star.pattern_index;
+                name_index = star.name_index;
             }
         }
     }
 
-    pattern[in_pattern..].iter().all(|c| *c == b'*')
+    // The name is used up, so only stars may remain in the pattern.
+    pattern[pattern_index..].iter().all(|c| *c == b'*')
 }
 
 /// `hash` is `SALT|HMAC`, both in base64.

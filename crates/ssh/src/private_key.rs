@@ -1,5 +1,7 @@
-//! Private keys as text, also in the forms that environment variables and CI systems make of it: with line breaks that are written as
-//! `\n`, are spaces, or are missing. No error quotes the text.
+//! Parses and generates private keys.
+//!
+//! Environment variables and CI systems often mangle a key's line breaks, so the parser also accepts a literal `\n`,
+//! a space or nothing in their place. No error quotes the key.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -22,6 +24,7 @@ pub(crate) enum KeyProblem {
     PublicKey,
     #[error("is truncated or damaged; copy the whole text, from -----BEGIN to the end of the -----END line")]
     Damaged,
+    /// Holds the public key, if the format stores it unencrypted.
     #[error("is encrypted: set its passphrase, or add the key to the SSH agent with `ssh-add`")]
     Encrypted(Option<Box<PublicKey>>),
     #[error("belongs to a security key: add it to the SSH agent with `ssh-add`")]
@@ -72,19 +75,30 @@ pub(crate) fn read(text: &str, passphrase: Option<&Secret>) -> Result<PrivateKey
     let passphrase = passphrase.map(Secret::expose).filter(|passphrase| !passphrase.is_empty());
 
     if text.starts_with("PuTTY-User-Key-File-") {
-        let encrypted = !text.contains("\nEncryption: none");
-        return decode(text, encrypted, None, passphrase);
+        if text.contains("\nEncryption: none") {
+            return decode(text);
+        }
+        let passphrase = passphrase.ok_or(KeyProblem::Encrypted(None))?;
+        return decrypt(text, passphrase);
     }
 
-    let block = Block::find(text).ok_or_else(|| match text.split_whitespace().next() {
-        Some(first) if ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| first.starts_with(kind)) => KeyProblem::PublicKey,
-        _ if text.contains("-----BEGIN ") => KeyProblem::Damaged,
-        _ => KeyProblem::NotAKey,
-    })?;
+    let block = Block::find(text).ok_or_else(|| problem_without_block(text))?;
     block.key(passphrase)
 }
 
-/// The part between a BEGIN and an END line.
+/// Diagnoses a text that has no complete PEM block.
+fn problem_without_block(text: &str) -> KeyProblem {
+    let first_word = text.split_whitespace().next().unwrap_or_default();
+    if ["ssh-", "ecdsa-", "sk-"].iter().any(|key_type| first_word.starts_with(key_type)) {
+        KeyProblem::PublicKey
+    } else if text.contains("-----BEGIN ") {
+        KeyProblem::Damaged
+    } else {
+        KeyProblem::NotAKey
+    }
+}
+
+/// A PEM block: the part between a BEGIN and an END line.
 struct Block<'a> {
     label: &'a str,
     /// The cipher of an encrypted key in OpenSSL's old form.
@@ -113,6 +127,7 @@ impl<'a> Block<'a> {
         Some(block)
     }
 
+    /// Rebuilds the block with proper line breaks, and decodes its key.
     fn key(&self, passphrase: Option<&str>) -> Result<PrivateKey, KeyProblem> {
         let Self { label, cipher, base64 } = self;
         let header = match (*label, cipher) {
@@ -126,13 +141,21 @@ impl<'a> Block<'a> {
         };
         let text = format!("-----BEGIN {label}-----\n{header}{base64}\n-----END {label}-----\n");
 
-        // This format tells the public key even if the private one is encrypted.
-        let envelope = if *label == "OPENSSH PRIVATE KEY" { Some(openssh(base64)?) } else { None };
-        let encrypted = match &envelope {
+        let openssh_key = if *label == "OPENSSH PRIVATE KEY" { Some(openssh(base64)?) } else { None };
+        let is_encrypted = match &openssh_key {
             Some(key) => key.is_encrypted(),
             None => cipher.is_some() || *label == "ENCRYPTED PRIVATE KEY",
         };
-        decode(&text, encrypted, envelope.map(|key| Box::new(key.public_key().clone())), passphrase)
+        if !is_encrypted {
+            return decode(&text);
+        }
+
+        let Some(passphrase) = passphrase else {
+            // OpenSSH's format reveals the public key even if the private key is encrypted.
+            let public_key = openssh_key.map(|key| Box::new(key.public_key().clone()));
+            return Err(KeyProblem::Encrypted(public_key));
+        };
+        decrypt(&text, passphrase)
     }
 }
 
@@ -154,29 +177,27 @@ fn openssh(base64: &str) -> Result<PrivateKey, KeyProblem> {
     }
 }
 
-fn decode(
-    text: &str,
-    encrypted: bool,
-    public_key: Option<Box<PublicKey>>,
-    passphrase: Option<&str>,
-) -> Result<PrivateKey, KeyProblem> {
-    if !encrypted {
-        return decode_secret_key(text, None).map_err(|error| match error {
-            Error::UnsupportedKeyType { key_type_string, .. } => KeyProblem::Unsupported(key_type_string),
-            Error::UnknownAlgorithm(id) => KeyProblem::Unsupported(id.to_string()),
-            _ => KeyProblem::Damaged,
-        });
+/// Decodes a key that is not encrypted.
+fn decode(text: &str) -> Result<PrivateKey, KeyProblem> {
+    decode_secret_key(text, None).map_err(|error| match error {
+        Error::UnsupportedKeyType { key_type_string, .. } => KeyProblem::Unsupported(key_type_string),
+        Error::UnknownAlgorithm(id) => KeyProblem::Unsupported(id.to_string()),
+        _ => KeyProblem::Damaged,
+    })
+}
+
+/// Decodes an encrypted key.
+fn decrypt(text: &str, passphrase: &str) -> Result<PrivateKey, KeyProblem> {
+    let mut result = decode_secret_key(text, Some(passphrase));
+
+    // A passphrase that was read from a file may still have a byte order mark or a line ending.
+    let trimmed_passphrase = passphrase.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    if result.is_err() && trimmed_passphrase != passphrase {
+        result = decode_secret_key(text, Some(trimmed_passphrase));
     }
 
-    let passphrase = passphrase.ok_or(KeyProblem::Encrypted(public_key))?;
-    // With a wrong passphrase, the content is noise, and any error may come of it.
-    let decrypt = |passphrase| decode_secret_key(text, Some(passphrase)).map_err(|_| KeyProblem::WrongPassphrase);
-    // A passphrase that was read from a file may still have the end of its line.
-    let line = passphrase.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    match decrypt(passphrase) {
-        Err(_) if line != passphrase => decrypt(line),
-        result => result,
-    }
+    // A wrong passphrase decrypts to noise, which can cause any kind of error.
+    result.map_err(|_| KeyProblem::WrongPassphrase)
 }
 
 #[cfg(test)]

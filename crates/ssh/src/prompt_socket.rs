@@ -1,4 +1,4 @@
-//! A TCP socket that acknowledges what it receives at once.
+//! A TCP socket that acknowledges received data without delay.
 //!
 //! SSH servers hold a small packet back until the one before it is acknowledged, unless there is a terminal, and Linux delays
 //! acknowledgements by 40 ms. Together, each large request through a tunnel would wait that long for its response.
@@ -15,7 +15,7 @@ pub(crate) struct PromptSocket(pub(crate) TcpStream);
 impl AsyncRead for PromptSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.0).poll_read(cx, buf);
-        // The system forgets the setting after a while.
+        // Linux resets TCP_QUICKACK by itself, so set it again after every read.
         #[cfg(target_os = "linux")]
         if read.is_ready() {
             let _ = rustix::net::sockopt::set_tcp_quickack(&self.0, true);

@@ -1,4 +1,8 @@
 //! `ProxyCommand`: a program that carries the connection, as those of Session Manager, IAP and Teleport do.
+//!
+//! The SSH traffic runs over the program's standard input and output, or, with `ProxyUseFdpass`, over a socket that the
+//! program passes to us. A [`ProxyReport`] collects its standard error and exit status for error messages. When the
+//! [`ProxyStream`] is dropped, a second process, the [`WATCHDOG`], stops the program.
 
 use std::io::{self, IoSliceMut, IsTerminal, Write};
 use std::mem::MaybeUninit;
@@ -46,18 +50,26 @@ pub(crate) struct ProxyCommand {
     pub(crate) passes_socket: bool,
 }
 
-/// What the program has reported so far.
+/// The last bytes of the program's standard error, and its exit status.
 #[derive(Clone)]
 pub(crate) struct ProxyReport {
     stderr: Arc<Mutex<Vec<u8>>>,
-    /// Closed when the program has ended.
+    /// Updated once, when the program has ended. `None` before that, and if a signal ended the program.
     exit_status: watch::Receiver<Option<i32>>,
 }
 
 /// The connection through the program, which ends when this is dropped.
 pub(crate) struct ProxyStream {
     inner: Box<dyn Transport>,
+    /// Dropping this sender stops the program.
     _in_use: oneshot::Sender<()>,
+}
+
+/// A program that has just been started.
+struct ProxyProcess {
+    child: Child,
+    /// With `ProxyUseFdpass`, the Unix socket over which the program will pass its connection.
+    fdpass_socket: Option<UnixStream>,
 }
 
 impl ProxyCommand {
@@ -66,48 +78,50 @@ impl ProxyCommand {
         let shell = std::env::var("SHELL").ok().filter(|shell| !shell.is_empty()).unwrap_or("/bin/sh".to_owned());
         let problem =
             |error| SshError::Settings(format!("the ProxyCommand for {host} cannot be started with {shell}: {error}"));
-        let (mut child, socket) = self.spawn(&shell).map_err(problem)?;
+        let ProxyProcess { mut child, fdpass_socket } = self.spawn(&shell).map_err(problem)?;
         let output = child.stdout.take();
         let input = child.stdin.take();
-        let (in_use, report) = supervise(child).map_err(problem)?;
+        let (stop_on_drop, report) = supervise(child).map_err(problem)?;
 
-        let inner: Box<dyn Transport> = match socket {
+        let inner: Box<dyn Transport> = match fdpass_socket {
             None => Box::new(tokio::io::join(output.expect("both are piped"), input.expect("both are piped"))),
             Some(socket) => match timeout(limit, receive_socket(&socket)).await {
                 Ok(Ok(stream)) => Box::new(stream),
-                _ => {
-                    drop(in_use);
+                Ok(Err(_)) | Err(_) => {
+                    drop(stop_on_drop);
                     return Err(report.failure(host, "returned no socket, which ProxyUseFdpass requires").await);
                 }
             },
         };
-        Ok((ProxyStream { inner, _in_use: in_use }, report))
+        Ok((ProxyStream { inner, _in_use: stop_on_drop }, report))
     }
 
-    /// Starts the program. With `ProxyUseFdpass`, also returns the Unix socket over which it will pass its connection.
+    /// Runs the command line in `shell`.
     ///
     /// The program stays in our process group, so that it may ask for a password on the terminal.
-    fn spawn(&self, shell: &str) -> io::Result<(Child, Option<UnixStream>)> {
+    fn spawn(&self, shell: &str) -> io::Result<ProxyProcess> {
         let mut command = Command::new(shell);
         command.arg("-c").arg(format!("exec {}", self.text)).stderr(Stdio::piped());
         if !self.passes_socket {
-            return Ok((command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?, None));
+            let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+            return Ok(ProxyProcess { child, fdpass_socket: None });
         }
 
-        let (ours, theirs) = StdUnixStream::pair()?;
-        let ours = asynchronous(ours)?;
-        let theirs = OwnedFd::from(theirs);
-        Ok((command.stdin(theirs.try_clone()?).stdout(theirs).spawn()?, Some(ours)))
+        let (our_end, program_end) = StdUnixStream::pair()?;
+        let our_end = asynchronous(our_end)?;
+        let program_end = OwnedFd::from(program_end);
+        let child = command.stdin(program_end.try_clone()?).stdout(program_end).spawn()?;
+        Ok(ProxyProcess { child, fdpass_socket: Some(our_end) })
     }
 }
 
 /// Collects the program's messages, and ends it when the returned sender is dropped.
 fn supervise(mut child: Child) -> io::Result<(oneshot::Sender<()>, ProxyReport)> {
-    let id = child.id().expect("not awaited yet").to_string();
+    let process_id = child.id().expect("not awaited yet").to_string();
     let mut command = Command::new("/bin/sh");
-    command.args(["-c", WATCHDOG, "lockgate-proxy-watchdog", &id]).process_group(0);
-    let spawned = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let mut watchdog = match spawned {
+    command.args(["-c", WATCHDOG, "lockgate-proxy-watchdog", &process_id]).process_group(0);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    let mut watchdog = match command.spawn() {
         Ok(watchdog) => watchdog,
         Err(error) => {
             let _ = child.start_kill();
@@ -115,32 +129,41 @@ fn supervise(mut child: Child) -> io::Result<(oneshot::Sender<()>, ProxyReport)>
         }
     };
 
-    let (in_use, unused) = oneshot::channel();
-    let (exited, exit_status) = watch::channel(None);
+    let (stop_on_drop, stop_signal) = oneshot::channel();
+    let (status_sender, exit_status) = watch::channel(None);
     let report = ProxyReport { stderr: Arc::default(), exit_status };
-    let collecting = tokio::spawn(collect(child.stderr.take().expect("piped"), report.stderr.clone()));
+    let stderr = child.stderr.take().expect("piped");
+    let stderr_task = tokio::spawn(collect(stderr, report.stderr.clone()));
 
     tokio::spawn(async move {
-        let status = tokio::select! {
-            status = child.wait() => {
-                // Stop the watchdog, or it might signal another process that reuses the id.
-                let _ = watchdog.start_kill();
-                status
-            }
-            _ = unused => {
-                // Closing its input makes the watchdog stop the program.
-                drop(watchdog.stdin.take());
-                child.wait().await
-            }
-        };
-        let _ = watchdog.wait().await;
-        let _ = timeout(STDERR_TIMEOUT, collecting).await;
-        exited.send_replace(status.ok().and_then(|status| status.code()));
+        let exit_code = wait_for_exit(&mut child, &mut watchdog, stop_signal).await;
+        let _ = timeout(STDERR_TIMEOUT, stderr_task).await;
+        status_sender.send_replace(exit_code);
     });
-    Ok((in_use, report))
+    Ok((stop_on_drop, report))
 }
 
-async fn collect(mut stderr: ChildStderr, kept: Arc<Mutex<Vec<u8>>>) {
+/// Waits until the program ends by itself, or stops it on `stop_signal`. Returns its exit code, if it has one.
+async fn wait_for_exit(child: &mut Child, watchdog: &mut Child, stop_signal: oneshot::Receiver<()>) -> Option<i32> {
+    let status = tokio::select! {
+        status = child.wait() => {
+            // Stop the watchdog, or it might signal another process that reuses the id.
+            let _ = watchdog.start_kill();
+            status
+        }
+        _ = stop_signal => {
+            // Closing its input makes the watchdog stop the program.
+            drop(watchdog.stdin.take());
+            child.wait().await
+        }
+    };
+
+    let _ = watchdog.wait().await;
+    status.ok()?.code()
+}
+
+/// Reads the program's standard error, and keeps its last bytes in `tail`.
+async fn collect(mut stderr: ChildStderr, tail: Arc<Mutex<Vec<u8>>>) {
     // A person has to see requests such as to touch a security key, or to log in with a browser.
     let is_shown = io::stderr().is_terminal();
     let mut piece = [0; 1024];
@@ -149,10 +172,10 @@ async fn collect(mut stderr: ChildStderr, kept: Arc<Mutex<Vec<u8>>>) {
             let _ = io::stderr().write_all(&piece[..size]);
         }
 
-        let mut kept = kept.lock();
-        kept.extend_from_slice(&piece[..size]);
-        let excess = kept.len().saturating_sub(PROXY_STDERR_BYTES);
-        kept.drain(..excess);
+        let mut tail = tail.lock();
+        tail.extend_from_slice(&piece[..size]);
+        let excess_bytes = tail.len().saturating_sub(PROXY_STDERR_BYTES);
+        tail.drain(..excess_bytes);
     }
 }
 
@@ -160,7 +183,9 @@ async fn collect(mut stderr: ChildStderr, kept: Arc<Mutex<Vec<u8>>>) {
 fn receive_descriptor(from: &UnixStream) -> io::Result<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut messages = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(from, &mut [IoSliceMut::new(&mut [0])], &mut messages, RecvFlags::empty())?;
+    // The descriptor is attached to one byte of ordinary data, which has no meaning.
+    let mut data = [0];
+    recvmsg(from, &mut [IoSliceMut::new(&mut data)], &mut messages, RecvFlags::empty())?;
 
     let socket = messages.drain().find_map(|message| match message {
         RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
@@ -178,6 +203,7 @@ async fn receive_socket(from: &UnixStream) -> io::Result<UnixStream> {
     asynchronous(socket.into())
 }
 
+/// Registers a socket with Tokio.
 fn asynchronous(socket: StdUnixStream) -> io::Result<UnixStream> {
     socket.set_nonblocking(true)?;
     UnixStream::from_std(socket)
@@ -191,7 +217,9 @@ impl ProxyReport {
         if words.is_empty() { String::new() } else { format!(". The ProxyCommand printed: {}", words.join(" ")) }
     }
 
-    /// Explains why no connection was made. The stream must have been dropped. `event` says what the program did.
+    /// Explains why no connection was made. `event` continues the sentence "its ProxyCommand …".
+    ///
+    /// Drop the stream first: this waits for the program to exit.
     pub(crate) async fn failure(&self, host: &str, event: &str) -> SshError {
         let mut exit_status = self.exit_status.clone();
         let _ = timeout(EXIT_TIMEOUT, exit_status.changed()).await;

@@ -1,4 +1,8 @@
-//! A connection to one host.
+//! A session with one host, which runs commands and opens TCP tunnels.
+//!
+//! A session consists of one or more *links*: SSH connections that are logged in. Each command and each tunnel takes
+//! one SSH channel of a link. Tunnels use the first link, and commands the least busy one. If the server refuses a
+//! command's channel while every link is busy, the session adds a link, or else waits for another command to end.
 
 use std::fmt;
 use std::pin::Pin;
@@ -40,7 +44,8 @@ type SshFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SshError>> + Send 
 
 /// A connection to one host, over which commands and tunnels run in parallel. Closed when it and its tunnels are dropped.
 ///
-/// If the server allows too few commands on one connection (`MaxSessions`), the session opens further ones. It ends with any of them.
+/// If the server allows too few commands on one connection (`MaxSessions`), the session opens further ones. It counts as
+/// closed as soon as any of its connections has ended.
 pub struct SshSession {
     first: Arc<Link>,
     /// All connections, including the first one.
@@ -54,8 +59,8 @@ pub struct SshSession {
     command_ended: Notify,
 }
 
-// The compiler would otherwise walk through all of russh's types for each `async_trait` method that can reach a session, which
-// more than doubles the time for the provider's crate.
+// Without these explicit impls, the compiler walks through all of russh's types for each `async_trait` method that can
+// reach a session, which more than doubles the compile time of the provider's crate.
 // SAFETY: every field is `Send` and `Sync`, which the function below lets the compiler check once.
 unsafe impl Send for SshSession {}
 unsafe impl Sync for SshSession {}
@@ -71,7 +76,7 @@ pub(crate) struct Link {
     pub(crate) connection: Arc<Connection>,
     pub(crate) host_name: Option<String>,
     pub(crate) host_key: String,
-    /// The limit for one step, such as a TCP connection from there.
+    /// The time limit for opening a tunnel.
     pub(crate) step_timeout: Duration,
     /// The number of commands that are running.
     pub(crate) commands: AtomicUsize,
@@ -79,7 +84,13 @@ pub(crate) struct Link {
     pub(crate) _jump_host: Option<Arc<JumpHost>>,
 }
 
-/// Counts a command until it is dropped.
+/// The server's answer to a request for a channel.
+enum ChannelAnswer {
+    Opened(Channel<Msg>),
+    Refused(ChannelOpenFailure),
+}
+
+/// A guard for a command that is counted in [`Link::commands`]. Dropping it lowers the count and wakes waiting commands.
 struct RunningCommand<'a> {
     link: Arc<Link>,
     ended: &'a Notify,
@@ -127,9 +138,9 @@ impl SshSession {
     /// output are closed.
     pub async fn run(&self, command: &str, input: impl AsyncRead + Send + Unpin) -> Result<CommandOutput, SshError> {
         let _slot = self.slots.acquire().await.expect("never closed");
-        let (channel, running) = self.command_channel().await?;
+        let (channel, command_guard) = self.command_channel().await?;
 
-        let connection = &running.link.connection;
+        let connection = &command_guard.link.connection;
         let host = &connection.host;
         command::run(channel, command, input).await.map_err(|problem| match problem {
             CommandProblem::Disconnected => connection.lost(),
@@ -146,36 +157,38 @@ impl SshSession {
     /// Opens a channel on the connection with the fewest commands. If the server refuses, it waits or adds a connection.
     fn command_channel(&self) -> SshFuture<'_, (Channel<Msg>, RunningCommand<'_>)> {
         Box::pin(async move {
-            let mut first_refusal = None;
+            let mut first_refused_at = None;
             loop {
                 let mut links = self.links.lock().clone();
-                if let Some(closed) = links.iter().find(|link| link.handle.is_closed()) {
-                    return Err(closed.connection.lost());
+                if let Some(closed_link) = links.iter().find(|link| link.handle.is_closed()) {
+                    return Err(closed_link.connection.lost());
                 }
 
                 links.sort_by_cached_key(|link| link.commands.load(Ordering::Acquire));
-                let least_busy = &links[0];
-                let handle = least_busy.handle.clone();
-                let reason = match least_busy.open(async move { handle.channel_open_session().await }).await? {
-                    Ok(channel) => {
-                        least_busy.commands.fetch_add(1, Ordering::AcqRel);
-                        return Ok((channel, RunningCommand { link: least_busy.clone(), ended: &self.command_ended }));
+                let least_busy_link = &links[0];
+                let reason = match least_busy_link.open_command_channel().await? {
+                    ChannelAnswer::Opened(channel) => {
+                        least_busy_link.commands.fetch_add(1, Ordering::AcqRel);
+                        let command_guard =
+                            RunningCommand { link: least_busy_link.clone(), ended: &self.command_ended };
+                        return Ok((channel, command_guard));
                     }
-                    Err(reason) => reason,
+                    ChannelAnswer::Refused(reason) => reason,
                 };
 
-                let waited = first_refusal.get_or_insert_with(Instant::now).elapsed();
+                // Another link only helps if running commands are the cause of the refusal.
+                let time_waited = first_refused_at.get_or_insert_with(Instant::now).elapsed();
                 let all_are_busy = links.iter().all(|link| link.commands.load(Ordering::Acquire) > 0);
-                if all_are_busy && waited >= RETRY_INTERVAL {
+                if all_are_busy && time_waited >= RETRY_INTERVAL {
                     let has_new_link = self.add_link(links.len()).await;
                     if has_new_link {
-                        first_refusal = None;
+                        first_refused_at = None;
                         continue;
                     }
                 }
 
                 let limit = if all_are_busy { SLOT_TIMEOUT } else { IDLE_SLOT_TIMEOUT };
-                if waited >= limit {
+                if time_waited >= limit {
                     return Err(self.refusal_error(reason).await);
                 }
                 let _ = tokio::time::timeout(RETRY_INTERVAL, self.command_ended.notified()).await;
@@ -184,12 +197,13 @@ impl SshSession {
     }
 
     async fn refusal_error(&self, reason: ChannelOpenFailure) -> SshError {
-        let failed = self.adding.lock().await.as_ref().map(|error| format!(". Another connection failed: {error}"));
+        let link_failure =
+            self.adding.lock().await.as_ref().map(|error| format!(". Another connection failed: {error}"));
         SshError::Other(format!(
             "{} refuses to open a session ({reason:?}): check `MaxSessions` in its sshd_config, and the \
              options of the key in authorized_keys{}",
             self.first.connection.host,
-            failed.unwrap_or_default()
+            link_failure.unwrap_or_default()
         ))
     }
 
@@ -208,7 +222,7 @@ impl SshSession {
         self.links.lock().len() > known_count
     }
 
-    /// Connects to `host:port` from there, where the name is also resolved.
+    /// Opens a tunnel: the SSH server resolves `host` and connects to `host:port`.
     pub fn open_tcp<'a>(&'a self, host: &'a str, port: u16) -> SshFuture<'a, SshStream> {
         Box::pin(self.first.open_direct_tcpip(host, port))
     }
@@ -230,22 +244,35 @@ impl SshSession {
 }
 
 impl Link {
+    async fn open_command_channel(&self) -> Result<ChannelAnswer, SshError> {
+        let handle = self.handle.clone();
+        self.open(async move { handle.channel_open_session().await }).await
+    }
+
     async fn open_direct_tcpip(&self, host: &str, port: u16) -> Result<SshStream, SshError> {
         let handle = self.handle.clone();
-        let target = host.to_owned();
+        let target_host = host.to_owned();
         let opening = self.open(async move {
-            // The host only logs where the connection comes from.
-            handle.channel_open_direct_tcpip(target, u32::from(port), "127.0.0.1", 0).await
+            // The last two arguments are the originator's address. The server only logs it, so any value will do.
+            handle.channel_open_direct_tcpip(target_host, u32::from(port), "127.0.0.1", 0).await
         });
 
         let via = &self.connection.host;
         let target = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        let opened = tokio::time::timeout(self.step_timeout, opening).await.map_err(|_| {
+        let answer = tokio::time::timeout(self.step_timeout, opening).await.map_err(|_| {
             let seconds = self.step_timeout.as_secs();
             SshError::TargetUnreachable(format!("{via} cannot connect to {target}: timed out after {seconds} s"))
         })?;
 
-        opened?.map(SshStream::new).map_err(|reason| match reason {
+        match answer? {
+            ChannelAnswer::Opened(channel) => Ok(SshStream::new(channel)),
+            ChannelAnswer::Refused(reason) => Err(self.tunnel_error(&target, reason)),
+        }
+    }
+
+    fn tunnel_error(&self, target: &str, reason: ChannelOpenFailure) -> SshError {
+        let via = &self.connection.host;
+        match reason {
             ChannelOpenFailure::ConnectFailed => SshError::TargetUnreachable(format!(
                 "{via} cannot connect to {target}: nothing listens there, a firewall blocks it, or the name is unknown on {via}"
             )),
@@ -256,28 +283,28 @@ impl Link {
                 ))
             }
             reason => SshError::Other(format!("{via} cannot connect to {target}: {reason:?}")),
-        })
+        }
     }
 
-    /// Opens a channel. The inner error is the server's refusal, and the outer one a lost connection.
+    /// Runs a request for a channel. Fails if the connection is lost.
     ///
     /// The opening runs in a task, which closes the channel again if the caller has given up in the meantime.
-    async fn open<F>(&self, opening: F) -> Result<Result<Channel<Msg>, ChannelOpenFailure>, SshError>
+    async fn open<F>(&self, opening: F) -> Result<ChannelAnswer, SshError>
     where
         F: Future<Output = Result<Channel<Msg>, russh::Error>> + Send + 'static,
     {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
-            let opened = opening.await;
-            let Err(undelivered) = sender.send(opened) else { return };
-            if let Ok(channel) = undelivered {
+            let result = opening.await;
+            let Err(undelivered_result) = sender.send(result) else { return };
+            if let Ok(channel) = undelivered_result {
                 let _ = channel.close().await;
             }
         });
 
         match receiver.await {
-            Ok(Ok(channel)) => Ok(Ok(channel)),
-            Ok(Err(russh::Error::ChannelOpenFailure(reason))) => Ok(Err(reason)),
+            Ok(Ok(channel)) => Ok(ChannelAnswer::Opened(channel)),
+            Ok(Err(russh::Error::ChannelOpenFailure(reason))) => Ok(ChannelAnswer::Refused(reason)),
             Ok(Err(_)) | Err(_) => Err(self.connection.lost()),
         }
     }

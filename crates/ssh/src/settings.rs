@@ -1,4 +1,4 @@
-//! What a user may set about SSH. Everything else comes from `~/.ssh/config`.
+//! The SSH options that a user can pass directly. All others come from `~/.ssh/config`.
 
 use std::path::PathBuf;
 use std::time::Duration;

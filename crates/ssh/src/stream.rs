@@ -1,4 +1,7 @@
 //! [`SshStream`]: a TCP connection that a host makes for us.
+//!
+//! A background task reads the SSH channel and queues its data for the stream, so that one slow reader does not stall
+//! the other channels of the connection. Writes go directly to the channel.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -21,9 +24,10 @@ pub struct SshStream {
     incoming: UnboundedReceiver<Incoming>,
     /// Data that was received, but not read yet.
     rest: Option<Data>,
+    /// How the incoming data has ended, once the reader has reached that point.
     end: Option<End>,
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,
-    /// Becomes ready when the channel has ended, and is `None` once that was seen. russh does not wake a waiting writer then.
+    /// Wakes a waiting writer when the channel ends, which russh does not do. It is set to `None` after it has fired.
     closed: Option<oneshot::Receiver<()>>,
 }
 
@@ -51,17 +55,18 @@ impl SshStream {
         let (read_half, write_half) = channel.split();
         let writer = Box::new(write_half.make_writer());
         let (sender, incoming) = unbounded_channel();
-        let (open, closed) = oneshot::channel();
+        let (closed_sender, closed) = oneshot::channel();
 
         tokio::spawn(async move {
             receive(read_half, &sender).await;
-            drop(open);
+            // Dropping the sender fires `closed`.
+            drop(closed_sender);
             let _ = write_half.close().await;
         });
         Self { incoming, rest: None, end: None, writer, closed: Some(closed) }
     }
 
-    /// Fails once the other side has closed the connection.
+    /// Fails once the channel has ended. Until then, registers the task to be woken when it ends.
     fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let Some(closed) = &mut self.closed
             && Pin::new(closed).poll(cx).is_ready()
@@ -75,7 +80,7 @@ impl SshStream {
     }
 }
 
-/// Passes everything on until the channel ends or the stream is dropped.
+/// Queues the channel's data for the stream, until the channel ends or the stream is dropped.
 async fn receive(mut channel: ChannelReadHalf, stream: &UnboundedSender<Incoming>) {
     let space = Arc::new(Semaphore::new(BUFFERED_BYTES));
     let mut has_seen_eof = false;
@@ -136,6 +141,7 @@ impl AsyncRead for SshStream {
             }
 
             match ready!(self.incoming.poll_recv(cx)) {
+                // Skip an empty packet, because a read of zero bytes would signal the end of the stream.
                 Some(Incoming::Data(data)) if data.bytes.is_empty() => {}
                 Some(Incoming::Data(data)) => self.rest = Some(data),
                 Some(Incoming::End(end)) => self.end = Some(end),

@@ -10,11 +10,12 @@ use tokio::time::timeout;
 use crate::config::{AddressFamily, HostConfig};
 use crate::error::SshError;
 
-/// Tries the addresses of the name in turn. Each has `limit`, so that one without an answer leaves time for the next.
+/// Resolves the host name and tries its addresses in turn, each with its own time `limit`. `host` is only for messages.
 pub(crate) async fn connect(host: &str, config: &HostConfig, limit: Duration) -> Result<TcpStream, SshError> {
     let HostConfig { host_name, port, .. } = config;
-    let place = if host.contains(host_name) { String::new() } else { format!(" ({host_name})") };
-    let problem = |reason: String| SshError::Unreachable(format!("cannot connect over SSH to {host}{place}: {reason}"));
+    let real_name = if host.contains(host_name) { String::new() } else { format!(" ({host_name})") };
+    let problem =
+        |reason: String| SshError::Unreachable(format!("cannot connect over SSH to {host}{real_name}: {reason}"));
 
     let lookup = lookup_host((host_name.as_str(), *port));
     let addresses = within(limit, "name lookup", lookup).await.map_err(|error| problem(error.to_string()))?;
@@ -23,6 +24,7 @@ pub(crate) async fn connect(host: &str, config: &HostConfig, limit: Duration) ->
     for address in addresses.filter(|address| is_of_family(address, config.address_family)) {
         match within(limit, "TCP connection", connect_to(address, config)).await {
             Ok(stream) => return Ok(stream),
+            // Do not repeat an IP address that the message already shows.
             Err(error) if host.contains(&address.ip().to_string()) => reason = error.to_string(),
             Err(error) => reason = format!("{address}: {error}"),
         }

@@ -1,7 +1,7 @@
 //! The tokens of ssh_config(5), such as `%h`, in file names and commands.
 
-/// What a value may contain, besides letters and digits, if it goes into a shell command. Quoting is not possible, because the token
-/// may stand inside quotes.
+/// The characters, besides letters and digits, that a value may contain in a shell command. Other values are refused
+/// rather than quoted, because the token may already stand inside quotes.
 const PLAIN_IN_SHELL: &str = "._-:@%+=,/";
 
 /// The value of each token, by its letter.
@@ -16,6 +16,7 @@ impl Tokens {
         self
     }
 
+    /// The value of a token such as `%h`, or `None` if it is unknown. `%%` is a percent sign.
     fn value(&self, token: &str) -> Option<&str> {
         match token.strip_prefix('%')?.parse().ok()? {
             '%' => Some("%"),
@@ -68,7 +69,8 @@ fn special_in_shell(value: &str) -> Option<char> {
     if special.is_none() && value.starts_with('-') { Some('-') } else { special }
 }
 
-/// Splits behind the `%x` or `${NAME}` at the start, or behind the first character if it is neither.
+/// Splits a text that starts with `%` or `$` into its leading token (`%x` or `${NAME}`) and the rest. If no token starts
+/// there, the first part is just the `%` or `$`.
 fn split_token(text: &str) -> (&str, &str) {
     let end = if text.starts_with("${")
         && let Some(brace) = text.find('}')
@@ -77,7 +79,7 @@ fn split_token(text: &str) -> (&str, &str) {
     } else if let Some(rest) = text.strip_prefix('%')
         && let Some(letter) = rest.chars().next()
     {
-        1 + letter.len_utf8()
+        '%'.len_utf8() + letter.len_utf8()
     } else {
         1
     };
@@ -88,7 +90,9 @@ fn split_token(text: &str) -> (&str, &str) {
 /// itself. Returns `None` if a quote is not closed.
 pub fn words(text: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
+    // The word that is being read, or `None` between words.
     let mut word = None::<String>;
+    // The opening quote character, while inside quotes.
     let mut quote = None;
     let mut rest = text.chars().peekable();
 
@@ -102,12 +106,17 @@ pub fn words(text: &str) -> Option<Vec<String>> {
             }
             ('"' | '\'', None) => {
                 quote = Some(c);
-                word.get_or_insert_default();
+                // A quote starts a word, so that `""` yields an empty one.
+                if word.is_none() {
+                    word = Some(String::new());
+                }
             }
             (_, Some(open)) if c == open => quote = None,
             ('\\', _) => {
-                let escaped = rest.next_if(|next| "\"'\\".contains(*next) || (*next == ' ' && quote.is_none()));
-                word.get_or_insert_default().push(escaped.unwrap_or(c));
+                // A backslash that escapes nothing stands for itself.
+                let escapable_chars = if quote.is_some() { "\"'\\" } else { "\"'\\ " };
+                let escaped_char = rest.next_if(|next| escapable_chars.contains(*next));
+                word.get_or_insert_default().push(escaped_char.unwrap_or('\\'));
             }
             _ => word.get_or_insert_default().push(c),
         }

@@ -1,4 +1,4 @@
-//! What carries an SSH connection: TCP, a tunnel through a jump host, or a proxy command.
+//! The byte stream under an SSH connection: TCP, a tunnel through a jump host, or a proxy command.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// Time in which at least one byte has to go out. While data waits to be sent, keep-alive messages cannot find a lost connection.
+/// How long a write may make no progress. Keep-alive messages cannot detect a lost connection in that state, because
+/// they queue behind the stalled data.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -21,6 +22,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
 /// would keep reading until the other side says something.
 pub(crate) struct WatchedTransport<S> {
     inner: S,
+    /// How long a write may make no progress.
     stall_time: Duration,
     /// The timer of a write that is stalled. `None` while writing makes progress.
     writing: Option<Pin<Box<Sleep>>>,
@@ -47,8 +49,8 @@ impl<S: Transport> WatchedTransport<S> {
             return progress;
         }
 
-        let waiting = self.writing.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.stall_time)));
-        ready!(waiting.as_mut().poll(cx));
+        let stall_timer = self.writing.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.stall_time)));
+        ready!(stall_timer.as_mut().poll(cx));
         let message = format!("write timed out after {} s", self.stall_time.as_secs());
         Poll::Ready(Err(io::Error::new(ErrorKind::TimedOut, message)))
     }

@@ -25,6 +25,8 @@ use crate::run::{HostResults, Run};
 /// How long a failed connection is retried: firewall rules and names that were created a moment ago take effect late.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// A retry limit with which each connection is probed only once.
+const NO_RETRIES: Duration = Duration::ZERO;
 
 /// Where the other brokers reach a host's broker.
 struct Peer {
@@ -36,20 +38,25 @@ struct Peer {
     listener: Listener,
 }
 
-/// What accepts connections at the port of a [`Peer`].
+/// The program that accepts connections at the port of a [`Peer`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Listener {
     Broker,
     /// A temporary listener. It greets with the host's name, which shows that the address leads to this machine.
     Temporary,
-    /// Nothing listens, so a refused connection shows that the host can be reached.
+    /// Nothing listens. A refused connection then counts as success, because it shows that the host answers.
     Missing,
 }
 
 /// The peers by the names of their hosts.
 type Peers<'a> = BTreeMap<&'a str, Peer>;
-/// The names of the host that connects and of the host that it connects to.
-type Pair<'a> = (&'a str, &'a str);
+
+/// A connection to test, by the names of its two hosts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Pair<'a> {
+    from: &'a str,
+    to: &'a str,
+}
 
 /// The result of testing the connections between all hosts.
 #[derive(Default)]
@@ -81,15 +88,17 @@ impl Peer {
         broker_port != wanted_port
     }
 
-    /// Explains why a probe of this peer, the host `name`, has failed. `None` if the result is the expected one.
+    /// Explains why a probe of this peer has failed, or returns `None` if it has passed. `name` is the name of the peer's
+    /// host, which a temporary listener sends as its greeting.
     fn failure(&self, name: &str, result: ProbeResult) -> Option<String> {
-        match (result, self.listener) {
-            (ProbeResult::Connected { greeting }, Listener::Temporary) if greeting != name => {
+        match result {
+            ProbeResult::Connected { greeting } if self.listener == Listener::Temporary && greeting != name => {
                 Some("another machine or program answers".to_owned())
             }
-            (ProbeResult::Connected { .. }, _) | (ProbeResult::Refused, Listener::Missing) => None,
-            (ProbeResult::Refused, _) => Some("connection refused".to_owned()),
-            (ProbeResult::Failed(reason), _) => Some(reason),
+            ProbeResult::Connected { .. } => None,
+            ProbeResult::Refused if self.listener == Listener::Missing => None,
+            ProbeResult::Refused => Some("connection refused".to_owned()),
+            ProbeResult::Failed(reason) => Some(reason),
         }
     }
 }
@@ -103,6 +112,7 @@ fn running_bind(inspection: &Inspection) -> Option<String> {
     files::setting(&config, "cluster", "bind").map(str::to_owned)
 }
 
+/// The peers of the running brokers, according to their current configs.
 fn running_peers<'a>(inspections: &BTreeMap<&'a str, Inspection>) -> Peers<'a> {
     let mut peers = Peers::new();
     for (name, inspection) in inspections {
@@ -181,7 +191,7 @@ impl<'a> Run<'a> {
 
     /// Tests the running brokers once, and changes nothing.
     pub(crate) async fn test_running_peers(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Connections {
-        self.test_peers(&running_peers(inspections), Duration::ZERO).await
+        self.test_peers(&running_peers(inspections), NO_RETRIES).await
     }
 
     /// Stops temporary listeners that a killed run has left on ports that brokers need.
@@ -202,8 +212,14 @@ impl<'a> Run<'a> {
     /// Probes from each host to each other one, and retries the pairs that fail for up to `limit`.
     async fn test_peers(&self, peers: &Peers<'a>, limit: Duration) -> Connections {
         let deadline = Instant::now() + limit;
-        let pairs = peers.keys().flat_map(|from| peers.keys().map(move |to| (*from, *to)));
-        let mut pending_pairs: BTreeSet<Pair<'a>> = pairs.filter(|(from, to)| from != to).collect();
+        let mut pending_pairs = BTreeSet::new();
+        for from in peers.keys() {
+            for to in peers.keys() {
+                if from != to {
+                    pending_pairs.insert(Pair { from, to });
+                }
+            }
+        }
 
         let mut outcome = Connections::default();
         loop {
@@ -231,7 +247,7 @@ impl<'a> Run<'a> {
         outcome: &mut Connections,
     ) -> BTreeMap<Pair<'a>, String> {
         let mut targets: BTreeMap<&'a str, Vec<ProbeTarget>> = BTreeMap::new();
-        for (from, to) in pairs {
+        for Pair { from, to } in pairs {
             let Peer { host, port, listener, .. } = &peers[to];
             let greets = *listener == Listener::Temporary;
             let target = ProbeTarget { name: (*to).to_owned(), host: host.clone(), port: *port, greets };
@@ -245,16 +261,18 @@ impl<'a> Run<'a> {
 
         let mut failures = BTreeMap::new();
         for (from, mut results) in probes.results {
-            if results.is_empty() {
+            let lacks_bash = results.is_empty();
+            if lacks_bash {
                 outcome
                     .warnings
                     .push(format!("{from}: connections to the other hosts were not tested, which needs bash"));
             }
+
             for (to, peer) in peers {
-                if let Some(result) = results.remove(*to)
-                    && let Some(reason) = peer.failure(to, result)
-                {
-                    failures.insert((from, *to), reason);
+                // A retry probes only some of the peers, and a host never probes itself.
+                let Some(result) = results.remove(*to) else { continue };
+                if let Some(reason) = peer.failure(to, result) {
+                    failures.insert(Pair { from, to }, reason);
                 }
             }
         }
@@ -263,18 +281,24 @@ impl<'a> Run<'a> {
 
     /// Groups the failures into one problem for each address and reason.
     fn connection_problems(&self, peers: &Peers<'a>, failures: &BTreeMap<Pair<'a>, String>) -> Vec<HostProblem> {
-        let mut sources: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
-        for ((from, to), reason) in failures {
-            sources.entry((*to, reason.as_str())).or_default().push(from);
+        #[derive(PartialEq, Eq, PartialOrd, Ord)]
+        struct Failure<'f> {
+            to: &'f str,
+            reason: &'f str,
+        }
+
+        let mut sources_by_failure: BTreeMap<Failure<'_>, Vec<&str>> = BTreeMap::new();
+        for (pair, reason) in failures {
+            sources_by_failure.entry(Failure { to: pair.to, reason }).or_default().push(pair.from);
         }
 
         let mut problems = Vec::new();
-        for ((to, reason), from) in sources {
+        for (Failure { to, reason }, source_hosts) in sources_by_failure {
             let Peer { host, port, .. } = &peers[to];
             problems.push(self.members[to].problem(format!(
                 "{} cannot be reached from {} ({reason}); allow TCP port {port} between all hosts, or correct `advertised`",
                 with_port(host, *port),
-                from.join(", ")
+source_hosts.join(", ")
             )));
         }
         problems

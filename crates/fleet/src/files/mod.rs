@@ -70,10 +70,16 @@ impl HostFile {
         Self { path: path.into(), permissions: "640 root lockgate", content }
     }
 
+    /// A file that must not exist.
+    pub(crate) fn absent(path: impl Into<Cow<'static, str>>) -> Self {
+        Self::secret(path, None)
+    }
+
     pub(crate) fn environment(path: &'static str, variables: &BTreeMap<String, Secret>) -> Self {
         Self { path: path.into(), permissions: "600 root root", content: environment_text(variables) }
     }
 
+    /// The decoded content, or `None` if the file must not exist.
     fn bytes(&self) -> Option<Vec<u8>> {
         let content = self.content.as_ref()?.expose();
         let is_base64 = self.path == KEYTAB || self.path.starts_with(FILES);
@@ -136,10 +142,18 @@ pub(crate) struct CommonFiles {
     pub files: BTreeMap<String, Secret>,
 }
 
+/// The secrets of a host that add settings to its config.
+#[derive(Clone, Copy)]
+struct HostSecrets {
+    has_metrics_token: bool,
+    has_keytab: bool,
+}
+
 impl HostFiles {
     pub(crate) fn new(definition: &FleetDefinition, name: &str, common: &CommonFiles) -> Self {
         let keytab = common.keytabs.get(name).cloned();
-        let text = config_text(definition, name, common.metrics_token.is_some(), keytab.is_some());
+        let secrets = HostSecrets { has_metrics_token: common.metrics_token.is_some(), has_keytab: keytab.is_some() };
+        let text = config_text(definition, name, secrets);
         let config = text.parse().expect("a configuration written as TOML");
 
         let mut files = vec![
@@ -158,8 +172,8 @@ impl HostFiles {
         if !is_external_keytab {
             files.push(HostFile::secret(KEYTAB, keytab));
         }
-        for (name, content) in &common.files {
-            files.push(HostFile::secret(format!("{FILES}{name}"), Some(content.clone())));
+        for (file_name, content) in &common.files {
+            files.push(HostFile::secret(format!("{FILES}{file_name}"), Some(content.clone())));
         }
 
         let host = &definition.hosts[name];
@@ -167,7 +181,7 @@ impl HostFiles {
     }
 }
 
-/// The environment file, as systemd reads it. Names are sorted as Ansible sorts them.
+/// The environment file, as systemd reads it, or `None` without variables. Names are sorted as Ansible sorts them.
 fn environment_text(variables: &BTreeMap<String, Secret>) -> Option<Secret> {
     if variables.is_empty() {
         return None;
@@ -187,9 +201,9 @@ fn environment_text(variables: &BTreeMap<String, Secret>) -> Option<Secret> {
 type Settings = Vec<(String, Value)>;
 
 /// Writes `lockgate.toml` for a host. The definition's `config` replaces the settings that the fleet would choose.
-fn config_text(definition: &FleetDefinition, host_name: &str, has_metrics_token: bool, has_keytab: bool) -> String {
-    let mut settings = fleet_settings(definition, host_name, has_metrics_token, has_keytab);
-    let mut clients = clients_listener(definition, host_name, has_keytab);
+fn config_text(definition: &FleetDefinition, host_name: &str, secrets: HostSecrets) -> String {
+    let mut settings = fleet_settings(definition, host_name, secrets);
+    let mut clients = clients_listener(definition, host_name, secrets.has_keytab);
     let mut listeners = Vec::new();
     for (name, value) in flatten(&definition.config) {
         match value {
@@ -203,14 +217,19 @@ fn config_text(definition: &FleetDefinition, host_name: &str, has_metrics_token:
     }
     listeners.push(clients);
 
-    let line = |(name, value): &(String, Value)| format!("{name} = {}\n", value_text(value));
     let mut text = HEADER.to_owned();
-    text.extend(settings.iter().map(line));
+    append_settings(&mut text, &settings);
     for listener in &listeners {
         text.push_str("\n[[listeners]]\n");
-        text.extend(listener.iter().map(line));
+        append_settings(&mut text, listener);
     }
     text
+}
+
+fn append_settings(text: &mut String, settings: &Settings) {
+    for (name, value) in settings {
+        text.push_str(&format!("{name} = {}\n", value_text(value)));
+    }
 }
 
 /// Adds a listener of the user's `config`. One named `clients` is merged into `clients`; any other is added to `others`.
@@ -231,9 +250,9 @@ fn all_addresses(advertised: &str) -> &'static str {
 }
 
 /// The settings that follow from the definition, apart from listeners and `config`.
-fn fleet_settings(definition: &FleetDefinition, name: &str, has_metrics_token: bool, has_keytab: bool) -> Settings {
-    let host = &definition.hosts[name];
-    let advertised = host.advertised_host(name);
+fn fleet_settings(definition: &FleetDefinition, host_name: &str, secrets: HostSecrets) -> Settings {
+    let host = &definition.hosts[host_name];
+    let advertised = host.advertised_host(host_name);
     let all_addresses = all_addresses(&advertised);
     let mut settings = Vec::new();
     let mut set = |name: &str, value: Value| settings.push((name.to_owned(), value));
@@ -241,7 +260,7 @@ fn fleet_settings(definition: &FleetDefinition, name: &str, has_metrics_token: b
     if definition.cluster.is_none() {
         set("data", definition.data().to_string_lossy().into_owned().into());
     }
-    if has_metrics_token {
+    if secrets.has_metrics_token {
         set("http.bind", with_port(all_addresses, definition.http_port()).into());
         set("http.tls", true.into());
         set("http.token_file", METRICS_TOKEN.into());
@@ -260,7 +279,7 @@ fn fleet_settings(definition: &FleetDefinition, name: &str, has_metrics_token: b
             set(name, value);
         }
     }
-    if has_keytab {
+    if secrets.has_keytab {
         set("kerberos.keytab", KEYTAB.into());
     }
     settings
@@ -296,11 +315,11 @@ fn clients_listener(definition: &FleetDefinition, name: &str, has_keytab: bool) 
 
 /// Explains why the settings of a definition cannot be written together, such as a section that is also a number.
 pub(crate) fn conflict(definition: &FleetDefinition) -> Option<String> {
-    let name = definition.hosts.keys().next()?;
+    // All hosts get the same setting names, so one host is enough.
+    let host_name = definition.hosts.keys().next()?;
     // Assume both secrets, so that the settings which they add are checked for conflicts too.
-    let has_metrics_token = true;
-    let has_keytab = true;
-    let error = config_text(definition, name, has_metrics_token, has_keytab).parse::<Table>().err()?;
+    let secrets = HostSecrets { has_metrics_token: true, has_keytab: true };
+    let error = config_text(definition, host_name, secrets).parse::<Table>().err()?;
     Some(error.message().replace('\n', ", "))
 }
 
@@ -329,7 +348,7 @@ fn replace(settings: &mut Settings, name: String, value: Value) {
     }
 }
 
-/// Settings by their dotted names, without sections.
+/// Flattens nested sections into settings with dotted names, such as `cluster.url`.
 pub(crate) fn flatten(table: &Table) -> BTreeMap<String, &Value> {
     let mut settings = BTreeMap::new();
     let mut sections = vec![(String::new(), table)];

@@ -32,7 +32,8 @@ fn read_text(path: &Path, setting: &str) -> Result<String, Vec<String>> {
     text.map_err(|error| vec![format!("{setting}: {} cannot be read: {error}", path.display())])
 }
 
-/// Returns the environment variables from the caller, or else those in `file`. Errors call that file `setting`.
+/// Returns the environment variables from the caller, or else those in `file`. `setting` is the key of the definition
+/// that names the file, for error messages.
 fn variables(
     from_caller: Option<&BTreeMap<String, Secret>>,
     file: Option<&PathBuf>,

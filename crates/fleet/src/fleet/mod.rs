@@ -141,7 +141,7 @@ impl Fleet {
         })
     }
 
-    /// What [`Self::apply`] would do. Changes nothing.
+    /// Returns the changes that [`Self::apply`] would make, without making them.
     pub fn plan<'a>(&'a self, progress: &'a dyn Progress) -> Operation<'a, FleetPlan> {
         Box::pin(async move {
             let payload = self.payload().await?;
@@ -222,6 +222,7 @@ impl Fleet {
 
     /// Creates the context for an operation that reports no progress.
     fn run_silently(&self) -> Run<'_> {
+        // `()` is the `Progress` that ignores all events.
         self.run(&())
     }
 
@@ -238,8 +239,8 @@ impl Fleet {
 
     fn member(&self, name: &str) -> Result<&Member, FleetError> {
         self.members.get(name).ok_or_else(|| {
-            let known = self.members.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-            FleetError::Definition(vec![format!("host {name:?} not found; the fleet has {known}")])
+            let host_names = self.members.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+            FleetError::Definition(vec![format!("host {name:?} not found; the fleet has {host_names}")])
         })
     }
 
@@ -255,12 +256,13 @@ impl Fleet {
         // The hosts share the user's settings, so the local check uses only the first host's config.
         let config = self.members.values().next().map(|member| member.files.config.to_string()).unwrap_or_default();
 
-        let read = tokio::task::spawn_blocking(move || read_payload(&definition, &program, &config));
-        let payload = read.await.map_err(|error| vec![error.to_string()])??;
+        let read_task = tokio::task::spawn_blocking(move || read_payload(&definition, &program, &config));
+        let payload = read_task.await.map_err(|error| vec![error.to_string()])??;
         Ok(Arc::new(payload))
     }
 }
 
+/// Reads the package or program, and checks its version. A program is also run locally to check `config`.
 fn read_payload(definition: &FleetDefinition, program: &std::path::Path, config: &str) -> Result<Payload, Vec<String>> {
     let payload = match &definition.package {
         Some(package) => Payload::package(&with_home(package)),
@@ -287,14 +289,20 @@ fn ssh_settings(
     secrets: &FleetSecrets,
 ) -> Result<SshSettings, String> {
     let ssh = &definition.ssh;
-    let jump_hosts = ssh.jump_hosts.as_ref().map(|hosts| hosts.iter().map(|host| host.parse()).collect());
+    let jump_hosts = match &ssh.jump_hosts {
+        Some(hosts) => {
+            let addresses: Result<Vec<SshAddress>, String> = hosts.iter().map(|host| host.parse()).collect();
+            Some(addresses.map_err(|problem| format!("ssh.jump_hosts: {problem}"))?)
+        }
+        None => None,
+    };
 
     Ok(SshSettings {
         user: ssh.user.clone(),
         private_key_file: ssh.private_key_file.as_deref().map(with_home),
         private_key: secrets.private_key.clone(),
         passphrase: secrets.passphrase.clone(),
-        jump_hosts: jump_hosts.transpose().map_err(|problem: String| format!("ssh.jump_hosts: {problem}"))?,
+        jump_hosts,
         host_key: match (&host.host_key, ssh.new_hosts) {
             (Some(key), _) => HostKeyPolicy::Exactly(key.clone()),
             (None, NewHosts::Pin) => HostKeyPolicy::First,

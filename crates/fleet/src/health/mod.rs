@@ -1,4 +1,8 @@
-//! Checks whether the brokers serve clients: each one that is not drained is ready, and their cluster is balanced.
+//! Checks whether the brokers serve clients. A fleet is healthy if:
+//!
+//! 1. every running broker is ready, unless it is drained;
+//! 2. in a cluster, each of these brokers appears in the cluster's status;
+//! 3. the cluster's shards are balanced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,11 +11,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::ClusterStatus;
 use crate::error::{FleetError, HostProblem};
-use crate::host::Readiness;
+use crate::host::{Balance, Readiness};
 use crate::inspection::Inspection;
 use crate::progress::Step;
 use crate::rollout::REPORT_INTERVAL;
-use crate::run::{Member, Run};
+use crate::run::{Member, Run, StatusAnswer};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,7 +37,7 @@ enum Health {
 pub struct FleetCheck {
     /// Empty if all brokers serve clients.
     pub problems: Vec<HostProblem>,
-    /// What could not be checked.
+    /// One sentence for each check that could not be made.
     pub warnings: Vec<String>,
 }
 
@@ -57,7 +61,7 @@ impl<'a> Run<'a> {
         match self.health(&running_members, &inspections.results, Duration::ZERO).await {
             Health::Good => {}
             Health::Unbalanced(problem) => problems.push(problem),
-            Health::Bad(more) | Health::Unknown(more) => problems.extend(more),
+            Health::Bad(health_problems) | Health::Unknown(health_problems) => problems.extend(health_problems),
         }
 
         problems.sort_by(|one, other| one.host.cmp(&other.host));
@@ -75,12 +79,14 @@ impl<'a> Run<'a> {
         let mut reported_as_waiting = BTreeMap::new();
         loop {
             let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
-            let (problems, pause) = match self.health(running_members, inspections, wait_time).await {
+            let health = self.health(running_members, inspections, wait_time).await;
+            // A check that finds unbalanced shards has already waited for `wait_time`, and needs no further pause.
+            let needs_pause = matches!(health, Health::Bad(_));
+            let problems = match health {
                 Health::Good => break,
                 Health::Unknown(problems) => return Err(FleetError::Failed(problems)),
-                // The check itself has waited, so no pause is needed.
-                Health::Unbalanced(problem) => (vec![problem], None),
-                Health::Bad(problems) => (problems, Some(POLL_INTERVAL)),
+                Health::Unbalanced(problem) => vec![problem],
+                Health::Bad(problems) => problems,
             };
 
             if Instant::now() >= deadline {
@@ -92,8 +98,8 @@ impl<'a> Run<'a> {
                 self.report(member, Step::WaitingUntilBalanced { reason: message });
                 reported_as_waiting.insert(host, member);
             }
-            if let Some(pause) = pause {
-                sleep(pause).await;
+            if needs_pause {
+                sleep(POLL_INTERVAL).await;
             }
         }
 
@@ -103,15 +109,16 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Reports the hosts with problems as failed, and returns an error with the end of each broker's log.
     async fn timeout_error(&self, problems: Vec<HostProblem>) -> FleetError {
-        let mut with_logs = Vec::new();
+        let mut problems_with_logs = Vec::new();
         for HostProblem { host, message, .. } in problems {
             let member = &self.members[&host];
             let message = format!("timed out after {} s: {message}", self.ready_limit.as_secs());
             self.report(member, Step::Failed { message: message.clone() });
-            with_logs.push(member.problem_with_log(message).await);
+            problems_with_logs.push(member.problem_with_log(message).await);
         }
-        FleetError::Failed(with_logs)
+        FleetError::Failed(problems_with_logs)
     }
 
     /// Checks the running brokers. If nothing else is wrong, it waits up to `at_most` for the shards to be balanced.
@@ -122,23 +129,18 @@ impl<'a> Run<'a> {
             return Health::Unknown(readiness.problems);
         }
 
-        // Ready brokers are asked first, because one that is cut off from its cluster may not get the status.
-        let (ready_members, other_members): (Vec<&'a Member>, Vec<_>) = running_members
-            .iter()
-            .copied()
-            .partition(|member| readiness.results.get(member.name.as_str()) == Some(&Readiness::Ready));
         let mut problems = Vec::new();
-        let mut member_and_status = None;
+        let mut status_answer = None;
         if self.is_cluster
             && let Some(first_member) = running_members.first()
         {
-            match self.first_status([ready_members, other_members].concat()).await {
-                Ok(answer) => member_and_status = Some(answer),
+            match self.first_status(ready_members_first(running_members, &readiness.results)).await {
+                Ok(answer) => status_answer = Some(answer),
                 Err(error) => problems.push(first_member.problem(format!("the cluster's status is unknown: {error}"))),
             }
         }
 
-        let status = member_and_status.as_ref().map(|(_, status)| status);
+        let status = status_answer.as_ref().map(|answer| &answer.status);
         for (name, state) in &readiness.results {
             let member = &self.members[*name];
             let addresses = member.peer_addresses(inspections.get(name));
@@ -150,12 +152,20 @@ impl<'a> Run<'a> {
             return Health::Bad(problems);
         }
 
-        match member_and_status {
-            Some((member, status)) => shard_health(member, &status, at_most).await,
+        match status_answer {
+            Some(StatusAnswer { member, status }) => shard_health(member, &status, at_most).await,
             // Without a running cluster, there are no shards to balance.
             None => Health::Good,
         }
     }
+}
+
+/// The order in which members are asked for the cluster's status. A broker that is not ready may be cut off from its
+/// cluster, so it comes last.
+fn ready_members_first<'a>(members: &[&'a Member], readiness: &BTreeMap<&str, Readiness>) -> Vec<&'a Member> {
+    let (ready_members, other_members): (Vec<&Member>, Vec<_>) =
+        members.iter().copied().partition(|member| readiness.get(member.name.as_str()) == Some(&Readiness::Ready));
+    [ready_members, other_members].concat()
 }
 
 /// Waits up to `at_most` on the member's host for the shards to be balanced, unless `status` shows that they already are.
@@ -166,8 +176,10 @@ async fn shard_health(member: &Member, status: &ClusterStatus, at_most: Duration
 
     let brokers_taking_shards = status.brokers.iter().filter(|broker| !broker.draining).count();
     match member.host.balanced(brokers_taking_shards, at_most).await {
-        Ok(None) => Health::Good,
-        Ok(Some(reason)) => Health::Unbalanced(member.problem(format!("the shards are not balanced: {reason}"))),
+        Ok(Balance::Reached) => Health::Good,
+        Ok(Balance::Pending(reason)) => {
+            Health::Unbalanced(member.problem(format!("the shards are not balanced: {reason}")))
+        }
         Err(error) => Health::Unknown(vec![member.problem(error)]),
     }
 }
@@ -179,9 +191,10 @@ fn broker_problem(readiness: &Readiness, addresses: &[String], status: Option<&C
         return None;
     }
 
+    let is_missing_from_cluster = status.is_some() && broker.is_none();
     match readiness {
         Readiness::Waiting(reason) | Readiness::Failed(reason) => Some(format!("the broker is not ready: {reason}")),
-        Readiness::Ready if status.is_some() && broker.is_none() => {
+        Readiness::Ready if is_missing_from_cluster => {
             Some(format!("the cluster has no broker at {}", addresses.first()?))
         }
         Readiness::Ready => None,

@@ -8,7 +8,7 @@ use crate::files;
 use crate::inspection::Inspection;
 use crate::run::{Member, Run};
 
-/// How many hosts look up the names. One is not enough, because none looks up its own.
+/// How many hosts resolve the names. One is not enough, because a host skips its own name.
 const RESOLVING_HOSTS: usize = 3;
 
 /// A host whose advertised name has to be checked.
@@ -20,16 +20,20 @@ struct DoubtfulName<'a> {
     is_alias: bool,
 }
 
+/// The result of [`Run::check_names`].
+#[derive(Default)]
+pub(crate) struct NameReport {
+    pub problems: Vec<HostProblem>,
+    pub warnings: Vec<String>,
+}
+
 impl<'a> Run<'a> {
     /// Resolves the advertised names on some hosts, and returns problems and warnings. An unusable name is only a warning
     /// if the broker already advertises it, because its clients may have their own way to resolve it.
-    pub(crate) async fn check_names(
-        &self,
-        inspections: &BTreeMap<&'a str, Inspection>,
-    ) -> (Vec<HostProblem>, Vec<String>) {
+    pub(crate) async fn check_names(&self, inspections: &BTreeMap<&'a str, Inspection>) -> NameReport {
         let doubtful_names = self.doubtful_names(inspections).await;
         if doubtful_names.is_empty() {
-            return (Vec::new(), Vec::new());
+            return NameReport::default();
         }
 
         let names: Vec<&str> = doubtful_names.iter().map(|name| name.member.files.advertised.as_str()).collect();
@@ -48,7 +52,7 @@ impl<'a> Run<'a> {
                 None => {}
             }
         }
-        (problems, warnings)
+        NameReport { problems, warnings }
     }
 
     /// Selects the advertised names that are new or are SSH aliases. IP addresses need no check.
@@ -73,6 +77,8 @@ impl<'a> Run<'a> {
     }
 }
 
+/// Explains why clients cannot use a name that resolves to `addresses`. A name without addresses is a problem only if it
+/// is an SSH alias.
 fn name_problem(name: &str, is_alias: bool, addresses: &[IpAddr]) -> Option<String> {
     match addresses.first() {
         None if is_alias => Some(format!(

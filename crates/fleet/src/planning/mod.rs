@@ -38,7 +38,7 @@ pub(crate) enum Scope {
     Version,
 }
 
-/// What has to be done on a host.
+/// The work to do on one host.
 #[derive(Clone, Debug)]
 pub(crate) struct HostWork {
     /// The summary that the user sees.
@@ -74,6 +74,7 @@ impl HostWork {
         }
     }
 
+    /// Work that changes nothing.
     fn none(state: HostState) -> Self {
         let plan = HostPlan { state, changes: Vec::new(), restart: false };
         Self { plan, install: false, service_files: Vec::new(), files: Vec::new(), start: false }
@@ -118,14 +119,22 @@ pub(crate) fn plan_host(
         problems.extend(sandbox::problems(&wanted.config, inspection));
     }
 
+    work.plan.restart = needs_restart(&work, inspection, scope);
+    if problems.is_empty() { Ok(work) } else { Err(problems) }
+}
+
+/// Whether a running broker has to be restarted, because of this work or because of an earlier run.
+fn needs_restart(work: &HostWork, inspection: &Inspection, scope: Scope) -> bool {
+    if !inspection.service.has_process {
+        return false;
+    }
+
     let changes_startup_files =
         work.files.iter().any(|file| READ_AT_START.contains(&&*file.path) || is_unit(&file.path));
     // An earlier run may have replaced the program or files without restarting the broker.
     let is_outdated =
         inspection.service.runs_replaced_program || (scope == Scope::Everything && has_unread_files(inspection));
-    work.plan.restart = inspection.service.has_process && (work.install || changes_startup_files || is_outdated);
-
-    if problems.is_empty() { Ok(work) } else { Err(problems) }
+    work.install || changes_startup_files || is_outdated
 }
 
 /// Whether files have changed after the broker has read them.
@@ -166,46 +175,53 @@ fn system_problems(inspection: &Inspection) -> Vec<String> {
     problems
 }
 
+/// Checks the payload against the host's architecture, glibc, package format and free space.
 fn payload_problems(payload: &Payload, inspection: &Inspection) -> Vec<String> {
     let mut problems = Vec::new();
-    if let Some(built) = payload.architecture
-        && built != inspection.architecture
+    if let Some(architecture) = payload.architecture
+        && architecture != inspection.architecture
     {
         let remedy = "set `package` to one for its architecture";
-        problems.push(format!("the machine is {}, but the program is for {built}; {remedy}", inspection.architecture));
+        problems.push(format!(
+            "the machine is {}, but the program is for {architecture}; {remedy}",
+            inspection.architecture
+        ));
     }
 
-    let needed_space = match &payload.kind {
+    match &payload.kind {
         PayloadKind::Program { glibc } => {
             if let Some((major, minor)) = *glibc
-                && inspection.glibc.is_none_or(|present| present < (major, minor))
+                && inspection.glibc.is_none_or(|host_glibc| host_glibc < (major, minor))
             {
-                let present = inspection.glibc.map_or("none".to_owned(), |(major, minor)| format!("{major}.{minor}"));
-                problems.push(format!("the program needs glibc {major}.{minor}, but the machine has {present}"));
+                let host_glibc =
+                    inspection.glibc.map_or("none".to_owned(), |(major, minor)| format!("{major}.{minor}"));
+                problems.push(format!("the program needs glibc {major}.{minor}, but the machine has {host_glibc}"));
             }
-            vec![("/usr/bin", payload.size)]
+            check_space(inspection, "/usr/bin", payload.size, &mut problems);
         }
         PayloadKind::Package { format, name } => {
             if inspection.package_format != Some(*format) {
                 let wanted = if inspection.package_format == Some(PackageFormat::Deb) { "a .deb" } else { "an .rpm" };
                 problems.push(format!("{name} does not match the machine's distribution, which needs {wanted}"));
             }
-            vec![("/var/cache", payload.size), ("/usr/bin", payload.size * UNPACKED_FACTOR)]
-        }
-    };
-
-    for (folder, size) in needed_space {
-        let free = inspection.free.get(folder).copied().unwrap_or_default();
-        let needed = size + SPACE_MARGIN;
-        if free < needed {
-            problems.push(format!(
-                "{folder} has {} MiB of free space, but {} MiB are needed",
-                free / MIB,
-                needed / MIB
-            ));
+            check_space(inspection, "/var/cache", payload.size, &mut problems);
+            check_space(inspection, "/usr/bin", payload.size * UNPACKED_FACTOR, &mut problems);
         }
     }
     problems
+}
+
+/// Adds a problem if `folder` has no room for `added_bytes`.
+fn check_space(inspection: &Inspection, folder: &str, added_bytes: u64, problems: &mut Vec<String>) {
+    let free_bytes = inspection.free.get(folder).copied().unwrap_or_default();
+    let needed_bytes = added_bytes + SPACE_MARGIN;
+    if free_bytes < needed_bytes {
+        problems.push(format!(
+            "{folder} has {} MiB of free space, but {} MiB are needed",
+            free_bytes / MIB,
+            needed_bytes / MIB
+        ));
+    }
 }
 
 /// Returns the change if the payload has to be installed, `None` if the host is up to date, and an error if the payload
@@ -269,8 +285,8 @@ fn version_with_build(payload: &Payload) -> String {
 
 /// Whether the host's program is missing or differs from the payload's. `false` if the payload's checksum is unknown.
 fn is_other_build(payload: &Payload, inspection: &Inspection) -> bool {
-    let installed = inspection.files.get(PROGRAM).map(|file| file.sha256.as_str());
-    payload.program_sha256().is_some_and(|wanted| installed != Some(wanted))
+    let Some(wanted_sha256) = payload.program_sha256() else { return false };
+    inspection.files.get(PROGRAM).is_none_or(|file| file.sha256 != wanted_sha256)
 }
 
 /// Whether the host keeps another program than the payload, because only a package can replace a package.
@@ -298,8 +314,7 @@ fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, inspect
     // Files in the fleet's own folder that the definition no longer names are removed.
     for path in inspection.files.keys().filter(|path| path.starts_with(FILES)) {
         if !wanted.files.iter().any(|file| file.path == *path) {
-            let no_content = None;
-            work.add_file(HostFile::secret(path.clone(), no_content), vec![Change::File { path: path.clone() }]);
+            work.add_file(HostFile::absent(path.clone()), vec![Change::File { path: path.clone() }]);
         }
     }
 
@@ -330,11 +345,11 @@ fn file_changes(file: &HostFile, config: &Table, inspection: &Inspection) -> Vec
 /// The changes to `lockgate.toml`: the settings that differ, or the file as a whole if it is missing, is invalid, or
 /// differs only in its permissions.
 fn config_changes(file: &HostFile, config: &Table, inspection: &Inspection) -> Vec<Change> {
-    match setting_changes(config, inspection.config.as_deref()) {
-        Some(changes) if !changes.is_empty() => changes,
-        Some(_) if has_permissions(file, inspection) => Vec::new(),
-        Some(_) | None => vec![Change::File { path: file.path.to_string() }],
-    }
+    let whole_file = Change::File { path: file.path.to_string() };
+    let Some(changed_settings) = setting_changes(config, inspection.config.as_deref()) else { return vec![whole_file] };
+
+    let only_permissions_differ = changed_settings.is_empty() && !has_permissions(file, inspection);
+    if only_permissions_differ { vec![whole_file] } else { changed_settings }
 }
 
 /// Whether the file on the host has the wanted mode, owner and group. Also `true` if the host lacks the file.
@@ -344,7 +359,11 @@ fn has_permissions(file: &HostFile, inspection: &Inspection) -> bool {
 
 /// Whether the host has the file with this content, or lacks a file that must not exist.
 fn has_content(file: &HostFile, inspection: &Inspection) -> bool {
-    inspection.files.get(&*file.path).map(|present| &present.sha256) == file.sha256().as_ref()
+    let file_on_host = inspection.files.get(&*file.path);
+    match file.sha256() {
+        Some(wanted_sha256) => file_on_host.is_some_and(|state| state.sha256 == wanted_sha256),
+        None => file_on_host.is_none(),
+    }
 }
 
 fn service_files(inspection: &Inspection) -> Vec<HostFile> {
@@ -356,16 +375,16 @@ fn service_files(inspection: &Inspection) -> Vec<HostFile> {
 }
 
 /// Compares two configurations. Returns `None` if the present one is missing or cannot be read.
-fn setting_changes(wanted: &Table, present: Option<&str>) -> Option<Vec<Change>> {
-    let present: Table = present?.parse().ok()?;
-    let wanted = single_settings(wanted);
-    let present = single_settings(&present);
-    let names: BTreeSet<_> = wanted.keys().chain(present.keys()).collect();
+fn setting_changes(wanted_config: &Table, current_text: Option<&str>) -> Option<Vec<Change>> {
+    let current_config: Table = current_text?.parse().ok()?;
+    let wanted_settings = single_settings(wanted_config);
+    let current_settings = single_settings(&current_config);
+    let names: BTreeSet<_> = wanted_settings.keys().chain(current_settings.keys()).collect();
 
     let mut changes = Vec::new();
     for name in names {
-        let from = present.get(name).copied();
-        let to = wanted.get(name).copied();
+        let from = current_settings.get(name).copied();
+        let to = wanted_settings.get(name).copied();
         if from != to {
             changes.push(Change::Setting {
                 name: name.clone(),

@@ -42,13 +42,14 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Locks all hosts, because another run might be restarting a broker. Only the removed one has to be reachable.
-    async fn lock_for_removal(&self, removed: &Member) -> Result<Vec<HostLock>, FleetError> {
+    /// Locks all hosts, because another run might be restarting a broker. Unreachable hosts are skipped, except the one
+    /// that is being removed.
+    async fn lock_for_removal(&self, member_to_remove: &Member) -> Result<Vec<HostLock>, FleetError> {
         let locks = self
             .call_each(self.members.values(), |member| async move {
                 match member.host.lock(self.holder).await {
                     Ok(lock) => Ok(Some(lock)),
-                    Err(HostError::Unreachable { .. }) if member.name != removed.name => Ok(None),
+                    Err(HostError::Unreachable { .. }) if member.name != member_to_remove.name => Ok(None),
                     Err(error) => Err(error),
                 }
             })
@@ -56,7 +57,8 @@ impl<'a> Run<'a> {
         Ok(locks.or_refused()?.into_values().flatten().collect())
     }
 
-    /// Asks the member for the cluster's status, and then the other hosts, since it may be cut off from its cluster.
+    /// Asks the member for the cluster's status. Its broker may be cut off from the cluster, so the other hosts are asked
+    /// if that fails.
     async fn status_of_any(&self, member: &Member) -> HostResult<ClusterStatus> {
         let own_error = match member.host.cluster_status().await {
             Ok(status) => return Ok(status),
@@ -86,6 +88,7 @@ impl<'a> Run<'a> {
             return Err(member.refusal(reason));
         }
 
+        // The cluster does not know this broker, so there is nothing to drain.
         let Some(broker) = status.find(&addresses) else { return Ok(()) };
         if status.brokers.len() == 1 {
             let reason = "is the last broker of its cluster. To stop it and make its topics unavailable, run on the \
@@ -94,8 +97,11 @@ impl<'a> Run<'a> {
         }
 
         self.report(member, Step::Draining);
-        let drained = member.host.drain(broker.id, self.ready_limit).await;
-        drained.map_err(|error| FleetError::Failed(vec![member.problem(error)]))
+        member
+            .host
+            .drain(broker.id, self.ready_limit)
+            .await
+            .map_err(|error| FleetError::Failed(vec![member.problem(error)]))
     }
 
     pub(crate) async fn stop(&self) -> Result<(), FleetError> {
@@ -154,18 +160,19 @@ impl<'a> Run<'a> {
         hosts
     }
 
+    /// Assembles the status of a reachable host. `readiness` is `None` if its broker is not running or could not be asked.
     fn host_status(
         &self,
         member: &Member,
         inspection: &Inspection,
         status: &ClusterStatus,
-        ready: Option<Readiness>,
+        readiness: Option<Readiness>,
     ) -> HostStatus {
         let broker = if self.is_cluster { status.find(&member.peer_addresses(Some(inspection))) } else { None };
         HostStatus {
             state: planning::state(inspection),
             version: inspection.package.clone().or_else(|| inspection.version.clone()),
-            ready: match ready {
+            ready: match readiness {
                 Some(Readiness::Ready) => Ok(()),
                 Some(Readiness::Waiting(reason) | Readiness::Failed(reason)) => Err(reason),
                 None if inspection.version.is_none() => Err("no broker is installed".to_owned()),

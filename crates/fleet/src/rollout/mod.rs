@@ -26,7 +26,7 @@ use crate::planning::{self, HostWork, Scope};
 use crate::progress::Step;
 use crate::run::{FleetState, Member, PARALLEL_INSTALLATIONS, Run};
 
-/// Interval at which a waiting run reports the present reason.
+/// How often a waiting run reports why it is still waiting.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The work for each host, by its name.
@@ -36,7 +36,7 @@ type SelectedWork<'a, 'w> = BTreeMap<&'a str, &'w HostWork>;
 type MemberResult<T = ()> = Result<T, HostProblem>;
 
 impl<'a> Run<'a> {
-    /// What [`Self::apply`] would do.
+    /// Returns the changes that [`Self::apply`] would make.
     pub(crate) async fn preview(&self, payload: &Payload) -> Result<FleetPlan, FleetError> {
         let inspections = self.inspect(self.members.values()).await;
         let (work, state) = self.examine(inspections.results, inspections.problems, payload, Scope::Everything).await?;
@@ -76,6 +76,7 @@ impl<'a> Run<'a> {
         let status = self.cluster_status(&inspections.results).await.ok();
         let state = FleetState { status, inspections: inspections.results, warnings: Vec::new() };
 
+        // `Roll` shows that an earlier run has marked all brokers, and `Restart` that it has not restarted all of them.
         let continues_earlier_run = state.any_host_has(Mark::Restart) && state.any_host_has(Mark::Roll);
         if !continues_earlier_run {
             self.mark_restarts().await?;
@@ -89,8 +90,8 @@ impl<'a> Run<'a> {
             }
         }
 
-        let no_payload = None;
-        self.carry_out(no_payload, &work, &state).await
+        // A restart installs nothing, so there is no payload.
+        self.carry_out(None, &work, &state).await
     }
 
     /// Marks all brokers for a restart.
@@ -123,14 +124,14 @@ impl<'a> Run<'a> {
 
         let warnings = match scope {
             Scope::Everything => {
-                let (name_problems, name_warnings) = self.check_names(&inspections).await;
-                problems.extend(name_problems);
+                let name_report = self.check_names(&inspections).await;
+                problems.extend(name_report.problems);
                 for (name, inspection) in &inspections {
                     if let Some(problem) = self.moved_home(&self.members[*name], inspection) {
                         problems.push(problem);
                     }
                 }
-                name_warnings
+                name_report.warnings
             }
             Scope::Version => kept_build_warnings(payload, &inspections),
         };
@@ -147,13 +148,16 @@ impl<'a> Run<'a> {
     /// Returns a problem if the new config would move a broker away from its records. This is checked locally so that a
     /// preview finds it too: a preview runs no config check on the host.
     fn moved_home(&self, member: &Member, inspection: &Inspection) -> Option<HostProblem> {
-        let present = BrokerHome::of(&inspection.parsed_config()?);
+        let current_home = BrokerHome::of(&inspection.parsed_config()?);
+        let new_home = BrokerHome::of(&member.files.config);
         let service = ServiceUse { is_active: inspection.service.is_active, is_enabled: inspection.service.is_enabled };
-        let refusal = present.check_move(&BrokerHome::of(&member.files.config), service).err()?;
-        Some(member.problem(refusal))
+        match current_home.check_move(&new_home, service) {
+            Ok(()) => None,
+            Err(reason) => Some(member.problem(reason)),
+        }
     }
 
-    /// Uploads what is to be installed, and tries the new configurations. Nothing that a broker uses changes. Returns warnings.
+    /// Uploads the payload and checks the new configs, without affecting any broker. Returns warnings.
     async fn prepare(&self, payload: &Payload, work: &Work<'a>, scope: Scope) -> Result<Vec<String>, FleetError> {
         let to_install = work.iter().filter(|(_, work)| work.install).map(|(name, _)| &self.members[*name]);
         let uploads = self.on_each(to_install, PARALLEL_INSTALLATIONS, |member| self.upload(member, payload)).await;
@@ -281,7 +285,8 @@ impl<'a> Run<'a> {
         .or_failed()
     }
 
-    /// Waits until a broker is ready, and removes the marks that no longer apply.
+    /// Waits until a broker is ready, and removes its `Drain` mark. If this run has given it a new process
+    /// (`is_restarted`), the `Restart` mark is removed too.
     async fn finish_start(&self, member: &Member, is_restarted: bool, state: &FleetState<'a>) -> MemberResult {
         self.wait_until_ready(member).await?;
         let marks: &[Mark] = if is_restarted { &[Mark::Drain, Mark::Restart] } else { &[Mark::Drain] };
@@ -331,6 +336,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Removes those of `marks` that the inspection has found on the host.
     async fn clear_marks(&self, member: &Member, inspection: &Inspection, marks: &[Mark]) -> MemberResult {
         for mark in marks.iter().filter(|mark| inspection.marks.contains(mark)) {
             member.clear_mark(*mark).await.map_err(|error| member.problem(error))?;

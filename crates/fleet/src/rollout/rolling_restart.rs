@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::{MemberResult, REPORT_INTERVAL, SelectedWork};
 use crate::cluster::{BrokerStatus, ClusterStatus};
 use crate::error::{FleetError, HostProblem};
-use crate::host::HostError;
+use crate::host::{Balance, HostError};
 use crate::inspection::Mark;
 use crate::payload::Payload;
 use crate::planning::HostWork;
@@ -28,6 +28,7 @@ struct Restart<'a, 'w> {
 /// The order of restarts, from first to last.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Turn {
+    /// Brokers that take no shards are first, so that they can take those of the others afterwards.
     Away,
     Serving,
     /// The controller is last, so that it changes only once.
@@ -46,7 +47,7 @@ impl Restart<'_, '_> {
         }
     }
 
-    /// Whether its shards are already at other brokers, for example because a run was interrupted.
+    /// Whether the broker takes no shards, for example because an interrupted run has left it drained.
     fn is_away(&self) -> bool {
         self.broker.as_ref().is_none_or(|broker| broker.draining)
     }
@@ -80,12 +81,11 @@ impl<'a> Run<'a> {
 
         let has_other_brokers = status.brokers.len() > 1;
         let mut expected_brokers = self.brokers_taking_shards(&status, state, running_count, &restarts);
-        let mut is_balanced = false;
-        for restart in &restarts {
+        for (index, restart) in restarts.iter().enumerate() {
             if restart.is_away() {
                 // This broker takes shards again after its restart.
                 expected_brokers += 1;
-            } else if !is_balanced {
+            } else if index == 0 {
                 // Only the first restart has to wait here: each one ends with balanced shards.
                 self.wait_until_balanced(restart.member, expected_brokers).await.map_err(failed)?;
             }
@@ -94,12 +94,14 @@ impl<'a> Run<'a> {
                 self.report(restart.member, Step::Failed { message: problem.message.clone() });
                 return Err(failed(problem));
             }
-            is_balanced = true;
         }
         Ok(())
     }
 
     /// How many brokers take shards before the first restart, including those on hosts outside the fleet.
+    ///
+    /// That is the fleet's running brokers, plus the serving brokers outside the fleet, minus the fleet's brokers that are
+    /// away: those that stay drained, and those that return with their restart.
     fn brokers_taking_shards(
         &self,
         status: &ClusterStatus,
@@ -165,12 +167,15 @@ impl<'a> Run<'a> {
         let deadline = Instant::now() + self.ready_limit;
         loop {
             let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
-            let imbalance = member
+            let balance = member
                 .host
                 .balanced(expected_brokers.max(1), wait_time)
                 .await
                 .map_err(|error| member.problem(error))?;
-            let Some(reason) = imbalance else { return Ok(()) };
+            let reason = match balance {
+                Balance::Reached => return Ok(()),
+                Balance::Pending(reason) => reason,
+            };
 
             if Instant::now() >= deadline {
                 let waited = self.ready_limit.as_secs();

@@ -43,15 +43,16 @@ pub(crate) fn problems(wanted: &Table, inspection: &Inspection) -> Vec<String> {
         }
     }
 
-    let first = inspection.sandbox.first_unprivileged_port;
+    let min_port = inspection.sandbox.first_unprivileged_port;
     for (name, port) in ports(wanted) {
-        let is_unprivileged = port == 0 || port >= first;
+        // With port 0, the system chooses an unprivileged port.
+        let is_unprivileged = port == 0 || port >= min_port;
         let is_allowed = is_unprivileged || inspection.sandbox.overrides_any(&["AmbientCapabilities", "User"]);
         if is_allowed || !changed_settings.contains_key(&name) {
             continue;
         }
         problems.push(format!(
-            "port {port} ({name}) is privileged, and the broker does not run as root; use a port from {first}, or set \
+            "port {port} ({name}) is privileged, and the broker does not run as root; use a port from {min_port}, or set \
              net.ipv4.ip_unprivileged_port_start={port} in /etc/sysctl.d on the host"
         ));
     }
@@ -78,6 +79,7 @@ fn hidden_problem(setting: &str, path: &str, inspection: &Inspection) -> Option<
     Some(format!("{setting}: {path} is below {folder}, which systemd hides from the broker ({cause})"))
 }
 
+/// Returns a problem if the data folder, or the target of its symbolic link, is hidden from the broker or closed to it.
 fn data_problem(data: &str, inspection: &Inspection) -> Option<String> {
     let real_data = inspection.sandbox.real_data.as_deref().unwrap_or(data);
     if let Some(problem) =
@@ -86,16 +88,17 @@ fn data_problem(data: &str, inspection: &Inspection) -> Option<String> {
         return Some(format!("{problem}; use a folder such as {DEFAULT_DATA} or /srv/lockgate"));
     }
 
-    // A folder's mode proves nothing if the broker is installed, since an ACL may admit its user, or if a drop-in changes
-    // the user or the groups.
+    // The check below looks only at the modes of the parent folders. Skip it if the broker may have access anyway: an
+    // ACL may admit the user of an installed broker, and a drop-in may change the user or the groups.
     let is_installed = inspection.version.is_some();
     if is_installed || inspection.sandbox.overrides_any(&["User", "Group", "SupplementaryGroups"]) {
         return None;
     }
-    let closed = inspection.sandbox.closed_folder.as_ref()?;
-    Some(format!("data: the broker's user may not enter {closed}; use another folder, or run: chmod o+x {closed}"))
+    let folder = inspection.sandbox.closed_folder.as_ref()?;
+    Some(format!("data: the broker's user may not enter {folder}; use another folder, or run: chmod o+x {folder}"))
 }
 
+/// Returns a problem if the cluster's URL names a local folder to which the service may not write.
 fn cluster_folder_problem(url: &str, inspection: &Inspection) -> Option<String> {
     let folder = url.strip_prefix("file://")?;
     let is_writable = Path::new(folder).starts_with(DEFAULT_DATA)

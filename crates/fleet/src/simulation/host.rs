@@ -12,8 +12,8 @@ use crate::archive::ArchiveAction;
 use crate::cluster::ClusterStatus;
 use crate::files::HostFile;
 use crate::host::{
-    CheckReport, ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget, Readiness,
-    SentBytes,
+    Balance, CheckReport, ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget,
+    Readiness, SentBytes,
 };
 use crate::inspection::{Inspection, Mark};
 use crate::payload::Payload;
@@ -267,14 +267,17 @@ impl Host for SimulatedHost {
         .await
     }
 
-    async fn balanced(&self, brokers: usize, _: Duration) -> HostResult<Option<String>> {
+    async fn balanced(&self, brokers: usize, _: Duration) -> HostResult<Balance> {
         self.act(|state, _| {
             let taking = state.status().brokers.iter().filter(|broker| !broker.draining).count();
             if taking < brokers {
-                return Ok(Some(format!("{taking} brokers take shards, and {brokers} are waited for.")));
+                return Ok(Balance::Pending(format!("{taking} brokers take shards, and {brokers} are waited for.")));
             }
             state.unbalanced_for = state.unbalanced_for.saturating_sub(1);
-            Ok((state.unbalanced_for > 0).then(|| "shards are still to be moved.".to_owned()))
+            if state.unbalanced_for > 0 {
+                return Ok(Balance::Pending("shards are still to be moved.".to_owned()));
+            }
+            Ok(Balance::Reached)
         })
         .await
     }

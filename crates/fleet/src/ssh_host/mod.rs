@@ -31,8 +31,8 @@ use crate::cluster::ClusterStatus;
 use crate::definition::DEFAULT_DATA;
 use crate::files::HostFile;
 use crate::host::{
-    CheckReport, ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget, Readiness,
-    SentBytes,
+    Balance, CheckReport, ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget,
+    Readiness, SentBytes,
 };
 use crate::inspection::{Inspection, Mark};
 use crate::payload::{Payload, PayloadKind};
@@ -173,7 +173,7 @@ impl SshHost {
         })
     }
 
-    /// Runs a script, and returns its output whatever its exit status is.
+    /// Runs a script, and returns its output regardless of its exit status.
     async fn output(
         &self,
         script: Script,
@@ -232,6 +232,15 @@ impl SshHost {
         let holder = String::from_utf8_lossy(&output.stdout);
         let other = if holder.trim().is_empty() { "another run" } else { holder.trim() };
         HostError::Failed(format!("is in use by {other}; wait until that run has finished"))
+    }
+
+    /// Runs `locked.sh`, which succeeds once the host's lock carries this token.
+    async fn confirm_lock(&self, token: &str, lock_script_started: oneshot::Receiver<()>) -> HostResult {
+        // Wait until `lock.sh` has its session. With `MaxSessions 1`, `locked.sh` could otherwise take the only one.
+        let _ = lock_script_started.await;
+
+        let script = Script::new(include_str!("../scripts/locked.sh")).set("token", token);
+        self.execute(script, empty(), SHORT).await
     }
 
     /// Stops and removes the systemd units of the scheduled backup copy.
@@ -313,25 +322,19 @@ impl Host for SshHost {
         let token = format!("{:016x}", rand::random::<u64>());
         let script = Script::new(include_str!("../scripts/lock.sh")).set("holder", holder).set("token", &token);
         let setup = self.setup.clone();
-        let (heartbeats, input) = tokio::io::duplex(1);
+        let (heartbeat_pipe, input) = tokio::io::duplex(1);
         let mut lock_script = tokio::spawn(async move { connection.run(&script, &setup, input).await });
 
         let (started_sender, started_receiver) = oneshot::channel();
-        let heartbeat = LockHeartbeat(tokio::spawn(send_heartbeats(heartbeats, started_sender)));
+        let heartbeat = LockHeartbeat(tokio::spawn(send_heartbeats(heartbeat_pipe, started_sender)));
 
-        let confirm = Script::new(include_str!("../scripts/locked.sh")).set("token", &token);
-        let confirmation = async {
-            // Wait until `lock.sh` has its session. With `MaxSessions 1`, `locked.sh` could otherwise take the only one.
-            let _ = started_receiver.await;
-            self.run(confirm, empty(), SHORT).await
-        };
         tokio::select! {
             task_result = &mut lock_script => {
                 let script_result = task_result.map_err(|error| HostError::Failed(error.to_string()))?;
                 let output = script_result.map_err(unreachable)?;
                 Err(self.lock_failure(&output))
             }
-            result = confirmation => {
+            result = self.confirm_lock(&token, started_receiver) => {
                 result?;
                 self.is_locked.store(true, Ordering::Relaxed);
                 Ok(Box::new(SshLock { _heartbeat: heartbeat, is_locked: self.is_locked.clone() }))
@@ -390,7 +393,9 @@ impl Host for SshHost {
             return Ok(());
         }
 
-        let (packed, mode) = if payload.is_package() { ("no", "644") } else { ("yes", "755") };
+        // A program is sent compressed, and must be executable.
+        let packed = if payload.is_package() { "no" } else { "yes" };
+        let mode = if payload.is_package() { "644" } else { "755" };
         let script = Script::new(include_str!("../scripts/upload.sh")).set("target", &target).set("packed", packed);
         let input = CountedBytes { content: payload.upload().await, position: 0, sent };
         self.execute(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG).await
@@ -399,14 +404,19 @@ impl Host for SshHost {
     async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport> {
         let target = check.payload.map_or(planning::PROGRAM.to_owned(), upload_target);
         let is_package = check.payload.is_some_and(Payload::is_package);
-        // The script takes the path in one of two variables, and expects the other one to be empty.
-        let (program, package) = if is_package { ("", target.as_str()) } else { (target.as_str(), "") };
 
         let script = Script::new(concat!(
             include_str!("../scripts/prepare_check.sh"),
             include_str!("../../../../ansible/roles/broker/files/check.sh")
         ));
-        let script = script.set("folder", CHECK_FOLDER).set("program", program).set("package", package);
+        let script = script.set("folder", CHECK_FOLDER);
+        // The script takes the path in one of two variables, and expects the other one to be empty.
+        let script = if is_package {
+            script.set("program", "").set("package", &target)
+        } else {
+            script.set("program", &target).set("package", "")
+        };
+
         let lines: String = check.files.iter().filter_map(|file| file.line_in(CHECK_FOLDER)).collect();
         let output = self.run(script, lines.as_bytes(), CHECK).await?;
 
@@ -494,13 +504,13 @@ impl Host for SshHost {
         Ok(())
     }
 
-    async fn balanced(&self, brokers: usize, at_most: Duration) -> HostResult<Option<String>> {
+    async fn balanced(&self, brokers: usize, at_most: Duration) -> HostResult<Balance> {
         let seconds = at_most.as_secs().max(1);
         let arguments = format!("--json cluster status --wait-balanced --brokers {brokers} --timeout {seconds}");
         match self.lockgate(&arguments, at_most).await {
-            Ok(_) => Ok(None),
+            Ok(_) => Ok(Balance::Reached),
             // The command fails when its timeout expires, and says why the shards are not balanced.
-            Err(HostError::Failed(reason)) => Ok(Some(timeout_cause(&reason).to_owned())),
+            Err(HostError::Failed(reason)) => Ok(Balance::Pending(timeout_cause(&reason).to_owned())),
             Err(error) => Err(error),
         }
     }
@@ -547,6 +557,7 @@ impl Drop for LockHeartbeat {
     }
 }
 
+/// The guard of a host's lock. Dropping it ends the heartbeats, which releases the lock.
 struct SshLock {
     _heartbeat: LockHeartbeat,
     is_locked: Arc<AtomicBool>,

@@ -1,4 +1,4 @@
-//! Parses what the scripts print on a host.
+//! Parses the output of the scripts that run on a host.
 
 use std::net::IpAddr;
 
@@ -65,12 +65,13 @@ pub(super) fn timeout_cause(error: &str) -> &str {
 pub(super) fn parse_probe(line: &str) -> Option<(String, ProbeResult)> {
     let (name, rest) = line.split_once(' ')?;
     let (status, text) = rest.split_once(' ')?;
-    let last_error_part = text.rsplit(": ").next()?;
-    let result = match (status, last_error_part) {
-        ("0", _) => ProbeResult::Connected { greeting: text.to_owned() },
-        (TIMED_OUT, _) => ProbeResult::Failed(format!("timed out after {} s", PROBE.as_secs())),
-        (_, "Connection refused") => ProbeResult::Refused,
-        (_, reason) => ProbeResult::Failed(reason.to_lowercase()),
+    // An error of bash ends with its reason, as in `bash: connect: Connection refused`.
+    let reason = text.rsplit(": ").next()?;
+    let result = match status {
+        "0" => ProbeResult::Connected { greeting: text.to_owned() },
+        TIMED_OUT => ProbeResult::Failed(format!("timed out after {} s", PROBE.as_secs())),
+        _ if reason == "Connection refused" => ProbeResult::Refused,
+        _ => ProbeResult::Failed(reason.to_lowercase()),
     };
     Some((name.to_owned(), result))
 }

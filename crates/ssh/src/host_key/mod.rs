@@ -1,4 +1,14 @@
 //! Verifies the key or certificate that a host presents, against the settings and `known_hosts`.
+//!
+//! [`HostKeyCheck::read`] collects the host's entries in `known_hosts` before the connection is made. They determine
+//! which algorithms the host is asked for. During the handshake, [`HostKeyCheck::verify`] decides in this order:
+//!
+//! 1. A key in `RevokedHostKeys` is refused.
+//! 2. If the settings require one exact key, only that key is accepted.
+//! 3. A key that `known_hosts` marks as `@revoked` is refused.
+//! 4. A key that the settings allow is accepted.
+//! 5. A certificate from a known certificate authority is accepted if it is valid.
+//! 6. Any other key is looked up in `known_hosts`.
 
 mod programs;
 
@@ -27,24 +37,26 @@ const ALGORITHMS: [Algorithm; 6] = [
     Algorithm::Rsa { hash: Some(HashAlg::Sha256) },
 ];
 
-/// Everything that decides about one host's key, read before the connection is made.
+/// The rules and known keys for checking one host's key.
 #[derive(Clone)]
 pub(crate) struct HostKeyCheck {
-    /// What messages call the host.
+    /// The host's name in messages.
     host: String,
     /// The host's name in `known_hosts`.
     name: String,
-    /// The name in `known_hosts` without the port, if that is not 22.
+    /// The host's name without the port, if `name` has the form `[host]:port`.
     name_without_port: Option<String>,
     /// The name that the host's certificate has to list.
     principal: String,
     rule: Rule,
+    /// Keys that are listed under `name`.
     known: Vec<FileKey>,
     /// Keys that are listed without the port. They are accepted if no key is listed with the port. One that differs does not
     /// count as a changed key.
     known_without_port: Vec<FileKey>,
     /// Lines for this host that cannot be used, for the message.
     unusable: Vec<String>,
+    /// The `known_hosts` files. New keys are added to the first one.
     files: Vec<PathBuf>,
     command: Option<KnownHostsCommand>,
     revoked_keys_file: Option<PathBuf>,
@@ -65,22 +77,32 @@ enum Rule {
     Any,
 }
 
-/// A key from `known_hosts`, with the file that lists it.
+/// An entry of `known_hosts`, with its source.
 #[derive(Clone)]
 struct FileKey {
-    /// `None` for the output of `KnownHostsCommand`.
-    file: Option<PathBuf>,
+    file: Source,
     known: KnownKey,
 }
 
 impl FileKey {
+    /// The entry's file and line, for messages.
     fn place(&self) -> String {
-        place(self.file.as_deref(), self.known.line)
+        place(&self.file, self.known.line)
     }
 }
 
-fn place(file: Option<&Path>, line: usize) -> String {
-    format!("{} line {line}", file.unwrap_or(Path::new("the output of KnownHostsCommand")).display())
+/// The origin of lines in the format of `known_hosts`.
+#[derive(Clone)]
+enum Source {
+    File(PathBuf),
+    KnownHostsCommand,
+}
+
+fn place(source: &Source, line: usize) -> String {
+    match source {
+        Source::File(file) => format!("{} line {line}", file.display()),
+        Source::KnownHostsCommand => format!("the output of KnownHostsCommand line {line}"),
+    }
 }
 
 impl HostKeyCheck {
@@ -113,25 +135,34 @@ impl HostKeyCheck {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => return Err(unreadable(file, &error)),
             };
-            check.add(&text, Some(file));
+            check.add(&text, &Source::File(file.clone()));
         }
         Ok(check)
     }
 
-    /// Adds the keys that a text in the format of `known_hosts` lists for the host. `file` is `None` for a command's output.
-    fn add(&mut self, text: &str, file: Option<&Path>) {
-        let found = keys_of(text, &self.name);
-        self.unusable.extend(found.unusable.iter().map(|line| place(file, *line)));
-        let of_file = |known| FileKey { file: file.map(Path::to_owned), known };
-        self.known.extend(found.keys.into_iter().map(of_file));
-        if let Some(name) = &self.name_without_port {
-            self.known_without_port.extend(keys_of(text, name).keys.into_iter().map(of_file));
+    /// Adds the host's entries from a text in the format of `known_hosts`.
+    fn add(&mut self, text: &str, source: &Source) {
+        let entries = keys_of(text, &self.name);
+        self.unusable.extend(entries.unusable.iter().map(|line| place(source, *line)));
+        for known_key in entries.keys {
+            self.known.push(FileKey { file: source.clone(), known: known_key });
         }
+
+        if let Some(name) = &self.name_without_port {
+            for known_key in keys_of(text, name).keys {
+                self.known_without_port.push(FileKey { file: source.clone(), known: known_key });
+            }
+        }
+    }
+
+    /// A copy of this check for choosing the algorithms. It includes the keys that `KnownHostsCommand` prints.
+    pub(crate) async fn before_handshake(&self) -> Result<Self, SshError> {
+        self.with_command_keys(None).await
     }
 
     /// A copy of this check with the keys that `KnownHostsCommand` prints. `key` is the key that the host has presented,
     /// or `None` before the handshake.
-    pub(crate) async fn with_command_keys(&self, key: Option<&PublicKey>) -> Result<Self, SshError> {
+    async fn with_command_keys(&self, key: Option<&PublicKey>) -> Result<Self, SshError> {
         let mut check = self.clone();
         let Some(command) = &self.command else { return Ok(check) };
         if !matches!(self.rule, Rule::Known | Rule::KnownOr(_)) {
@@ -139,23 +170,27 @@ impl HostKeyCheck {
         }
 
         let problem = |reason| SshError::Settings(format!("the KnownHostsCommand for {} failed: {reason}", self.host));
-        check.add(&command.lines(&self.name, key).await.map_err(problem)?, None);
+        let lines = command.lines(&self.name, key).await.map_err(problem)?;
+        check.add(&lines, &Source::KnownHostsCommand);
+
         if let Some(name) = &self.name_without_port
             && check.known.is_empty()
         {
-            check.add(&command.lines(name, key).await.map_err(problem)?, None);
+            let lines = command.lines(name, key).await.map_err(problem)?;
+            check.add(&lines, &Source::KnownHostsCommand);
         }
         Ok(check)
     }
 
-    /// Algorithms to ask the host for: those of the keys that it is known by come first, since a host has several keys.
+    /// The algorithms to ask the host for. A host has several keys and presents the first that fits, so the algorithms
+    /// of its known keys come first.
     pub(crate) fn algorithms(&self) -> Vec<Algorithm> {
-        let (mut first, others): (Vec<_>, Vec<_>) =
+        let (expected_algorithms, other_algorithms): (Vec<_>, Vec<_>) =
             ALGORITHMS.into_iter().partition(|algorithm| self.expects_kind(algorithm));
-        first.extend(others);
-        first
+        [expected_algorithms, other_algorithms].concat()
     }
 
+    /// Whether the host is expected to have a key for this algorithm.
     fn expects_kind(&self, algorithm: &Algorithm) -> bool {
         match &self.rule {
             Rule::Exactly(key) | Rule::KnownOr(key) => same_kind(&key.algorithm(), algorithm),
@@ -164,7 +199,7 @@ impl HostKeyCheck {
         }
     }
 
-    /// Certificates are asked for if an authority is known that may have signed them.
+    /// The certificate algorithms to ask the host for. Empty if no certificate authority is known for the host.
     pub(crate) fn certificate_algorithms(&self) -> Vec<Algorithm> {
         if self.listed(KeyRole::Authority).next().is_none() {
             return Vec::new();
@@ -195,6 +230,7 @@ impl HostKeyCheck {
         self.with_command_keys(Some(&key)).await?.check(presented)
     }
 
+    /// Steps 2 to 6 of the module's description.
     fn check(&self, presented: &PublicKeyOrCertificate) -> Result<PublicKey, SshError> {
         let key = presented.public_key();
         match &self.rule {
@@ -204,23 +240,24 @@ impl HostKeyCheck {
         }
 
         let authority = presented.certificate().map(Certificate::signature_key);
-        for listed in self.listed(KeyRole::Revoked) {
-            let revoked = listed.known.key.key_data();
-            if revoked == key.key_data() || Some(revoked) == authority {
-                return Err(self.revoked(&listed.place(), &key));
+        for entry in self.listed(KeyRole::Revoked) {
+            let revoked_key = entry.known.key.key_data();
+            if revoked_key == key.key_data() || Some(revoked_key) == authority {
+                return Err(self.revoked(&entry.place(), &key));
             }
         }
 
         match &self.rule {
             Rule::Any => return Ok(key),
-            Rule::KnownOr(other) if other.key_data() == key.key_data() => return Ok(key),
+            Rule::KnownOr(allowed_key) if allowed_key.key_data() == key.key_data() => return Ok(key),
             Rule::Known | Rule::KnownOr(_) | Rule::Exactly(_) => {}
         }
 
         if let Some(certificate) = presented.certificate()
-            && self.listed(KeyRole::Authority).any(|listed| Some(listed.known.key.key_data()) == authority)
+            && self.listed(KeyRole::Authority).any(|entry| Some(entry.known.key.key_data()) == authority)
         {
-            return self.check_certificate(certificate).map(|()| key);
+            self.check_certificate(certificate)?;
+            return Ok(key);
         }
         self.check_listed(key)
     }
@@ -230,8 +267,8 @@ impl HostKeyCheck {
         if lists_host_key(&self.known, &key) {
             return Ok(key);
         }
-        if let Some(other) = self.known.iter().find(|listed| listed.known.role == KeyRole::Host) {
-            return Err(self.changed(other, &key));
+        if let Some(old_entry) = self.known.iter().find(|entry| entry.known.role == KeyRole::Host) {
+            return Err(self.changed(old_entry, &key));
         }
         if lists_host_key(&self.known_without_port, &key) {
             return Ok(key);
@@ -250,9 +287,10 @@ impl HostKeyCheck {
         }
     }
 
+    /// Validates a certificate whose authority the caller has found in `known_hosts`.
     fn check_certificate(&self, certificate: &Certificate) -> Result<(), SshError> {
         let authority = PublicKey::new(certificate.signature_key().clone(), "");
-        let trusted = [authority.fingerprint(HashAlg::Sha256)];
+        let trusted_authorities = [authority.fingerprint(HashAlg::Sha256)];
         let principals = certificate.valid_principals();
         let names_host =
             principals.is_empty() || principals.iter().any(|name| known_hosts::matches(name, &self.principal));
@@ -261,10 +299,10 @@ impl HostKeyCheck {
 
         let reason = if !certificate.cert_type().is_host() {
             "it is for users, not for hosts".to_owned()
-        } else if uses_sha1 || certificate.validate_at(certificate.valid_after(), &trusted).is_err() {
+        } else if uses_sha1 || certificate.validate_at(certificate.valid_after(), &trusted_authorities).is_err() {
             // Validating at the start of its validity tells a bad signature from an expired certificate.
             "its signature is invalid".to_owned()
-        } else if certificate.validate(&trusted).is_err() {
+        } else if certificate.validate(&trusted_authorities).is_err() {
             "it has expired or is not valid yet; check the clocks of both machines".to_owned()
         } else if !names_host {
             format!("it is for {}, not for {}", principals.join(", "), self.principal)
@@ -278,10 +316,12 @@ impl HostKeyCheck {
         Err(SshError::HostKey(format!("the host certificate {id:?} of {} cannot be accepted: {reason}", self.host)))
     }
 
+    /// The host's entries that have this role, whether they are listed with or without the port.
     fn listed(&self, role: KeyRole) -> impl Iterator<Item = &FileKey> {
-        self.known.iter().chain(&self.known_without_port).filter(move |listed| listed.known.role == role)
+        self.known.iter().chain(&self.known_without_port).filter(move |entry| entry.known.role == role)
     }
 
+    /// The error for a key other than the one that the settings require.
     fn differs_from(&self, expected: &PublicKey, key: &PublicKey) -> SshError {
         let host = &self.host;
         let expected = fingerprint(expected);
@@ -292,14 +332,15 @@ impl HostKeyCheck {
         ))
     }
 
-    fn changed(&self, other: &FileKey, key: &PublicKey) -> SshError {
+    /// The error for a key other than the one in `known_hosts`.
+    fn changed(&self, old_entry: &FileKey, key: &PublicKey) -> SshError {
         let host = &self.host;
-        let place = other.place();
+        let place = old_entry.place();
         let actual = fingerprint(key);
         let name = &self.name;
-        let advice = match &other.file {
-            Some(file) => format!("remove the old key with `ssh-keygen -f '{}' -R '{name}'`", file.display()),
-            None => "replace the key at its source".to_owned(),
+        let advice = match &old_entry.file {
+            Source::File(file) => format!("remove the old key with `ssh-keygen -f '{}' -R '{name}'`", file.display()),
+            Source::KnownHostsCommand => "replace the key at its source".to_owned(),
         };
         SshError::HostKey(format!(
             "the host key of {host} has changed: it is {actual}, but {place} lists another one. Either the connection is \
@@ -307,6 +348,7 @@ impl HostKeyCheck {
         ))
     }
 
+    /// The error for a revoked key.
     fn revoked(&self, place: &str, key: &PublicKey) -> SshError {
         let host = &self.host;
         let actual = fingerprint(key);
@@ -315,11 +357,11 @@ impl HostKeyCheck {
         ))
     }
 
+    /// The error for a host that is not in `known_hosts`. It shows the line to add.
     fn unknown(&self, key: &PublicKey) -> SshError {
         let host = &self.host;
         let actual = fingerprint(key);
-        let hash_name = false;
-        let line = line_for(&self.name, key, hash_name);
+        let line = format!("{} {}", self.name, key_text(key));
         let file = match self.files.first().filter(|file| *file != Path::new("/dev/null")) {
             Some(file) => file.display().to_string(),
             None => "a file, and name that as UserKnownHostsFile in the SSH config".to_owned(),
@@ -346,22 +388,25 @@ impl HostKeyCheck {
 }
 
 fn lists_host_key(keys: &[FileKey], key: &PublicKey) -> bool {
-    keys.iter().any(|listed| listed.known.role == KeyRole::Host && listed.known.key == *key)
+    keys.iter().any(|entry| entry.known.role == KeyRole::Host && entry.known.key == *key)
 }
 
 fn rule(host: &str, policy: &HostKeyPolicy) -> Result<Rule, SshError> {
-    let key = |text: &str| match public_key(text) {
+    match policy {
+        HostKeyPolicy::KnownHosts => Ok(Rule::Known),
+        HostKeyPolicy::KnownHostsOr(text) => parse_policy_key(host, text).map(Rule::KnownOr),
+        HostKeyPolicy::First => Ok(Rule::Any),
+        HostKeyPolicy::Exactly(text) => parse_policy_key(host, text).map(Rule::Exactly),
+    }
+}
+
+fn parse_policy_key(host: &str, text: &str) -> Result<Box<PublicKey>, SshError> {
+    match public_key(text) {
         Some(key) => Ok(Box::new(key)),
         None => Err(SshError::Settings(format!(
             "the host key that is set for {host} is not a valid public key such as `ssh-ed25519 AAAA…`: copy it from \
              /etc/ssh/ssh_host_ed25519_key.pub on the host"
         ))),
-    };
-    match policy {
-        HostKeyPolicy::KnownHosts => Ok(Rule::Known),
-        HostKeyPolicy::KnownHostsOr(text) => key(text).map(Rule::KnownOr),
-        HostKeyPolicy::First => Ok(Rule::Any),
-        HostKeyPolicy::Exactly(text) => key(text).map(Rule::Exactly),
     }
 }
 

@@ -1,4 +1,4 @@
-//! What other programs know about a host's key: `KnownHostsCommand`, and `ssh-keygen` for a revocation list.
+//! Asks other programs about a host's key: `KnownHostsCommand`, and `ssh-keygen` for a revocation list.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -29,10 +29,16 @@ pub(crate) struct KnownHostsCommand {
 }
 
 impl KnownHostsCommand {
-    /// Runs the program for a listed name. Without a key, its lines decide which kinds of keys the host is asked for.
+    /// Runs the program and returns its output. `name` is the host's name in `known_hosts`.
+    ///
+    /// `key` is the key that the host has presented. It is `None` before the handshake, when the output only serves to
+    /// order the algorithms.
     pub(super) async fn lines(&self, name: &str, key: Option<&PublicKey>) -> Result<String, String> {
         let text = key.map(key_text);
         let (kind, base64) = text.as_ref().and_then(|text| text.split_once(' ')).unwrap_or(("NONE", "NONE"));
+
+        // The tokens are OpenSSH's: `%H` is the host, `%I` the reason for the call, and `%t`, `%K` and `%f` are the
+        // key's type, content and fingerprint.
         let tokens = self.tokens.clone().with('H', name).with('t', kind).with('K', base64);
         let tokens = match key {
             Some(key) => tokens.with('I', "HOSTNAME").with('f', fingerprint(key)),
@@ -56,8 +62,9 @@ pub(super) async fn is_revoked(file: &Path, presented: &PublicKeyOrCertificate) 
     let certificate = presented.certificate();
     if !text.starts_with(REVOCATION_LIST_MARK) {
         let authority = certificate.map(|certificate| certificate.signature_key());
-        let mut listed = text.lines().filter_map(public_key);
-        return Ok(listed.any(|listed| listed.key_data() == key.key_data() || Some(listed.key_data()) == authority));
+        let mut revoked_keys = text.lines().filter_map(public_key);
+        return Ok(revoked_keys
+            .any(|revoked_key| revoked_key.key_data() == key.key_data() || Some(revoked_key.key_data()) == authority));
     }
 
     let line = match certificate {
@@ -77,16 +84,21 @@ async fn run(command: &mut Command, input: &str) -> Result<Output, String> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
 
-    let running = async {
-        let mut child = command.spawn()?;
-        // A program that ends without reading explains itself with its exit status.
-        let _ = child.stdin.take().expect("piped").write_all(input.as_bytes()).await;
-        child.wait_with_output().await
+    let output = match tokio::time::timeout(PROGRAM_TIMEOUT, output_for_input(command, input)).await {
+        Ok(output) => output,
+        Err(_) => Err(ErrorKind::TimedOut.into()),
     };
-    let output = tokio::time::timeout(PROGRAM_TIMEOUT, running).await.unwrap_or(Err(ErrorKind::TimedOut.into()));
     output.map_err(|error| format!("{program}: {error}"))
 }
 
+async fn output_for_input(command: &mut Command, input: &str) -> std::io::Result<Output> {
+    let mut child = command.spawn()?;
+    // Writing fails if the program exits without reading. Its exit status is then the more useful error.
+    let _ = child.stdin.take().expect("piped").write_all(input.as_bytes()).await;
+    child.wait_with_output().await
+}
+
+/// Describes a failed run by its standard error and exit status.
 fn failure(output: &Output) -> String {
     format!("{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status).trim_start().to_owned()
 }

@@ -1,4 +1,8 @@
 //! Reads the keys and certificates that a login may try, before the connection is made.
+//!
+//! Keys have three sources: the one key that the settings name, the user's *own* keys (`IdentityFile` in the SSH
+//! config), and the SSH agent. A key file that cannot be used, such as an encrypted one, is kept: its problem appears
+//! in messages, and its public key selects the same key in the agent.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -19,7 +23,7 @@ const CERTIFICATE_SUFFIX: &str = "-cert.pub";
 
 /// A key that may be tried, read before the connection is made.
 pub(super) struct KeyFile {
-    /// What messages call the key.
+    /// The key's name in messages.
     pub(super) name: String,
     pub(super) key: Result<Arc<PrivateKey>, KeyProblem>,
     /// The public key is known even for some keys that cannot be used here, but that an agent may have.
@@ -28,17 +32,17 @@ pub(super) struct KeyFile {
 
 /// The keys to try.
 pub(crate) struct Keys {
-    /// The key that the settings name. It has to work.
+    /// The key that the settings name, if any.
     pub(super) set: Option<KeyFile>,
     /// The user's own keys, from `~/.ssh`.
     pub(super) own: Vec<KeyFile>,
     /// Each certificate is tried with its key, which may be in a file or in the agent.
     pub(super) certificates: Vec<CertificateFile>,
-    /// What the config names and cannot be used, for the message.
+    /// Describes the certificates and smart card keys that cannot be used, for the error of a failed login.
     pub(super) unusable: Vec<String>,
     /// The agent's socket, if the agent is needed.
     pub(super) agent_socket: Option<PathBuf>,
-    /// The agent may only use the keys above.
+    /// Whether to try only those of the agent's keys that have a [`Self::place`].
     pub(super) only_listed: bool,
 }
 
@@ -68,9 +72,10 @@ impl Keys {
         let mut unusable = Vec::new();
         for file in certificate_files {
             match CertificateFile::read(&file) {
-                Some(Ok(certificate)) => certificates.push(certificate),
-                Some(Err(problem)) => unusable.push(problem),
-                None => {}
+                Ok(Some(certificate)) => certificates.push(certificate),
+                // Most keys have no certificate file.
+                Ok(None) => {}
+                Err(problem) => unusable.push(problem),
             }
         }
         if uses_own_keys && let Some(library) = &config.smart_card_library {
@@ -81,8 +86,10 @@ impl Keys {
         Ok(Self { set: settings_key, own, certificates, unusable, agent_socket, only_listed })
     }
 
-    /// The position of a key among the key files, or `None` if nothing names it. If the settings name no key, a key for
-    /// which there is only a certificate counts too, and comes last.
+    /// The rank of one of the agent's keys in the order of attempts: the position of the matching key file.
+    ///
+    /// If the settings name no key, a key that only matches a certificate ranks after all key files. Any other key has
+    /// no rank.
     pub(super) fn place(&self, key: &PublicKey) -> Option<usize> {
         if let Some(position) = self.all().position(|file| file.has_public_key(key)) {
             return Some(position);
@@ -109,13 +116,13 @@ impl KeyFile {
     }
 
     fn has_public_key(&self, key: &PublicKey) -> bool {
-        self.public_key.as_ref().is_some_and(|own| own.key_data() == key.key_data())
+        self.public_key.as_ref().is_some_and(|file_key| file_key.key_data() == key.key_data())
     }
 
     /// Reads the key that the settings name, if any. One that cannot be used is an error, unless the agent may have it.
     fn from_settings(settings: &SshSettings, config: &HostConfig) -> Result<Option<Self>, SshError> {
         let passphrase = settings.passphrase.as_ref();
-        let set = match (&settings.private_key, &settings.private_key_file) {
+        let key_file = match (&settings.private_key, &settings.private_key_file) {
             (Some(_), Some(file)) => {
                 let file = file.display();
                 return Err(SshError::Settings(format!("both an SSH key and the key file {file} are set: remove one")));
@@ -127,12 +134,12 @@ impl KeyFile {
             (None, None) => return Ok(None),
         };
 
-        let may_be_in_agent = set.public_key.is_some() && config.agent_socket.is_some();
-        if !may_be_in_agent && let Err(problem) = &set.key {
-            let kind = if settings.private_key_file.is_some() { "the SSH key " } else { "" };
-            return Err(SshError::Settings(format!("{kind}{} {problem}", set.name)));
+        let may_be_in_agent = key_file.public_key.is_some() && config.agent_socket.is_some();
+        if !may_be_in_agent && let Err(problem) = &key_file.key {
+            let prefix = if settings.private_key_file.is_some() { "the SSH key " } else { "" };
+            return Err(SshError::Settings(format!("{prefix}{} {problem}", key_file.name)));
         }
-        Ok(Some(set))
+        Ok(Some(key_file))
     }
 
     /// Reads the key files that the config names and that exist.
@@ -151,6 +158,7 @@ impl KeyFile {
         keys
     }
 
+    /// Reads a private key file. If that does not reveal the public key, the `.pub` file next to it is used.
     fn read(file: &Path, passphrase: Option<&Secret>) -> std::io::Result<Self> {
         let public_text = text_file::read(&beside(file, ".pub"));
         let name = file.display().to_string();
@@ -181,6 +189,7 @@ fn certificate_file_of(file: &Path) -> PathBuf {
     }
 }
 
+/// Appends a suffix to the file's name.
 fn beside(file: &Path, suffix: &str) -> PathBuf {
     let mut path = file.as_os_str().to_owned();
     path.push(suffix);
@@ -189,6 +198,7 @@ fn beside(file: &Path, suffix: &str) -> PathBuf {
 
 /// The key of a public key file or a certificate. It may be of any type that an agent has, such as that of a security key.
 fn public_key(text: &str) -> Option<PublicKey> {
+    // Keep the type and the base64 text, and drop a byte order mark and the comment.
     let line = text.trim_start_matches('\u{feff}').split_whitespace().take(2).collect::<Vec<_>>().join(" ");
     if let Ok(key) = PublicKey::from_openssh(&line) {
         return Some(key);

@@ -2,6 +2,7 @@
 
 mod keys;
 
+use std::path::Path;
 use std::time::Duration;
 
 use russh::client::{AuthResult, Handle, Handler};
@@ -9,6 +10,7 @@ use russh::keys::agent::AgentIdentity;
 use russh::keys::agent::client::AgentClient;
 use russh::keys::{Algorithm, Certificate, HashAlg, PrivateKeyWithHashAlg, PublicKey};
 use russh::{AgentAuthError, MethodKind, MethodSet};
+use tokio::net::UnixStream;
 
 use self::keys::KeyFile;
 pub(crate) use self::keys::Keys;
@@ -25,7 +27,8 @@ pub(crate) struct Login<'a, H: Handler> {
     user: &'a str,
     /// The descriptions of the keys and certificates that were tried, for the message.
     tried: Vec<String>,
-    /// Nothing is tried twice: files and the agent may have the same keys and certificates, and servers allow few attempts.
+    /// The fingerprints of the keys that were tried. A key may be both in a file and in the agent, and must not be tried
+    /// twice, because servers allow few attempts.
     tried_keys: Vec<String>,
     tried_certificates: Vec<Certificate>,
     /// Why other keys could not be tried, for the message.
@@ -34,7 +37,14 @@ pub(crate) struct Login<'a, H: Handler> {
     methods: MethodSet,
     /// A key was accepted, but the server requires a second method.
     more_wanted: bool,
+    /// The hash for RSA signatures, chosen when the first RSA key is tried.
     rsa_hash: Option<HashAlg>,
+}
+
+/// A connection to the SSH agent, with the keys and certificates that the agent has listed.
+struct ConnectedAgent {
+    agent: AgentClient<UnixStream>,
+    identities: Vec<AgentIdentity>,
 }
 
 /// How an attempt ended.
@@ -64,13 +74,13 @@ impl<'a, H: Handler> Login<'a, H> {
     /// Tries all keys until one is accepted. Returns `Refused` if none is left.
     pub(crate) async fn run(&mut self, keys: &Keys) -> Attempt {
         // Like OpenSSH, first try without a key: the answer lists the methods, and some servers know the user by other means.
-        let first = self.handle.authenticate_none(self.user).await;
-        let mut state = self.outcome(first);
+        let answer = self.handle.authenticate_none(self.user).await;
+        let mut state = self.outcome(answer);
         if state == Attempt::Refused && !self.methods.contains(&MethodKind::PublicKey) {
             return state;
         }
 
-        // The key that is set comes first, since servers allow few attempts.
+        // The key from the settings comes first, since servers allow few attempts.
         if let Some(file) = &keys.set
             && state == Attempt::Refused
         {
@@ -109,6 +119,7 @@ impl<'a, H: Handler> Login<'a, H> {
         }
     }
 
+    /// Tries each certificate of a key file, and then the plain key.
     async fn try_file(&mut self, file: &KeyFile, keys: &Keys) -> Attempt {
         let key = match &file.key {
             Ok(key) => key,
@@ -138,26 +149,28 @@ impl<'a, H: Handler> Login<'a, H> {
         self.outcome(result)
     }
 
+    /// Connects to the agent and asks for its keys.
+    async fn connect_agent(&mut self, socket: &Path) -> Result<ConnectedAgent, russh::keys::Error> {
+        let binding = self.handle.agent_session_binding().cloned();
+        let mut agent = AgentClient::connect_uds(socket).await?;
+        // Binding the session unlocks keys that are restricted to certain hosts. Only OpenSSH's agent supports it.
+        if let Some(binding) = &binding {
+            // `false` tells the agent that the session is for a login, not for agent forwarding.
+            let _ = agent.bind_session(binding, false).await;
+        }
+
+        let identities = agent.request_identities().await?;
+        Ok(ConnectedAgent { agent, identities })
+    }
+
     async fn try_agent(&mut self, keys: &Keys) -> Attempt {
         let Some(socket) = &keys.agent_socket else { return Attempt::Refused };
-        let binding = self.handle.agent_session_binding().cloned();
-        let listing = async {
-            let mut agent = AgentClient::connect_uds(socket).await?;
-            // Binding the session unlocks keys that are restricted to certain hosts. Only OpenSSH's agent supports it.
-            if let Some(binding) = &binding {
-                let is_forwarding = false;
-                let _ = agent.bind_session(binding, is_forwarding).await;
-            }
-            let identities = agent.request_identities().await?;
-            Ok::<_, russh::keys::Error>((agent, identities))
-        };
-
-        let listed = match tokio::time::timeout(AGENT_TIMEOUT, listing).await {
+        let agent_result = match tokio::time::timeout(AGENT_TIMEOUT, self.connect_agent(socket)).await {
             Ok(result) => result.map_err(|error| error.to_string()),
             Err(_) => Err("no answer".to_owned()),
         };
-        let (mut agent, identities) = match listed {
-            Ok(found) => found,
+        let ConnectedAgent { mut agent, identities } = match agent_result {
+            Ok(connected_agent) => connected_agent,
             Err(reason) => {
                 self.unusable.push(format!("the SSH agent at {} does not work: {reason}", socket.display()));
                 return Attempt::Refused;
@@ -173,7 +186,7 @@ impl<'a, H: Handler> Login<'a, H> {
         Attempt::Refused
     }
 
-    /// Tries the certificates in files that belong to one of the agent's keys, then the key as the agent has it.
+    /// Tries the certificate files that belong to one of the agent's identities, and then the identity itself.
     async fn try_agent_key(&mut self, mut signer: AgentKey<'_>, keys: &Keys) -> Attempt {
         let identity = signer.identity;
         let key = identity.public_key().into_owned();
@@ -209,6 +222,7 @@ impl<'a, H: Handler> Login<'a, H> {
         self.agent_outcome(result, comment)
     }
 
+    /// Like [`Self::outcome`], but the agent's failure to sign counts as a refusal, so that the next key is tried.
     fn agent_outcome(&mut self, result: Result<AuthResult, AgentAuthError>, comment: &str) -> Attempt {
         if let Err(error) = &result
             && !self.handle.is_closed()
@@ -219,7 +233,7 @@ impl<'a, H: Handler> Login<'a, H> {
         self.outcome(result)
     }
 
-    /// A certificate of this key that was not tried yet. It counts as tried from here on.
+    /// Returns the next untried certificate of this key, and records it as tried.
     fn next_certificate(&mut self, key: &PublicKey, keys: &Keys) -> Option<Certificate> {
         let file = keys
             .certificates
@@ -235,7 +249,7 @@ impl<'a, H: Handler> Login<'a, H> {
         !self.tried_keys.iter().any(|tried| tried == fingerprint)
     }
 
-    /// RSA keys sign with a hash that the server has to support.
+    /// The hash for RSA signatures. For the first RSA key, it chooses one that the server supports.
     async fn rsa_hash(&mut self, algorithm: &Algorithm) -> Option<HashAlg> {
         if matches!(algorithm, Algorithm::Rsa { .. }) && self.rsa_hash.is_none() {
             let supported = self.handle.best_supported_rsa_hash().await.ok().flatten().flatten();
@@ -293,6 +307,7 @@ fn in_order(mut identities: Vec<AgentIdentity>, keys: &Keys) -> Vec<AgentIdentit
     if keys.only_listed {
         identities.retain(|identity| keys.place(&identity.public_key()).is_some());
     }
+    // Keys without a rank go last.
     identities.sort_by_key(|identity| keys.place(&identity.public_key()).unwrap_or(usize::MAX));
     identities
 }
