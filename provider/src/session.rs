@@ -34,7 +34,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 type Backoff = lockgate_common::Backoff<250, 5_000>;
 /// How long a new jump host may take to publish its key, after it has answered for the first time.
 const HOST_KEY_DELAY: Duration = Duration::from_secs(60);
-/// Brokers' reports of failed starts stay in the bucket. A report is ignored if it is this much older than the apply's wait.
+/// Brokers' reports of failed starts stay in the bucket, so a report may be from an earlier apply. It is ignored once its age
+/// reaches `timeouts.ready` plus this margin.
 const START_FAILURE_AGE: Duration = Duration::from_secs(3600);
 /// How long AWS may take to apply a permission that was granted in the same apply.
 const PERMISSION_DELAY: Duration = Duration::from_secs(30);
@@ -102,7 +103,8 @@ pub enum ChangeKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionFailure {
     pub error: Error,
-    /// How long the apply waited; `None` for a permanent error.
+    /// The wait limit that the apply has reached. `None` if there was no such timeout: in a plan, after a permanent error, and
+    /// after an interruption.
     waited: Option<Duration>,
     /// The call was for an existing resource, so the cluster has existed.
     cluster_existed: bool,
@@ -118,6 +120,15 @@ impl ConnectionFailure {
     /// The same failure for a resource that is in the state.
     pub(crate) fn for_existing_resource(&self) -> Self {
         Self { cluster_existed: true, ..self.clone() }
+    }
+
+    /// Whether a resource that may wait for `wait_limit` gets this earlier failure without trying again. Only a timeout after a
+    /// shorter limit is worth another try.
+    fn is_final(&self, wait_limit: Duration) -> bool {
+        match self.waited {
+            Some(earlier_limit) => earlier_limit >= wait_limit,
+            None => true,
+        }
     }
 
     /// The first line of the error. A cluster that refuses a login or a certificate is not called unreachable.
@@ -160,6 +171,7 @@ pub enum PlanConnection {
 }
 
 impl PlanConnection {
+    /// The connection's client. `None` without a connection, and for a cluster in memory.
     pub(crate) fn client(&self) -> Option<&lockgate_client::Admin> {
         if let Self::Ready(connection) = self { connection.admin.client() } else { None }
     }
@@ -171,7 +183,7 @@ pub struct Session {
     config: Arc<RwLock<SessionConfig>>,
     /// Cancelled when the user interrupts Terraform.
     stop: CancellationToken,
-    /// Causes whose error or warning was returned in full already.
+    /// The causes of the errors and warnings that were already reported. See `is_first_report`.
     reported: Arc<SyncMutex<HashSet<String>>>,
     ownership: Ownership,
     /// Checks config changes for a loss of records.
@@ -184,9 +196,12 @@ pub struct Session {
 
 #[derive(Default)]
 enum SessionConfig {
+    /// Terraform has not passed the provider block yet.
     #[default]
     Unconfigured,
+    /// The provider block has a value that is known only after apply.
     Unknown,
+    /// The provider block names no cluster.
     WithoutCluster(ConnectionTimeouts),
     Known(Arc<ConfiguredCluster>),
 }
@@ -238,12 +253,12 @@ impl Session {
         *self.connect.lock().expect("the lock is not poisoned") = Some(setup);
     }
 
-    /// Returns the Kafka Connect client. This opens no connection.
+    /// Returns the client for Kafka Connect, as `configure_connect` stored it, or `Ok(None)` before that. This opens no connection.
     pub(crate) fn connect(&self) -> ConnectSetup {
         self.connect.lock().expect("the lock is not poisoned").clone().unwrap_or(Ok(None))
     }
 
-    /// How long an apply waits for something that the same apply makes.
+    /// The setting `timeouts.ready`: how long an apply waits for a service that the same apply creates.
     pub(crate) async fn ready_timeout(&self) -> Duration {
         match &*self.config.read().await {
             SessionConfig::Known(configured) => configured.timeouts.ready,
@@ -319,9 +334,8 @@ impl Session {
         if let Some(connection) = &state.connection {
             return Ok(connection.clone());
         }
-        // An earlier failure is final if it was permanent, or if its wait was as long as this one may be.
         if let Some(failure) = &state.apply_failure
-            && failure.waited.is_none_or(|limit| limit >= configured.wait_limit())
+            && failure.is_final(configured.wait_limit())
         {
             return Err(Arc::clone(failure));
         }
@@ -354,6 +368,7 @@ impl Session {
         configured.connector.start_failures().await
     }
 
+    /// The cluster that the provider block names. `None` if it names none, or is not known yet.
     async fn configured(&self) -> Option<Arc<ConfiguredCluster>> {
         let SessionConfig::Known(configured) = &*self.config.read().await else { return None };
         Some(Arc::clone(configured))
@@ -376,9 +391,10 @@ impl Session {
             };
 
             let mut is_retriable = error.is_transient() || may_become_allowed(&error, waiting_since.elapsed());
+            // An unknown SSH host key is retried for a limited time, which begins with the first such error.
             if !is_retriable && may_publish_key(&error, &configured.connector.cluster_name()) {
-                let first_seen = unknown_host_since.get_or_insert_with(Instant::now);
-                is_retriable = first_seen.elapsed() < HOST_KEY_DELAY;
+                let first_seen_at = unknown_host_since.get_or_insert_with(Instant::now);
+                is_retriable = first_seen_at.elapsed() < HOST_KEY_DELAY;
             }
             if !is_retriable {
                 return Err(ConnectionFailure::new(error));
@@ -387,17 +403,11 @@ impl Session {
             let limit = configured.wait_limit();
             let pause = backoff.next_delay();
             if waiting_since.elapsed() + pause >= limit {
-                // An apply that only deletes cannot be creating the cluster, so it gets no advice about new brokers.
-                let cluster_existed = !configured.creates_or_updates.load(Ordering::SeqCst);
-                let advice = if cluster_existed { TimeoutAdvice::default() } else { configured.timeout_advice().await };
-                return Err(ConnectionFailure { error, waited: Some(limit), cluster_existed, advice });
+                return Err(configured.timeout_failure(error, limit).await);
             }
 
             if last_logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-                let cluster = configured.connector.cluster_name();
-                let waited_seconds = waiting_since.elapsed().as_secs();
-                tracing::warn!(%error, cluster, waited_seconds, "waiting for cluster");
-                terminal::print(&format!("lockgate: waiting for {cluster} ({waited_seconds} s elapsed): {error}"));
+                configured.report_wait(&error, waiting_since);
                 last_logged_at = Some(Instant::now());
             }
 
@@ -416,7 +426,7 @@ impl Session {
     /// The error for a failed connection, the first time only. On `None` the caller may return its state unchanged: the first
     /// error fails the whole operation.
     pub fn connection_error_once(&self, failure: &ConnectionFailure) -> Option<Diagnostic> {
-        if !self.is_first_report("failure") {
+        if !self.is_first_report("connection failure") {
             return None;
         }
         Some(Diagnostic::error(failure.summary(), failure.to_string()))
@@ -428,7 +438,7 @@ impl Session {
         let PlanConnection::Failed(failure) = self.plan_connection().await else { return None };
         let config = self.config.read().await;
         let SessionConfig::Known(configured) = &*config else { return self.connection_error_once(&failure) };
-        if !self.is_first_report("silence") {
+        if !self.is_first_report("unreachable during plan") {
             return None;
         }
 
@@ -453,7 +463,7 @@ impl Session {
 
     /// The warning that nothing was refreshed, the first time only.
     pub fn unknown_config_warning_once(&self) -> Option<Diagnostic> {
-        if !self.is_first_report("unknown") {
+        if !self.is_first_report("unknown configuration") {
             return None;
         }
         Some(Diagnostic::warning(
@@ -463,11 +473,14 @@ impl Session {
         ))
     }
 
-    /// The error for a change without a connection: the first time with the cause, then short.
+    /// The error for a change without a connection. Only the first such error has the cause, and later ones refer to it.
+    /// `what` completes the sentence "Could not …".
     pub fn change_error(&self, what: &str, failure: &ConnectionFailure) -> Diagnostic {
         let summary = failure.summary();
         match self.connection_error_once(failure) {
-            Some(full) => Diagnostic::error(format!("Could not {what}: {}", summary.to_lowercase()), full.detail),
+            Some(full_error) => {
+                Diagnostic::error(format!("Could not {what}: {}", summary.to_lowercase()), full_error.detail)
+            }
             None => {
                 Diagnostic::error(format!("Could not {what}"), format!("{summary}; see the other error for the cause."))
             }
@@ -483,8 +496,8 @@ fn may_become_allowed(error: &Error, waited: Duration) -> bool {
 
 /// Whether the error may come from a new jump host that has not yet published its SSH host key in the cluster's bucket.
 fn may_publish_key(error: &Error, cluster: &str) -> bool {
-    matches!(error, Error::Ssh(SshError::HostKey(_)))
-        && ["s3://", "gs://", "az://"].iter().any(|scheme| cluster.starts_with(scheme))
+    let is_bucket_url = ["s3://", "gs://", "az://"].iter().any(|scheme| cluster.starts_with(scheme));
+    is_bucket_url && matches!(error, Error::Ssh(SshError::HostKey(_)))
 }
 
 impl ConfiguredCluster {
@@ -497,24 +510,43 @@ impl ConfiguredCluster {
         }
     }
 
+    /// Tells the log and the user's terminal why the apply is still waiting.
+    fn report_wait(&self, error: &Error, waiting_since: Instant) {
+        let cluster = self.connector.cluster_name();
+        let waited_seconds = waiting_since.elapsed().as_secs();
+        tracing::warn!(%error, cluster, waited_seconds, "waiting for cluster");
+        terminal::print(&format!("lockgate: waiting for {cluster} ({waited_seconds} s elapsed): {error}"));
+    }
+
+    /// The failure of a wait that has reached its limit. `error` is from the last attempt.
+    async fn timeout_failure(&self, error: Error, limit: Duration) -> ConnectionFailure {
+        // An apply that only deletes cannot be creating the cluster, so it gets no advice about new brokers.
+        let cluster_existed = !self.creates_or_updates.load(Ordering::SeqCst);
+        let advice = if cluster_existed { TimeoutAdvice::default() } else { self.timeout_advice().await };
+        ConnectionFailure { error, waited: Some(limit), cluster_existed, advice }
+    }
+
+    /// The advice for a cluster that has not come up, with the newest report of a failed start if there is a recent one.
     async fn timeout_advice(&self) -> TimeoutAdvice {
         let max_age = self.timeouts.ready.saturating_add(START_FAILURE_AGE);
-        let newest = self.connector.start_failures().await.into_iter().find(|failure| {
+        let recent_failure = self.connector.start_failures().await.into_iter().find(|failure| {
             let age = Duration::from_millis(SystemClock.now_ms().abs_diff(failure.time_ms));
             age < max_age
         });
-        TimeoutAdvice::new(&self.connector.cluster_name(), newest)
+        TimeoutAdvice::new(&self.connector.cluster_name(), recent_failure)
     }
 
+    /// Makes one attempt to connect, within `timeouts.connect`.
     async fn connect(&self) -> Result<ClusterConnection, Error> {
-        let after = self.timeouts.connect;
-        tokio::time::timeout(after, self.connector.connect()).await.unwrap_or_else(|_| {
-            Err(Error::Timeout {
+        let limit = self.timeouts.connect;
+        match tokio::time::timeout(limit, self.connector.connect()).await {
+            Ok(result) => result,
+            Err(_elapsed) => Err(Error::Timeout {
                 what: "the first connection".to_owned(),
                 server: self.connector.cluster_name(),
-                after,
-            })
-        })
+                after: limit,
+            }),
+        }
     }
 }
 

@@ -29,13 +29,15 @@ impl From<Error> for ReadError {
 /// A call that begins after an invalidation never gets the result of an older read, so it sees the change that caused
 /// the invalidation.
 pub(crate) struct SharedRead<T> {
-    /// What is read, for messages.
+    /// Names the data in the message "Could not read …".
     what: &'static str,
+    /// The attempt that new callers join. An invalidation replaces it; callers that already wait keep the old one.
     current: Mutex<Arc<ReadAttempt<T>>>,
 }
 
 struct ReadAttempt<T> {
     result: OnceCell<Result<Arc<T>>>,
+    /// Whether a caller has already received the error of this attempt.
     is_reported: AtomicBool,
 }
 
@@ -58,10 +60,17 @@ impl<T> SharedRead<T> {
         let attempt = Arc::clone(&self.current.lock().expect("the lock is not poisoned"));
         let result = attempt.result.get_or_init(|| async { read().await.map(Arc::new) }).await;
 
-        result.clone().map_err(|error| {
-            let was_reported = attempt.is_reported.swap(true, Ordering::SeqCst);
-            if was_reported { ReadError::AlreadyReported } else { ReadError::Shared { what: self.what, error } }
-        })
+        match result {
+            Ok(value) => Ok(Arc::clone(value)),
+            Err(error) => {
+                let was_reported = attempt.is_reported.swap(true, Ordering::SeqCst);
+                if was_reported {
+                    Err(ReadError::AlreadyReported)
+                } else {
+                    Err(ReadError::Shared { what: self.what, error: error.clone() })
+                }
+            }
+        }
     }
 
     /// Makes the next call read again.

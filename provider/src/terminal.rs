@@ -20,19 +20,21 @@ pub(crate) fn print(text: &str) {
     let in_automation = std::env::var_os("TF_IN_AUTOMATION").is_some_and(|value| !value.is_empty());
     let terminal = if in_automation { None } else { open(TERMINAL).ok() };
 
-    let printed = match terminal {
+    let result = match terminal {
         Some(mut terminal) => terminal.write_all(format!("{line}\n").as_bytes()),
         #[cfg(target_os = "linux")]
         None => crate::terraform_output::print(&line),
         #[cfg(not(target_os = "linux"))]
         None => Ok(()),
     };
-    if let Err(error) = printed {
+    if let Err(error) = result {
         tracing::debug!(%error, "progress not printed");
     }
 }
 
 /// Opens a terminal, pipe or file so that neither this call nor a write waits.
 pub(crate) fn open(path: &str) -> io::Result<File> {
-    OpenOptions::new().append(true).custom_flags((OFlags::NOCTTY | OFlags::NONBLOCK).bits().cast_signed()).open(path)
+    // `NOCTTY` keeps a terminal from becoming the controlling terminal of this process.
+    let flags = OFlags::NOCTTY | OFlags::NONBLOCK;
+    OpenOptions::new().append(true).custom_flags(flags.bits().cast_signed()).open(path)
 }

@@ -25,10 +25,13 @@ pub(crate) fn print(text: &str) -> io::Result<()> {
 
 /// Whether Terraform runs with `-json`, so that each line of its output has to be JSON.
 fn prints_json(terraform: Pid) -> io::Result<bool> {
-    let mut arguments = String::from_utf8_lossy(&fs::read(format!("/proc/{terraform}/cmdline"))?).into_owned();
+    let command_line = fs::read(format!("/proc/{terraform}/cmdline"))?;
+    let mut arguments = String::from_utf8_lossy(&command_line).into_owned();
     for name in ["TF_CLI_ARGS", "TF_CLI_ARGS_apply", "TF_CLI_ARGS_destroy", "TF_CLI_ARGS_test"] {
         arguments = format!("{arguments} {}", std::env::var(name).unwrap_or_default());
     }
+
+    // `/proc` separates arguments with NUL bytes, and the variables with spaces.
     let mut words = arguments.split(['\0', ' ']);
     Ok(words.any(|word| matches!(word, "-json" | "--json" | "-json=true" | "--json=true")))
 }
@@ -56,16 +59,18 @@ fn write_to_stdout_of(process: Pid, line: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Duplicates the process's standard output. Yama and the seccomp filters of containers may deny that.
+/// Duplicates the process's standard output. Linux's security module Yama and the seccomp filters of containers may deny that.
 fn stdout_of(process: Pid) -> io::Result<OwnedFd> {
-    Ok(pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, STDOUT, PidfdGetfdFlags::empty())?)
+    let pidfd = pidfd_open(process, PidfdFlags::empty())?;
+    Ok(pidfd_getfd(pidfd, STDOUT, PidfdGetfdFlags::empty())?)
 }
 
 /// Whether the process's standard output was opened for appending. `fdinfo` shows the flags in octal.
 fn appends(process: Pid) -> io::Result<bool> {
     let info = fs::read_to_string(format!("/proc/{process}/fdinfo/{STDOUT}"))?;
-    let flags = info.lines().find_map(|line| u32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
-    Ok(flags.is_some_and(|flags| OFlags::from_bits_retain(flags).contains(OFlags::APPEND)))
+    let Some(octal_flags) = info.lines().find_map(|line| line.strip_prefix("flags:")) else { return Ok(false) };
+    let Ok(flags) = u32::from_str_radix(octal_flags.trim(), 8) else { return Ok(false) };
+    Ok(OFlags::from_bits_retain(flags).contains(OFlags::APPEND))
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! `lockgate_namespace`: the names of one team, with their owners, limits and rules.
+//! `lockgate_namespace`: the names that begin with one prefix and belong to one team, with their owners, limits and rules.
+//!
+//! A *model* holds Terraform's attributes, which may be null or unknown. A *spec* holds the same settings in the types that
+//! the brokers accept. A plan sends its change as a dry run, to show the brokers' warnings before the apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,17 +56,32 @@ model! {
     }
 }
 
+/// Whether the brokers only check a request, or carry it out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RequestMode {
+    DryRun,
+    Apply,
+}
+
+/// The known elements of a set attribute.
 fn strings(field: &Field<StringSet>) -> BTreeSet<String> {
     field.known_elements().map(str::to_owned).collect()
 }
 
+/// Converts strings to a set attribute, which is null if there are none.
 fn set_field(values: &BTreeSet<String>) -> Field<StringSet> {
     if values.is_empty() { Field::Null } else { values.iter().map(String::as_str).collect() }
 }
 
-/// Whether the field is known, and is not a whole number of at least `least`.
-fn is_invalid_number(field: &Field<Number>, least: i64) -> bool {
-    field.known().is_some() && field.as_i64().is_none_or(|number| number < least)
+/// Whether the limit is known, and is not a whole number of at least 0.
+fn is_invalid_limit(limit: &Field<Number>) -> bool {
+    let Some(number) = limit.known() else { return false };
+    number.as_i64().is_none_or(|count| count < 0)
+}
+
+/// Whether the `min` or `max` of a rule is known, and is not a whole number.
+fn is_invalid_bound(bound: &Field<Number>) -> bool {
+    bound.known().is_some() && bound.as_i64().is_none()
 }
 
 impl LimitsModel {
@@ -89,7 +107,7 @@ impl LimitsModel {
 
     fn has_invalid_limit(&self) -> bool {
         let limits = [&self.partitions, &self.groups, &self.transactional_ids, &self.acls];
-        limits.into_iter().any(|limit| is_invalid_number(limit, 0))
+        limits.into_iter().any(is_invalid_limit)
     }
 }
 
@@ -99,8 +117,8 @@ impl TopicsModel {
         if let Some(rules) = self.configs.known() {
             for (name, rule) in rules {
                 let Some(rule) = rule.known() else { continue };
-                let rule = ConfigRule { min: rule.min.as_i64(), max: rule.max.as_i64(), one_of: strings(&rule.one_of) };
-                configs.insert(name.clone(), rule);
+                let spec = ConfigRule { min: rule.min.as_i64(), max: rule.max.as_i64(), one_of: strings(&rule.one_of) };
+                configs.insert(name.clone(), spec);
             }
         }
 
@@ -110,8 +128,8 @@ impl TopicsModel {
     fn from_spec(topics: &TopicRules) -> Self {
         let mut configs = BTreeMap::new();
         for (name, rule) in &topics.configs {
-            let rule = RuleModel { min: rule.min.into(), max: rule.max.into(), one_of: set_field(&rule.one_of) };
-            configs.insert(name.clone(), Field::Known(rule));
+            let model = RuleModel { min: rule.min.into(), max: rule.max.into(), one_of: set_field(&rule.one_of) };
+            configs.insert(name.clone(), Field::Known(model));
         }
 
         Self {
@@ -123,10 +141,7 @@ impl TopicsModel {
 
     fn has_invalid_bound(&self) -> bool {
         let Some(rules) = self.configs.known() else { return false };
-        rules
-            .values()
-            .filter_map(Field::known)
-            .any(|rule| is_invalid_number(&rule.min, i64::MIN) || is_invalid_number(&rule.max, i64::MIN))
+        rules.values().filter_map(Field::known).any(|rule| is_invalid_bound(&rule.min) || is_invalid_bound(&rule.max))
     }
 }
 
@@ -140,14 +155,16 @@ impl NamespaceModel {
             limits: limits.spec(),
             topics: topics.spec(),
             report_only: self.report_only.is_true(),
+            // `false` is left out, because brokers of release 0.3.0 refuse this field.
             owners_may_purge: if self.owners_may_purge.is_true() { Some(true) } else { None },
         }
     }
 
-    /// Takes over the cluster's values. An attribute that already means the same stays as it is written, such as an
-    /// empty list for none.
+    /// Updates the state with the cluster's values. An attribute that already has the same meaning keeps its spelling, so
+    /// that an empty list, for example, does not become null.
     fn refreshed(mut self, in_cluster: &Namespace) -> Self {
         let in_state = self.spec();
+        // `owners` is required, so it is null only after an import.
         if in_state.owners != in_cluster.owners || self.owners.is_null() {
             self.owners = in_cluster.owners.iter().map(String::as_str).collect();
         }
@@ -166,13 +183,14 @@ impl NamespaceModel {
     }
 
     /// The request that creates the namespace, or updates it if there is a prior state.
-    fn request(&self, prior: Option<&Self>, dry_run: bool) -> NamespaceRequest {
+    fn request(&self, prior: Option<&Self>, mode: RequestMode) -> NamespaceRequest {
+        let dry_run = mode == RequestMode::DryRun;
         let mut namespace = self.spec();
         let Some(prior) = prior else { return NamespaceRequest::Create { namespace, dry_run } };
 
-        // Brokers of release 0.3.0 refuse `owners_may_purge`, so `false` is sent only if it was `true` before.
-        if prior.owners_may_purge.is_true() {
-            namespace.owners_may_purge.get_or_insert(false);
+        // `spec` leaves out a `false`, but an update that withdraws the right has to send it.
+        if prior.owners_may_purge.is_true() && !self.owners_may_purge.is_true() {
+            namespace.owners_may_purge = Some(false);
         }
         NamespaceRequest::Update { namespace, dry_run }
     }
@@ -192,7 +210,6 @@ impl Resource for NamespaceResource {
 
     fn schema(&self) -> Schema {
         let number = |name, description| Attribute::optional(name, Type::Number, description);
-        let strings = Type::string_set;
         let limits = vec![
             number("partitions", "Partitions of its topics, and of deleted ones until their purge."),
             number("groups", "Groups of all kinds."),
@@ -203,7 +220,7 @@ impl Resource for NamespaceResource {
         let rule = vec![
             number("min", "The lowest value."),
             number("max", "The highest value. -1 counts as unlimited, and so exceeds it."),
-            Attribute::optional("one_of", strings(), "The allowed values."),
+            Attribute::optional("one_of", Type::string_set(), "The allowed values."),
         ];
         let topics = vec![
             Attribute::optional(
@@ -211,7 +228,11 @@ impl Resource for NamespaceResource {
                 Type::String,
                 "A regular expression that the whole name of a new topic has to match.",
             ),
-            Attribute::optional("exempt", strings(), "Regular expressions of names to which these rules do not apply."),
+            Attribute::optional(
+                "exempt",
+                Type::string_set(),
+                "Regular expressions of names to which these rules do not apply.",
+            ),
             Attribute::optional_map("configs", rule, "Rules for the effective values of topic configs, by name."),
         ];
 
@@ -220,7 +241,7 @@ impl Resource for NamespaceResource {
              grant access with ACLs, and the brokers enforce its limits and rules. Destroying it deletes no topic and no ACL.",
             vec![
                 Attribute::required("prefix", Type::String, "How the names begin, such as `payments.`.").replaces(),
-                Attribute::required("owners", strings(), "Principals, as `User:NAME` or `Group:NAME`."),
+                Attribute::required("owners", Type::string_set(), "Principals, as `User:NAME` or `Group:NAME`."),
                 Attribute::nested("limits", limits, "Limits for the whole namespace."),
                 Attribute::nested("topics", topics, "Rules for its topics."),
                 Attribute::optional(
@@ -264,8 +285,7 @@ impl Resource for NamespaceResource {
         }
 
         let mut diagnostics = unreachable_warning(&self.session, plan).await;
-        let dry_run = true;
-        let request = plan.state.request(plan.prior.as_ref(), dry_run);
+        let request = plan.state.request(plan.prior.as_ref(), RequestMode::DryRun);
         diagnostics.extend(self.preview(&request).await);
         diagnostics
     }
@@ -283,9 +303,9 @@ impl Resource for NamespaceResource {
 
         let request = NamespaceRequest::List { prefix: Some(state.prefix.text().to_owned()), with_violations: false };
         match connection.admin.namespaces(&request).await {
-            Ok(mut found) => {
-                let state = found.pop().map(|status| state.refreshed(&status.namespace));
-                ResourceOutcome::new(state, private_state(&connection, private))
+            Ok(mut statuses) => {
+                let new_state = statuses.pop().map(|status| state.refreshed(&status.namespace));
+                ResourceOutcome::new(new_state, private_state(&connection, private))
             }
             Err(error) if error.is_not_found() => ResourceOutcome::new(None, private),
             Err(error) => {
@@ -297,8 +317,7 @@ impl Resource for NamespaceResource {
     }
 
     async fn create(&self, planned: NamespaceModel, _config: NamespaceModel) -> ResourceOutcome<NamespaceModel> {
-        let dry_run = false;
-        let request = planned.request(None, dry_run);
+        let request = planned.request(None, RequestMode::Apply);
         self.change("create", request, None, Some(planned), PrivateState::default()).await
     }
 
@@ -309,8 +328,7 @@ impl Resource for NamespaceResource {
         _config: NamespaceModel,
         private: PrivateState,
     ) -> ResourceOutcome<NamespaceModel> {
-        let dry_run = false;
-        let request = planned.request(Some(&prior), dry_run);
+        let request = planned.request(Some(&prior), RequestMode::Apply);
         self.change("update", request, Some(prior), Some(planned), private).await
     }
 
@@ -346,7 +364,9 @@ impl NamespaceResource {
         }
     }
 
-    /// Sends a request, and returns the state `planned` if it succeeds and `prior` if not. `None` means no namespace.
+    /// Sends a request. The new state is `planned` if the request succeeds, and `prior` if it fails.
+    ///
+    /// `prior` is `None` for a creation, and `planned` is `None` for a deletion. `verb` names the change in error messages.
     async fn change(
         &self,
         verb: &str,
@@ -369,8 +389,8 @@ impl NamespaceResource {
                 ResourceOutcome::new(None, private_state(&connection, private))
             }
             Err(error) => {
-                let exists = error.code() == Some(ErrorCode::DuplicateResource);
-                let advice = if exists {
+                let already_exists = error.code() == Some(ErrorCode::DuplicateResource);
+                let advice = if already_exists {
                     format!(" To manage it here: terraform import ADDRESS {prefix}")
                 } else {
                     String::new()
@@ -382,6 +402,7 @@ impl NamespaceResource {
     }
 }
 
+/// Turns each list in the response to a dry run into one warning, unless the list is empty.
 fn warnings(status: &NamespaceStatus) -> Diagnostics {
     let prefix = &status.namespace.prefix;
     let lists = [
@@ -396,9 +417,10 @@ fn warnings(status: &NamespaceStatus) -> Diagnostics {
         if lines.is_empty() {
             continue;
         }
-        let shown = &lines[..lines.len().min(LISTED_LINES)];
-        let rest = if lines.len() > LISTED_LINES { "\n… `lockgate namespace` lists more." } else { "" };
-        diagnostics.push(Diagnostic::warning(summary, shown.join("\n") + rest));
+
+        let shown_lines = &lines[..lines.len().min(LISTED_LINES)];
+        let truncation_note = if lines.len() > LISTED_LINES { "\n… `lockgate namespace` lists more." } else { "" };
+        diagnostics.push(Diagnostic::warning(summary, shown_lines.join("\n") + truncation_note));
     }
     diagnostics
 }

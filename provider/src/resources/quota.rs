@@ -1,8 +1,9 @@
 //! `lockgate_quota`: the rates of one entity: a user, a client id, both together, or an IP address.
 //!
-//! A resource owns only the rates that it sets. It does not show, change or remove other ones of the same entity. A rate that
-//! several resources set is removed with the last of them.
-//! For that, each rate is an *object* of [`crate::ownership`], which tracks the resources that set it.
+//! A resource owns only the rates that it sets. It does not show, change or remove other rates of the same entity.
+//!
+//! Several resources may set the same rate, which then has to stay until the last of them gives it up. So each rate is an
+//! *object* of [`crate::ownership`], which tracks the rate's *holders*: the resources that set it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -146,18 +147,20 @@ impl Resource for QuotaResource {
         diagnostics
     }
 
+    /// Terraform passes every stored state through here before it plans, so this is where holders are registered.
     fn upgrade(&self, state: QuotaModel) -> QuotaModel {
         self.without_removed_rates(state)
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<QuotaModel>, private: &mut PrivateState) -> Diagnostics {
         let prior = plan.prior.clone().unwrap_or_default();
-        let mut changes = Vec::new();
+        let mut attribute_changes = Vec::new();
         for RateChange { name, before, after } in compare_rates(&prior, &plan.state) {
-            changes.push((name, before != after));
+            let is_changed = before != after;
+            attribute_changes.push((name, is_changed));
         }
 
-        plan_objects(&self.session, plan, private, QuotaModel::object_names, &changes);
+        plan_objects(&self.session, plan, private, QuotaModel::object_names, &attribute_changes);
         unreachable_warning(&self.session, plan).await
     }
 
@@ -174,27 +177,26 @@ impl Resource for QuotaResource {
         };
 
         let entity = state.entity();
-        let strict = true;
-        let quotas = match connection.admin.list_quotas(&entity, strict).await {
-            Ok(quotas) => quotas,
+        let cluster_rates = match read_rates(&connection, &entity).await {
+            Ok(rates) => rates,
             Err(error) => {
                 let error = request_error(&format!("read the quota of {entity}"), &error);
                 return ResourceOutcome::new(Some(state), private).with(error);
             }
         };
 
-        let rates =
-            quotas.into_iter().find(|quota| quota.entity == entity).map(|quota| quota.values).unwrap_or_default();
-        let is_import = !state.has_rates() && private.get(CLUSTER_ID).is_none();
-        let state = if is_import {
-            state.refreshed(&rates, is_import).map(|state| self.without_removed_rates(state))
-        } else if state.has_rates() {
-            state.refreshed(&rates, is_import)
+        // An imported resource has no cluster id in its private state until this first read.
+        let new_state = if state.has_rates() {
+            state.refreshed(&cluster_rates, RefreshScope::OwnRates)
+        } else if private.get(CLUSTER_ID).is_none() {
+            // Terraform does not call `upgrade` for an import, so the resource is registered as a holder here.
+            let imported_state = state.refreshed(&cluster_rates, RefreshScope::AllRates);
+            imported_state.map(|state| self.without_removed_rates(state))
         } else {
             // `without_removed_rates` has taken all rates out. The resource stays, so that its update sets them again.
             Some(state)
         };
-        ResourceOutcome::new(state, private_state(&connection, private))
+        ResourceOutcome::new(new_state, private_state(&connection, private))
     }
 
     async fn create(&self, planned: QuotaModel, _config: QuotaModel) -> ResourceOutcome<QuotaModel> {
@@ -225,8 +227,8 @@ impl QuotaResource {
     /// Registers the resource as a holder of its rates. Returns its state without the rates that another resource already plans
     /// to remove, so that Terraform plans to set them again.
     fn without_removed_rates(&self, state: QuotaModel) -> QuotaModel {
-        let removed = self.session.ownership().register_holder(&state.object_names());
-        state.without_rates(&removed)
+        let removed_rates = self.session.ownership().register_holder(&state.object_names());
+        state.without_rates(&removed_rates)
     }
 
     /// Creates (`prior` is `None`), updates, or deletes (`planned` is `None`) the resource's rates in one request.
@@ -239,18 +241,20 @@ impl QuotaResource {
     ) -> ResourceOutcome<QuotaModel> {
         let entity = planned.as_ref().or(prior.as_ref()).map(QuotaModel::entity).unwrap_or_default();
         let what = format!("{verb} the quota of {entity}");
-        let change = if planned.is_none() { ChangeKind::Delete } else { ChangeKind::CreateOrUpdate };
-        let connection = match connection_for_change(&self.session, change, &what, &private).await {
+        let kind = if planned.is_none() { ChangeKind::Delete } else { ChangeKind::CreateOrUpdate };
+        let connection = match connection_for_change(&self.session, kind, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
 
-        // The name of the empty rate serves as the lock for all rates of the entity.
-        let _guard = self.session.ownership().lock_object(object_name(&entity, "")).await;
+        let _guard = self.session.ownership().lock_object(lock_name(&entity)).await;
 
         let old_quota = prior.clone().unwrap_or_default();
         let new_quota = planned.clone().unwrap_or_default();
-        let rates_to_keep = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
+        let rates_to_keep = match kind {
+            ChangeKind::Delete => kept_objects(&private),
+            ChangeKind::CreateOrUpdate => ObjectNames::new(),
+        };
         let changes = self.register_applied_rates(&old_quota, &new_quota, &rates_to_keep);
 
         let warning = overwrite_warning(&connection, &old_quota, &new_quota).await;
@@ -261,7 +265,8 @@ impl QuotaResource {
         }
     }
 
-    /// Tells [`crate::ownership`] which rates this change needs and which it gives up. Returns the changes to send.
+    /// Tells [`crate::ownership`] which rates this change needs and which it gives up. Returns the changes to send: the new
+    /// value of each rate, or `None` to remove the rate.
     fn register_applied_rates(
         &self,
         old_quota: &QuotaModel,
@@ -275,11 +280,11 @@ impl QuotaResource {
         let unwanted_rates = old_rates.difference(&new_rates).cloned().collect();
         let rates_still_needed = ownership.release(&unwanted_rates, rates_to_keep);
 
-        // Another resource may have removed these rates. Leaving them out makes the request set them again.
-        let old_quota = old_quota.clone().without_rates(&rates_released_elsewhere);
-        // Another resource needs these rates. Leaving them out keeps the request from removing them.
-        let old_quota = old_quota.without_rates(&rates_still_needed);
-        rate_changes(&old_quota, new_quota)
+        // The request is the difference between a baseline and the new quota. Two kinds of rates are left out of the baseline:
+        // - Rates that another resource may have removed. They then look new, so the request sets them again.
+        // - Unwanted rates that another resource needs. They are then on neither side, so the request does not remove them.
+        let baseline = old_quota.clone().without_rates(&rates_released_elsewhere).without_rates(&rates_still_needed);
+        rate_changes(&baseline, new_quota)
     }
 }
 
@@ -294,6 +299,7 @@ impl QuotaModel {
         entity_of(&self.user, &self.client_id, &self.ip)
     }
 
+    /// Pairs each entry of [`RATES`] with its attribute.
     fn rates(&self) -> [(&'static QuotaRate, &Field<Number>); 5] {
         let [producer, consumer, request, mutation, connection] = &RATES;
         [
@@ -320,19 +326,21 @@ impl QuotaModel {
         self.rates().iter().any(|(_, field)| !field.is_null())
     }
 
-    /// The names of the rates of a state or plan; none while its identity is unknown.
+    /// The names under which [`crate::ownership`] tracks the rates that are set. Empty while the entity is unknown.
     fn object_names(&self) -> ObjectNames {
         if [&self.user, &self.client_id, &self.ip].iter().any(|part| part.is_unknown()) {
             return ObjectNames::new();
         }
-        let set = self.rates().into_iter().filter(|(_, field)| !field.is_null());
-        set.map(|(rate, _)| object_name(&self.entity(), rate.name)).collect()
+
+        let configured_rates = self.rates().into_iter().filter(|(_, field)| !field.is_null());
+        configured_rates.map(|(rate, _)| object_name(&self.entity(), rate.name)).collect()
     }
 
-    fn without_rates(mut self, removed: &ObjectNames) -> Self {
+    /// Sets the rates with these object names to null.
+    fn without_rates(mut self, object_names: &ObjectNames) -> Self {
         let entity = self.entity();
         for (rate, field) in self.rates_mut() {
-            if removed.contains(&object_name(&entity, rate.name)) {
+            if object_names.contains(&object_name(&entity, rate.name)) {
                 *field = Field::Null;
             }
         }
@@ -346,18 +354,30 @@ impl QuotaModel {
         }
     }
 
-    /// The state with the present values of its rates, or `None` when none of them is set any more. An import takes all rates.
-    fn refreshed(mut self, values: &BTreeMap<String, f64>, is_import: bool) -> Option<Self> {
+    /// Updates the rates in `scope` with the cluster's values. Returns `None` if the cluster has none of those rates.
+    fn refreshed(mut self, cluster_rates: &BTreeMap<String, f64>, scope: RefreshScope) -> Option<Self> {
         for (rate, field) in self.rates_mut() {
-            let is_managed = is_import || !field.is_null();
-            let present = if is_managed { values.get(rate.name).copied() } else { None };
+            if scope == RefreshScope::OwnRates && field.is_null() {
+                continue;
+            }
+
+            let cluster_value = cluster_rates.get(rate.name).copied();
             // An equal value keeps its spelling: a configured number may have more digits than the broker's float.
-            if rate_value(field) != present {
-                *field = present.into();
+            if rate_value(field) != cluster_value {
+                *field = cluster_value.into();
             }
         }
         if self.has_rates() { Some(self) } else { None }
     }
+}
+
+/// Which of the entity's rates a refresh copies into the state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RefreshScope {
+    /// Only the rates that the state already has.
+    OwnRates,
+    /// Every rate, as an import needs.
+    AllRates,
 }
 
 /// One rate in the prior and in the planned state.
@@ -367,6 +387,7 @@ struct RateChange<'a> {
     after: &'a Field<Number>,
 }
 
+/// Pairs the prior and the planned value of every rate, whether it changes or not.
 fn compare_rates<'a>(prior: &'a QuotaModel, planned: &'a QuotaModel) -> impl Iterator<Item = RateChange<'a>> {
     let pairs = prior.rates().into_iter().zip(planned.rates());
     pairs.map(|((rate, before), (_, after))| RateChange { name: rate.name, before, after })
@@ -384,6 +405,21 @@ pub(crate) fn entity_of(user: &Field<String>, client_id: &Field<String>, ip: &Fi
 /// The name of a rate among the objects that resources share.
 fn object_name(entity: &QuotaEntity, rate: &str) -> String {
     format!("quota {entity:?} {rate}")
+}
+
+/// The name of the lock that covers all rates of an entity.
+fn lock_name(entity: &QuotaEntity) -> String {
+    object_name(entity, "")
+}
+
+/// Reads the rates that the cluster has for exactly this entity, by name.
+async fn read_rates(
+    connection: &ClusterConnection,
+    entity: &QuotaEntity,
+) -> lockgate_client::Result<BTreeMap<String, f64>> {
+    let quotas = connection.admin.list_quotas(entity, /* strict */ true).await?;
+    let quota = quotas.into_iter().find(|quota| quota.entity == *entity);
+    Ok(quota.map(|quota| quota.values).unwrap_or_default())
 }
 
 /// The warning for rates that a resource begins to manage, and that already have another value.
@@ -405,9 +441,7 @@ async fn overwrite_warning(
     }
 
     let entity = planned.entity();
-    let strict = true;
-    let quotas = connection.admin.list_quotas(&entity, strict).await.ok()?;
-    let cluster_rates = quotas.into_iter().find(|quota| quota.entity == entity)?.values;
+    let cluster_rates = read_rates(connection, &entity).await.ok()?;
 
     let mut replaced_values = Vec::new();
     for (name, new_value) in added_rates {

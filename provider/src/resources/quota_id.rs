@@ -30,6 +30,7 @@ pub(super) fn parse(id: &str) -> Result<QuotaEntity, String> {
     })
 }
 
+/// Parses the `kind=name` parts of an id. Returns `None` if a part is malformed or repeated, or if `ip` is not the only part.
 fn parse_parts(id: &str) -> Option<QuotaEntity> {
     let mut entity = QuotaEntity::default();
     for part in id.split(',') {
@@ -49,8 +50,8 @@ fn parse_parts(id: &str) -> Option<QuotaEntity> {
         *field = Some(name(&value));
     }
 
-    let is_mixed = entity.ip.is_some() && (entity.user.is_some() || entity.client_id.is_some());
-    if is_mixed { None } else { Some(entity) }
+    let combines_ip_with_others = entity.ip.is_some() && (entity.user.is_some() || entity.client_id.is_some());
+    if combines_ip_with_others { None } else { Some(entity) }
 }
 
 #[cfg(test)]

@@ -1,13 +1,16 @@
 //! Warns of changes that shorten the life of records, and stops an apply whose plan has not warned of them.
 //!
-//! A topic's own configs and the cluster's defaults act together, and Terraform plans them in any order. So the one
-//! that is planned second reports what both do together.
+//! A topic's retention depends on both its own configs and the cluster's defaults. These are separate resources, which
+//! Terraform plans in any order. So the resource that is planned second reports the effect of both changes.
 //!
 //! The apply has to know whether the user was warned, but it runs in a new process that learns nothing of the first
 //! plan. It does plan each resource again, and Terraform stops if a value that was known in the first plan is unknown
 //! in the second. So the attribute `record_loss` is unknown where a plan warns of a loss, and null elsewhere: a loss
 //! that only the second plan finds stops the apply.
 //!
+//! Terms:
+//!
+//! - An *alteration* is a list of config changes for one topic, for one group, or for the cluster's defaults.
 //! - A *cleanup config* controls retention or cleanup.
 //! - A *reset* removes a config, so that the default applies. A topic with deletion protection may not lose records that way.
 //! - An alteration's *own* losses are those that it causes alone. Its *combined* losses include the effect of the changes
@@ -19,7 +22,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use lockgate_client::Admin;
 use lockgate_client::admin::{
-    Alteration, CombinedChanges, ConfigChange, ConfigResource, is_cleanup_config, loss_warnings, reset_loses_records,
+    Alteration, CombinedChanges, ConfigChange, ConfigResource, RecordLoss, is_cleanup_config, loss_warnings,
+    reset_loses_records,
 };
 use lockgate_tfplugin::{Attribute, Diagnostic, Diagnostics, Field, Type};
 use tokio::sync::RwLock;
@@ -32,6 +36,10 @@ const ORDER_ADVICE: &str =
 const STOP_NOTE: &str =
     "An apply whose plan lacks this warning stops with \"inconsistent final plan\". Then plan again.";
 
+/// The topics that lose records, or the error that kept the client from finding them.
+type Losses = lockgate_client::Result<Vec<RecordLoss>>;
+
+/// The schema of the attribute `record_loss`.
 pub(super) fn attribute() -> Attribute {
     Attribute::computed(
         "record_loss",
@@ -50,7 +58,7 @@ pub(crate) struct RecordGuard {
     run: Mutex<Run>,
 }
 
-/// What the resources of this plan or apply have registered so far.
+/// The changes and protected topics that the resources of this run have registered so far.
 #[derive(Default)]
 struct Run {
     /// The planned changes of cleanup configs, of topics and of the defaults.
@@ -103,11 +111,7 @@ impl RecordGuard {
     /// Warns of the records that an alteration deletes. `config` is the planned attribute. It is needed for its values that are
     /// known only after apply, which the alteration lacks.
     pub(super) async fn plan(&self, session: &Session, alteration: &Alteration, config: &ConfigField) -> LossPlan {
-        let has_unknown_values = match config {
-            Field::Null => false,
-            Field::Unknown => true,
-            Field::Known(entries) => entries.iter().any(|(key, value)| value.is_unknown() && is_cleanup_config(key)),
-        };
+        let has_unknown_values = has_unknown_cleanup_values(config);
         let resource = &alteration.resource;
         let mut changes = alteration.changes.clone();
         changes.retain(|(key, _)| is_cleanup_config(key));
@@ -116,15 +120,17 @@ impl RecordGuard {
             return LossPlan::default();
         }
 
-        let alteration = Alteration { resource: resource.clone(), changes };
+        let cleanup_alteration = Alteration { resource: resource.clone(), changes };
         let mut plan = LossPlan::default();
         let connection = session.plan_connection().await;
         if let Some(admin) = connection.client() {
             let may_be_apply = !session.ownership().is_planning();
-            plan = self.in_order(resource, self.combine(admin, &alteration, has_unknown_values, may_be_apply)).await;
+            let find_losses = self.combine(admin, &cleanup_alteration, has_unknown_values, may_be_apply);
+            plan = self.in_order(resource, find_losses).await;
         }
 
-        if has_unknown_values || !matches!(connection, PlanConnection::Ready(_)) {
+        let is_connected = matches!(connection, PlanConnection::Ready(_));
+        if has_unknown_values || !is_connected {
             let detail = "The retention or cleanup policy cannot be compared with the cluster's before the apply.";
             plan.diagnostics.push(Diagnostic::warning(format!("The change of {resource} may delete records"), detail));
             plan.record_loss = Field::Unknown;
@@ -132,7 +138,8 @@ impl RecordGuard {
         plan
     }
 
-    /// Asks the cluster what the alteration deletes, both alone and together with the changes planned before it.
+    /// Registers the alteration, and asks the cluster for its own and its combined losses. Returns an error if a protected
+    /// topic loses records through a reset, and a warning for any other loss.
     ///
     /// `may_be_apply` says that this may be the plan which Terraform repeats during the apply.
     async fn combine(
@@ -150,64 +157,46 @@ impl RecordGuard {
         } else {
             admin.combined_losses(alteration, earlier_changes).await
         };
-        let mut lines = loss_warnings(&combined_losses);
+        let mut warning_lines = loss_warnings(&combined_losses);
 
-        // Remember the losses by resets: they are errors for protected topics, including those that are planned later.
         let mut run = self.run();
-        if let Ok(losses) = &combined_losses {
-            for loss in losses.iter().filter(|loss| loss.is_by_reset()) {
-                run.reset_losses.insert(loss.topic.clone(), loss.to_string());
-            }
-        }
-
+        run.register_reset_losses(alteration, &combined_losses, &warning_lines);
         let protection_error = match resource {
-            ConfigResource::Topic(topic) => {
-                if reset_loses_records(alteration, &combined_losses) {
-                    run.reset_losses.insert(topic.clone(), lines.join(" "));
-                }
-                run.topic_protection_error(topic)
-            }
+            ConfigResource::Topic(topic) => run.topic_protection_error(topic),
             ConfigResource::Broker(_) | ConfigResource::Group(_) => run.protection_error(),
         };
-        let mut plan = LossPlan { diagnostics: protection_error.into(), record_loss: Field::Null };
-        if lines.is_empty() || plan.diagnostics.has_errors() {
-            return plan;
+        if let Some(error) = protection_error {
+            return LossPlan { diagnostics: error.into(), record_loss: Field::Null };
+        }
+        if warning_lines.is_empty() {
+            return LossPlan::default();
         }
 
-        // Topics and defaults may change before the apply, which cannot detect that. So the warning covers those cases too.
-        let changes_defaults = !matches!(resource, ConfigResource::Topic(_));
-        if changes_defaults {
-            lines.push(
-                "The same happens to every topic that has no value of its own at the time of the apply.".to_owned(),
-            );
-        } else if reset_loses_records(alteration, &combined_losses) {
-            lines.push("If the cluster's default is lower at the time of the apply, the topic gets that.".to_owned());
+        if let Some(note) = later_changes_note(alteration, &combined_losses) {
+            warning_lines.push(note.to_owned());
         }
 
-        // `record_loss` marks only a loss that this change causes by itself. A loss that needs two changes is found by
-        // whichever is planned second, and the apply may plan them in the other order.
-        let may_lose_alone = match &own_losses {
-            Ok(losses) => losses.iter().any(|loss| !run.was_combined(&loss.topic)),
-            Err(_) => true,
-        };
-        if may_lose_alone {
-            plan.record_loss = Field::Unknown;
-            let own_lines: Vec<_> =
-                loss_warnings(&own_losses).into_iter().filter(|line| !lines.contains(line)).collect();
-            if !own_lines.is_empty() {
-                lines.push(format!("If it is applied before the other changes of this run: {}", own_lines.join(" ")));
+        // `record_loss` marks only a loss that this change causes by itself. A loss that needs two changes is found by the
+        // change that is planned second. The apply may plan the two in the other order, and would then stop without reason.
+        let mut record_loss = Field::Null;
+        if run.may_lose_alone(&own_losses) {
+            record_loss = Field::Unknown;
+            if let Some(note) = own_losses_note(&own_losses, &warning_lines) {
+                warning_lines.push(note);
             }
             if may_be_apply {
-                lines.push(STOP_NOTE.to_owned());
+                warning_lines.push(STOP_NOTE.to_owned());
             }
         }
 
-        plan.diagnostics
-            .push(Diagnostic::warning(format!("The change of {resource} deletes records"), lines.join("\n")));
-        plan
+        let warning =
+            Diagnostic::warning(format!("The change of {resource} deletes records"), warning_lines.join("\n"));
+        LossPlan { diagnostics: warning.into(), record_loss }
     }
 
     /// Runs the request for an alteration, unless it causes a loss that is forbidden or that the plan has not warned of.
+    ///
+    /// `admin` is `None` for a cluster in memory, as tests use it. The request then runs unchecked.
     pub(super) async fn apply(
         &self,
         admin: Option<&Admin>,
@@ -239,14 +228,17 @@ impl RecordGuard {
             if let Some(loss) = losses.iter().find(|loss| loss.is_by_reset() && run.protected.contains(&loss.topic)) {
                 return Err(protection_error(&loss.to_string()));
             }
+
+            // The plan may have warned of a combined loss at the other resource, so `plan_warned` does not apply to such a loss.
             losses.retain(|loss| !run.was_combined(&loss.topic));
         }
 
-        let lines = loss_warnings(&losses).join("\n");
-        let loses_records = !lines.is_empty();
+        let warning_text = loss_warnings(&losses).join("\n");
+        let loses_records = !warning_text.is_empty();
         if loses_records && !plan_warned {
             let resource = &alteration.resource;
-            let detail = format!("{lines}\nThe configs of {resource} were not changed. Plan again. {ORDER_ADVICE}");
+            let detail =
+                format!("{warning_text}\nThe configs of {resource} were not changed. Plan again. {ORDER_ADVICE}");
             return Err(Diagnostic::error("The plan did not name this loss of records", detail));
         }
         Ok(())
@@ -267,6 +259,7 @@ impl Run {
             return CombinedChanges { defaults: self.planned.defaults.clone(), topics: BTreeMap::new() };
         }
 
+        // The alteration changes the defaults. The first change of a key takes precedence, so the new changes go in front.
         let earlier_changes = self.planned.clone();
         self.planned.defaults = [alteration.changes.as_slice(), &earlier_changes.defaults].concat();
         if has_unknown_values {
@@ -275,7 +268,33 @@ impl Run {
         earlier_changes
     }
 
-    /// Whether this run has already changed the defaults or the topic. The plan has then warned of the combined effect.
+    /// Remembers the losses that resets cause. They are errors for protected topics, including topics that are planned later.
+    fn register_reset_losses(&mut self, alteration: &Alteration, losses: &Losses, warning_lines: &[String]) {
+        if let Ok(losses) = losses {
+            for loss in losses.iter().filter(|loss| loss.is_by_reset()) {
+                self.reset_losses.insert(loss.topic.clone(), loss.to_string());
+            }
+        }
+
+        // A reset of a topic's own config counts even if the losses could not be read.
+        if let ConfigResource::Topic(topic) = &alteration.resource
+            && reset_loses_records(alteration, losses)
+        {
+            self.reset_losses.insert(topic.clone(), warning_lines.join(" "));
+        }
+    }
+
+    /// Whether an alteration with these own losses may delete records without another change of this run.
+    fn may_lose_alone(&self, own_losses: &Losses) -> bool {
+        match own_losses {
+            Ok(losses) => losses.iter().any(|loss| !self.was_combined(&loss.topic)),
+            // The losses could not be read, so they cannot be ruled out.
+            Err(_) => true,
+        }
+    }
+
+    /// Whether this run has already changed the defaults or the topic. A loss that the cluster now reports for the topic
+    /// includes the effect of that change, so it counts as a combined loss, of which the plan has warned.
     fn was_combined(&self, topic: &str) -> bool {
         let cluster_defaults = ConfigResource::Broker(None);
         self.applied.contains(&cluster_defaults) || self.applied.contains(&ConfigResource::Topic(topic.to_owned()))
@@ -303,6 +322,38 @@ impl Run {
         }
         None
     }
+}
+
+/// Whether a cleanup config may have a value that is known only after apply.
+fn has_unknown_cleanup_values(config: &ConfigField) -> bool {
+    match config {
+        Field::Null => false,
+        Field::Unknown => true,
+        Field::Known(entries) => entries.iter().any(|(key, value)| value.is_unknown() && is_cleanup_config(key)),
+    }
+}
+
+/// The sentence that extends a warning to topics and defaults that change between the plan and the apply. It is needed because
+/// the apply knows only that the plan has warned, and not which losses the warning listed.
+fn later_changes_note(alteration: &Alteration, losses: &Losses) -> Option<&'static str> {
+    let changes_defaults = !matches!(alteration.resource, ConfigResource::Topic(_));
+    if changes_defaults {
+        Some("The same happens to every topic that has no value of its own at the time of the apply.")
+    } else if reset_loses_records(alteration, losses) {
+        Some("If the cluster's default is lower at the time of the apply, the topic gets that.")
+    } else {
+        None
+    }
+}
+
+/// The sentence about an alteration's own losses. `None` if `warning_lines` already lists all of them.
+fn own_losses_note(own_losses: &Losses, warning_lines: &[String]) -> Option<String> {
+    let new_lines: Vec<_> =
+        loss_warnings(own_losses).into_iter().filter(|line| !warning_lines.contains(line)).collect();
+    if new_lines.is_empty() {
+        return None;
+    }
+    Some(format!("If it is applied before the other changes of this run: {}", new_lines.join(" ")))
 }
 
 fn protection_error(loss: &str) -> Diagnostic {

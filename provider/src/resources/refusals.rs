@@ -7,44 +7,53 @@ use std::sync::Mutex;
 
 use lockgate_tfplugin::Diagnostic;
 
+/// Parts of the brokers' messages about a config that may conflict with one of the cluster's defaults.
+const DEFAULTS_PHRASES: [&str; 3] = [" by default, but", "> max.compaction.lag.ms", "than streams.heartbeat"];
+
 /// An object that this run changes, and that may be the reason why a broker refuses another change.
 pub(super) enum Cause<'a> {
+    /// The rules of the namespace with this prefix.
     Namespace(&'a str),
+    /// The cluster's default configs.
     Defaults,
+    /// The configs of the group with this id.
     GroupConfig(&'a str),
+    /// The configs of the topic with this name.
     TopicConfig(&'a str),
+    /// A topic that this run deletes. Until then, the name of a new topic may collide with its name.
     DeletedTopic(&'a str),
 }
 
 /// The phrases by which the brokers' error messages refer to the objects that this run changes.
 #[derive(Default)]
-pub(crate) struct Refusals(Mutex<Vec<String>>);
+pub(crate) struct Refusals {
+    phrases: Mutex<Vec<String>>,
+}
 
 impl Refusals {
-    /// Registers a planned change. A resource does so after its own validation.
+    /// Registers that this run changes an object, so that later errors which name the object become warnings.
     pub(super) fn plan_change(&self, cause: Cause<'_>) {
         let phrases = match cause {
             Cause::Namespace(prefix) => vec![format!("rule of namespace '{prefix}'")],
-            Cause::Defaults => {
-                [" by default, but", "> max.compaction.lag.ms", "than streams.heartbeat"].map(String::from).into()
-            }
+            Cause::Defaults => DEFAULTS_PHRASES.map(String::from).into(),
             Cause::GroupConfig(group) => vec![format!("in group '{group}'")],
             Cause::TopicConfig(name) => vec![format!("topic '{name}': ")],
             Cause::DeletedTopic(name) => vec![format!("collides with '{name}'")],
         };
-        self.0.lock().expect("the lock is not poisoned").extend(phrases);
+        self.phrases.lock().expect("the lock is not poisoned").extend(phrases);
     }
 
-    /// Turns the error into a warning if a change that was planned before concerns its cause.
+    /// Turns the error into a warning if it names an object whose change is already planned. Otherwise it stays an error.
     pub(super) fn review(&self, mut error: Diagnostic) -> Diagnostic {
         let may_be_resolved =
-            self.0.lock().expect("the lock is not poisoned").iter().any(|phrase| error.detail.contains(phrase));
+            self.phrases.lock().expect("the lock is not poisoned").iter().any(|phrase| error.detail.contains(phrase));
         if may_be_resolved {
             let detail =
                 format!("{} Another change of this run may resolve that. If not, the apply fails.", error.detail);
             return Diagnostic::warning("The change is checked during the apply", detail);
         }
 
+        // A change of the namespace may still be planned later. `depends_on` makes Terraform plan it first.
         if error.detail.contains("rule of namespace") {
             error.detail.push_str(" If this run changes the namespace, name it in depends_on.");
         }

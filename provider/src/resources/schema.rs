@@ -121,8 +121,7 @@ impl Resource for SchemaResource {
             Err(outcome) => return *outcome,
         };
 
-        let keeps_level = private.get(KEEPS_LEVEL).is_some();
-        match refresh(&connection, &state, keeps_level).await {
+        match refresh(&connection, &state, &private).await {
             Ok(new_state) => ResourceOutcome::new(new_state, private_state(&connection, private)),
             Err(error) => {
                 let error = request_error(&format!("read {}", object_name(&state)), &error);
@@ -132,8 +131,7 @@ impl Resource for SchemaResource {
     }
 
     async fn create(&self, planned: SchemaModel, _config: SchemaModel) -> ResourceOutcome<SchemaModel> {
-        let prior = None;
-        self.apply(prior, planned, PrivateState::default()).await
+        self.apply(None, planned, PrivateState::default()).await
     }
 
     async fn update(
@@ -236,9 +234,8 @@ impl SchemaResource {
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(name.clone()).await;
-        // The plan marks no subjects to keep: it fails instead, if another resource needs the subject.
-        let kept_by_plan = ObjectNames::new();
-        let subjects_still_needed = ownership.release(&ObjectNames::from([name]), &kept_by_plan);
+        // The set of subjects that the plan keeps is empty, because a plan fails if another resource needs the subject.
+        let subjects_still_needed = ownership.release(&ObjectNames::from([name]), &ObjectNames::new());
         if !subjects_still_needed.is_empty() {
             return Ok(());
         }
@@ -280,9 +277,7 @@ impl SchemaResource {
 /// Deletes all versions of a subject, if it exists. Consumers can still get its schemas by their ids.
 async fn soft_delete(connection: &ClusterConnection, subject: &str) -> Result<(), Error> {
     let registry = connection.admin.schema_registry()?;
-    let all_versions = None;
-    let permanent = false;
-    optional(registry.delete(subject, all_versions, permanent).await)?;
+    optional(registry.delete(subject, /* version */ None, /* permanent */ false).await)?;
     Ok(())
 }
 
@@ -294,7 +289,7 @@ async fn store(
     private: &mut PrivateState,
 ) -> Result<SchemaModel, Error> {
     let registry = connection.admin.schema_registry()?;
-    // The plan knows the version only if the subject has the schema already.
+    // A known version means that the plan found the schema in the subject, so there is nothing to register.
     let schema_to_register = if planned.version.is_unknown() { planned.definition() } else { None };
 
     store_level(&registry, prior, &planned, schema_to_register.as_ref(), private).await?;
@@ -358,26 +353,27 @@ async fn check_compatibility(
 }
 
 /// Reads the resource's version from the registry, or the latest version if that one was deleted. Returns the new state, or
-/// `None` if the subject no longer exists. `keeps_level` is the flag [`KEEPS_LEVEL`].
+/// `None` if the subject no longer exists.
 async fn refresh(
     connection: &ClusterConnection,
     state: &SchemaModel,
-    keeps_level: bool,
+    private: &PrivateState,
 ) -> Result<Option<SchemaModel>, Error> {
     let registry = connection.admin.schema_registry()?;
     let subject = state.subject.text();
 
     let mut stored_schema = optional(registry.version(subject, version_number(&state.version)).await)?;
     if stored_schema.is_none() {
-        let latest_version = None;
-        stored_schema = optional(registry.version(subject, latest_version).await)?;
+        stored_schema = schema_plan::latest_version(&registry, subject).await?;
     }
     let Some(stored_schema) = stored_schema else { return Ok(None) };
 
+    let keeps_level = private.get(KEEPS_LEVEL).is_some();
     let level = if keeps_level { None } else { registry.compatibility(subject).await? };
     Ok(Some(state.clone().refreshed(stored_schema, level)))
 }
 
+/// The error for deleting the subject. `None` if it has no deletion protection.
 fn protection_error(prior: &SchemaModel) -> Option<Diagnostic> {
     if !prior.deletion_protection.is_true() {
         return None;

@@ -4,6 +4,9 @@ use lockgate_client::registry::{RegisteredSchema, SchemaDefinition};
 use lockgate_schema_formats::{CompatibilityLevel, SchemaReference};
 use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 
+/// Versions begin at 1, so the registry refuses this one, with a message for the user.
+const INVALID_VERSION: i32 = 0;
+
 model! {
     pub(crate) struct SchemaModel {
         subject: Field<String>,
@@ -94,10 +97,13 @@ pub(crate) fn reference_models(references: Vec<SchemaReference>) -> Vec<Field<Re
     models
 }
 
-/// Converts a known version. A fraction or a number out of range becomes 0, which the registry refuses with a message.
+/// Converts a version attribute. Returns `None` if it is null or unknown, and a version that the registry refuses if it is a
+/// fraction or out of range.
 pub(crate) fn version_number(version: &Field<Number>) -> Option<i32> {
-    let number = version.known()?.as_i64().unwrap_or(0);
-    Some(i32::try_from(number).unwrap_or(0))
+    match version.known()?.as_i64() {
+        Some(number) => Some(i32::try_from(number).unwrap_or(INVALID_VERSION)),
+        None => Some(INVALID_VERSION),
+    }
 }
 
 impl SchemaModel {
@@ -122,25 +128,29 @@ impl SchemaModel {
         })
     }
 
+    /// The subject's own compatibility level. `None` if the attribute is null or unknown.
     pub(super) fn level(&self) -> Option<CompatibilityLevel> {
         self.compatibility.as_str()?.parse().ok()
     }
 
     /// Updates the state from a version in the registry. The configured text stays as long as the schema's id is the same.
-    pub(super) fn refreshed(self, found: RegisteredSchema, level: Option<CompatibilityLevel>) -> Self {
-        let state =
-            Self { compatibility: level.map(CompatibilityLevel::name).into(), version: found.version.into(), ..self };
-        if state.schema_id == found.id.into() {
+    pub(super) fn refreshed(self, stored_schema: RegisteredSchema, level: Option<CompatibilityLevel>) -> Self {
+        let state = Self {
+            compatibility: level.map(CompatibilityLevel::name).into(),
+            version: stored_schema.version.into(),
+            ..self
+        };
+        if state.schema_id == stored_schema.id.into() {
             return state;
         }
 
-        let SchemaDefinition { schema_type, schema, references } = found.definition;
+        let SchemaDefinition { schema_type, schema, references } = stored_schema.definition;
         let references = if references.is_empty() { Field::Null } else { reference_models(references).into() };
         Self {
             r#type: schema_type.name().into(),
             schema: schema.into(),
             references,
-            schema_id: found.id.into(),
+            schema_id: stored_schema.id.into(),
             ..state
         }
     }

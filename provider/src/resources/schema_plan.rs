@@ -22,7 +22,7 @@ const HOW_TO_REPLACE: &str = "To start the subject again with this schema, apply
 /// The subject name with which the client asks for the registry's global level.
 const WHOLE_REGISTRY: &str = "";
 
-/// What the registry says about a planned schema.
+/// The result of comparing a planned schema with its subject.
 enum Finding {
     /// The subject already has the schema. There is a warning if the subject also has later versions.
     Stored { warning: Option<String> },
@@ -46,15 +46,18 @@ pub(super) fn keep_version(plan: &mut ResourcePlan<SchemaModel>) {
 
 /// The error for a schema that does not parse, which can be found without a registry.
 pub(super) fn syntax_error(plan: &ResourcePlan<SchemaModel>, definition: &SchemaDefinition) -> Option<Diagnostic> {
+    // A schema with references cannot be parsed here, because only the registry has the referenced schemas.
     if !definition.references.is_empty() {
         return None;
     }
 
     // A schema that exceeds the parser's budget is no error here. The real budget depends on the subject's latest version,
     // which only the registry knows.
-    let parsed = Schema::parse(definition.schema_type, &definition.schema, &[], &Budget::for_request());
-    let Err(error @ SchemaError::Invalid(_)) = parsed else { return None };
-    unless_destroyed(plan, invalid_attribute("schema", format!("As {}: {error}.", definition.schema_type.name())))
+    let parse_result = Schema::parse(definition.schema_type, &definition.schema, &[], &Budget::for_request());
+    let Err(error @ SchemaError::Invalid(_)) = parse_result else { return None };
+
+    let detail = format!("As {}: {error}.", definition.schema_type.name());
+    unless_destroyed(plan, invalid_attribute("schema", detail))
 }
 
 /// Returns the error unless this run destroys the resource. `terraform destroy` first plans an update that it never
@@ -81,7 +84,8 @@ pub(super) async fn check_change(
 ) -> Diagnostics {
     let name = object_name(&plan.state);
     let finding = compare(connection, plan, definition, is_replacement).await;
-    // A stored version is not checked again.
+
+    // The registry has already accepted a stored schema, so its syntax is not checked again.
     let is_stored = matches!(finding, Ok(Finding::Stored { .. }));
     if !is_stored && let Some(error) = syntax_error(plan, definition) {
         return error.into();
@@ -92,6 +96,7 @@ pub(super) async fn check_change(
         Ok(Finding::New { problems }) if problems.is_empty() => None,
         Ok(Finding::New { problems }) => incompatibility(plan, &problems.join("\n")),
         Ok(Finding::Unchecked) => None,
+        // Without references, no other change of the apply can make the schema valid.
         Err(Error::Registry(RegistryError { error_code: RegistryError::INVALID_SCHEMA, message }))
             if definition.references.is_empty() =>
         {
@@ -103,7 +108,10 @@ pub(super) async fn check_change(
         }
     };
 
-    let mut diagnostics: Diagnostics = diagnostic.map(|diagnostic| diagnostic.at(AttributePath::root("schema"))).into();
+    let mut diagnostics = Diagnostics::new();
+    if let Some(diagnostic) = diagnostic {
+        diagnostics.push(diagnostic.at(AttributePath::root("schema")));
+    }
     if plan.is_create() && !is_replacement {
         diagnostics.extend(level_warning(connection, &plan.state).await);
     }
@@ -177,14 +185,18 @@ async fn find_version(
     subject: &str,
     definition: &SchemaDefinition,
 ) -> Result<Option<RegisteredSchema>, Error> {
-    if let Some(found) = registry.look_up(subject, definition).await? {
-        return Ok(Some(found));
+    if let Some(stored_schema) = registry.look_up(subject, definition).await? {
+        return Ok(Some(stored_schema));
     }
 
     // The registry's look-up misses a schema whose numbers are spelled differently, so the latest version is compared here.
-    let latest_version = None;
-    let latest = optional(registry.version(subject, latest_version).await)?;
-    Ok(latest.filter(|latest| is_same_schema(&latest.definition, definition)))
+    let latest_schema = latest_version(registry, subject).await?;
+    Ok(latest_schema.filter(|schema| is_same_schema(&schema.definition, definition)))
+}
+
+/// Reads the latest version of a subject. Returns `None` if the subject does not exist.
+pub(super) async fn latest_version(registry: &Registry, subject: &str) -> Result<Option<RegisteredSchema>, Error> {
+    optional(registry.version(subject, None).await)
 }
 
 /// The level that applies after a change. `None` if the present one stays.
@@ -193,17 +205,20 @@ pub(super) async fn planned_level(
     prior: Option<&SchemaModel>,
     planned: &SchemaModel,
 ) -> Result<Option<CompatibilityLevel>, Error> {
-    match planned.level() {
-        // The subject's own level is removed, so the registry's global level applies.
-        None if prior.and_then(SchemaModel::level).is_some() => registry.compatibility(WHOLE_REGISTRY).await,
-        level => Ok(level),
+    if let Some(level) = planned.level() {
+        return Ok(Some(level));
     }
+
+    // Once the subject's own level is removed, the registry's global level applies.
+    let removes_level = prior.and_then(SchemaModel::level).is_some();
+    if removes_level { registry.compatibility(WHOLE_REGISTRY).await } else { Ok(None) }
 }
 
 /// Whether `-replace` may apply to this resource. Terraform then still plans an update first, and discards it.
 fn is_replaced(plan: &ResourcePlan<SchemaModel>) -> bool {
-    plan.prior.as_ref().is_some_and(|prior| !prior.deletion_protection.is_true())
-        && RunKind::of_terraform() == RunKind::Replace
+    let Some(prior) = &plan.prior else { return false };
+    let is_replaceable = !prior.deletion_protection.is_true();
+    is_replaceable && RunKind::of_terraform() == RunKind::Replace
 }
 
 /// Reports an incompatible schema: normally as an error, with `-replace` as a warning, and not at all before a destruction.

@@ -27,7 +27,7 @@ impl RunKind {
             }
         }
 
-        // `/proc` separates arguments with NUL bytes. The first one is the program's name.
+        // `/proc` separates arguments with NUL bytes; `ps` and the variables use spaces. The first word is the program's name.
         let line = parts.join(" ");
         Self::of_arguments(line.split(['\0', ' ']).skip(1))
     }
@@ -41,6 +41,7 @@ impl RunKind {
             return Self::Destroy;
         }
 
+        // The option is written either as `-replace ADDRESS` or as `-replace=ADDRESS`.
         for (index, argument) in arguments.iter().enumerate() {
             let address = match option_name(argument) {
                 Some("replace") => arguments.get(index + 1).copied(),
@@ -55,7 +56,7 @@ impl RunKind {
     }
 }
 
-/// An option without its leading dashes. `None` if the argument is not an option.
+/// An option without its leading dashes, but with its `=value` if it has one. `None` if the argument is not an option.
 fn option_name(argument: &str) -> Option<&str> {
     if argument.starts_with('-') { Some(argument.trim_start_matches('-')) } else { None }
 }

@@ -1,6 +1,6 @@
 //! The resource `lockgate_topic`.
 //!
-//! The checks of a plan that need no cluster are in `topic_plan`, and `topic_state` turns what the brokers say into a state.
+//! The checks of a plan that need no cluster are in `topic_plan`. `topic_state` turns the brokers' description into a state.
 //!
 //! To *adopt* a topic is to manage one that exists already. A change is *visible* once the brokers describe the topic with it.
 //! Each plan and apply registers its topic with the parts of the session that see all resources:
@@ -161,11 +161,15 @@ impl Resource for TopicResource {
             return errors;
         }
 
-        let replaced_topic = if plan.requires_replace.is_empty() { None } else { plan.prior.as_ref() };
-        if let Some(conflict) = self.conflict_error(replaced_topic, Some(&plan.state)) {
+        let conflict = match &plan.prior {
+            Some(prior) if !plan.requires_replace.is_empty() => self.register_replacement(prior, &plan.state),
+            Some(_) | None => self.register_planned_topic(&plan.state),
+        };
+        if let Some(conflict) = conflict {
             return conflict.into();
         }
 
+        // A value that is not known yet counts as protection.
         let is_protected = plan.state.deletion_protection.known() != Some(&false);
         if is_protected {
             let violation = self.session.records.protect(plan.state.name.text());
@@ -176,8 +180,10 @@ impl Resource for TopicResource {
 
         // Terraform plans a replacement a second time, as a creation, and the broker validates it then. Only the warnings of
         // this first plan are shown, so the creation's warnings about records are collected here.
-        if replaced_topic.is_some() {
-            return self.check_records(&mut ResourcePlan { prior: None, ..plan.clone() }).await;
+        let is_replacement = !plan.is_create() && !plan.requires_replace.is_empty();
+        if is_replacement {
+            let mut creation_plan = ResourcePlan { prior: None, ..plan.clone() };
+            return self.check_records(&mut creation_plan).await;
         }
         if !plan.has_changes() {
             return Diagnostics::new();
@@ -196,8 +202,7 @@ impl Resource for TopicResource {
             return error.into();
         }
 
-        let needed_topic = None;
-        self.conflict_error(Some(prior), needed_topic).into()
+        self.register_planned_deletion(prior).into()
     }
 
     async fn read(&self, state: TopicModel, private: PrivateState) -> ResourceOutcome<TopicModel> {
@@ -209,10 +214,10 @@ impl Resource for TopicResource {
         match connection.admin.cached_topic(state.name.text()).await {
             // The broker has said that the topic does not exist, so it leaves the state. After an error it stays.
             Ok(None) => ResourceOutcome::new(None, private),
-            Ok(Some((info, entries))) => {
+            Ok(Some((info, configs))) => {
                 let warning = recreation_warning(&state, &info);
                 let mut private = private_state(&connection, private);
-                let state = refreshed_state(state, &info, &entries, &mut private);
+                let state = refreshed_state(state, &info, &configs, &mut private);
                 ResourceOutcome::new(Some(state), private).with(warning)
             }
             Err(error) => {
@@ -226,12 +231,13 @@ impl Resource for TopicResource {
         let plan_warned_of_loss = take_loss_marker(&mut planned);
         let name = planned.name.text();
         let what = format!("create topic {name:?}");
-        let failed = |error: Diagnostic| ResourceOutcome::new(None, PrivateState::default()).with(error);
-        let change = ChangeKind::CreateOrUpdate;
-        let connection = match connection_for_change(&self.session, change, &what, &PrivateState::default()).await {
-            Ok(connection) => connection,
-            Err(error) => return failed(error),
-        };
+        let connection =
+            match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &PrivateState::default())
+                .await
+            {
+                Ok(connection) => connection,
+                Err(error) => return failed_creation(error),
+            };
 
         // Another resource may delete a topic of this name in the same apply. It either finishes first, or sees that
         // the topic is needed and keeps it.
@@ -241,15 +247,14 @@ impl Resource for TopicResource {
 
         let description = match self.create_or_adopt(&connection, &planned, &what, plan_warned_of_loss).await {
             Ok(description) => description,
-            Err(error) => return failed(error),
+            Err(error) => return failed_creation(error),
         };
 
         // A broker may describe a new topic, or its new partitions, only a moment later.
-        let has_partitions = has_partitions(&planned);
-        let final_description = if has_partitions(description.as_ref()) {
+        let final_description = if has_partitions(description.as_ref(), &planned) {
             Ok(description)
         } else {
-            wait_for_topic(&*connection.admin, name, has_partitions).await
+            wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await
         };
 
         let private = private_state(&connection, PrivateState::default());
@@ -270,20 +275,24 @@ impl Resource for TopicResource {
         let plan_warned_of_loss = take_loss_marker(&mut planned);
         let name = planned.name.text();
         let what = format!("update topic {name:?}");
+
+        // Once the topic is registered as needed, no other resource of this apply deletes it.
         let objects = ObjectNames::from([object_name(name)]);
         self.session.ownership().register_needed(&objects, &objects);
 
-        let new_partitions = if planned.partitions == prior.partitions { None } else { planned.partitions.as_i64() };
+        let new_partition_count =
+            if planned.partitions == prior.partitions { None } else { planned.partitions.as_i64() };
         let changes = config_changes(&prior.config, &planned.config);
+        // Every change of the replication factor gives this error. Whether it is reported depends on the cluster; see below.
         let replication_error = replication_error(&prior, &planned, &private);
         let changes_replication = replication_error.is_some();
-        if new_partitions.is_none() && changes.is_empty() && !changes_replication {
-            // The changed attributes are only in the state.
+        let changes_cluster = new_partition_count.is_some() || !changes.is_empty() || changes_replication;
+        if !changes_cluster {
+            // Attributes such as `deletion_protection` exist only in Terraform's state.
             return ResourceOutcome::new(Some(planned), private);
         }
 
-        let change = ChangeKind::CreateOrUpdate;
-        let connection = match connection_for_change(&self.session, change, &what, &private).await {
+        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
@@ -295,7 +304,7 @@ impl Resource for TopicResource {
 
         // Partitions and configs are two requests. If the second fails, the state has to show that the first succeeded.
         let mut state = prior;
-        if let Some(total) = new_partitions {
+        if let Some(total) = new_partition_count {
             if let Err(error) = connection.admin.create_partitions(name, to_i32(total)).await {
                 return ResourceOutcome::new(Some(state), private).with(request_error(&what, &error));
             }
@@ -305,16 +314,20 @@ impl Resource for TopicResource {
             return ResourceOutcome::new(Some(state), private).with(error);
         }
 
-        let visible = wait_for_topic(&*connection.admin, name, has_partitions(&planned)).await;
-        if changes_replication && let Ok(Some(info)) = &visible {
-            private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
+        let mut warnings = Diagnostics::new();
+        match wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await {
+            Ok(Some(info)) => {
+                // Lockgate still reports one replica. Noting that keeps a refresh from overwriting the new factor.
+                if changes_replication {
+                    private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
+                }
+            }
+            Ok(None) | Err(_) => {
+                let detail = "The change was made, but the brokers do not show it yet.";
+                warnings.push(Diagnostic::warning(format!("The change of topic {name:?} is not visible yet"), detail));
+            }
         }
 
-        let mut warnings = Diagnostics::new();
-        if !matches!(visible, Ok(Some(_))) {
-            let detail = "The change was made, but the brokers do not show it yet.";
-            warnings.push(Diagnostic::warning(format!("The change of topic {name:?} is not visible yet"), detail));
-        }
         let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
         ResourceOutcome::new(Some(planned), private).with(warnings).with(dead_letters)
     }
@@ -334,9 +347,9 @@ impl Resource for TopicResource {
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(&name)).await;
-        let kept_by_plan = ObjectNames::new();
-        let still_needed = ownership.release(&ObjectNames::from([object_name(&name)]), &kept_by_plan);
-        if !still_needed.is_empty() {
+        // The set of topics that the plan keeps is empty, because a plan fails if another resource needs the topic.
+        let topics_still_needed = ownership.release(&ObjectNames::from([object_name(&name)]), &ObjectNames::new());
+        if !topics_still_needed.is_empty() {
             let detail = "Another resource of the configuration also manages the topic, so it is kept.";
             let warning = Diagnostic::warning(format!("Topic {name:?} was not deleted"), detail);
             return ResourceOutcome::deleted().with(warning);
@@ -362,7 +375,8 @@ impl Resource for TopicResource {
             return Err(Diagnostic::invalid_import_id(format!("The id of a topic is its name. {problem}")));
         }
 
-        // The read that follows sets the rest. These two have their defaults, or the next plan would show a change.
+        // The read that follows sets the attributes that the cluster knows. The two flags exist only in the state, so they get
+        // their defaults here. Otherwise the next plan would show a change.
         Ok(TopicModel {
             name: id.into(),
             id: id.into(),
@@ -378,7 +392,8 @@ impl TopicResource {
         Self { session }
     }
 
-    /// Lets the broker validate the plan, if there is a connection.
+    /// Lets the broker validate the plan, if there is a connection. Also warns if a new topic has the name of a deleted one
+    /// that can be restored, and registers changed configs with `refusals`.
     async fn validate_with_broker(&self, plan: &ResourcePlan<TopicModel>, private: &PrivateState) -> Diagnostics {
         let PlanConnection::Ready(connection) = self.session.plan_connection().await else {
             return unreachable_warning(&self.session, plan).await;
@@ -400,20 +415,21 @@ impl TopicResource {
             return Diagnostics::new();
         }
 
-        let validate_only = true;
-        let validated = match &plan.prior {
+        let validation = match &plan.prior {
             Some(prior) => validate_update(&connection, name, prior, &plan.state).await,
-            None => connection.admin.create_topic(&new_topic(&plan.state), validate_only).await.map(drop),
+            None => validate_creation(&connection, &plan.state).await,
         };
         // Only errors in the configuration fail the plan. Other causes, such as a missing ACL, may be gone by the apply.
-        if let Err(error) = &validated
+        if let Err(error) = &validation
             && is_configuration_error(error)
         {
-            return self.session.refusals.review(request_error(&format!("plan topic {name:?}"), error)).into();
+            let refusal = request_error(&format!("plan topic {name:?}"), error);
+            return self.session.refusals.review(refusal).into();
         }
 
         if plan.is_create() {
-            return connection.admin.deleted_topic(name).await.as_ref().map(restorable_warning).into();
+            let deleted_topic = connection.admin.deleted_topic(name).await;
+            return deleted_topic.as_ref().map(restorable_warning).into();
         }
         if plan.changes(|topic| &topic.config) {
             self.session.refusals.plan_change(Cause::TopicConfig(name));
@@ -423,10 +439,17 @@ impl TopicResource {
 
     /// Warns if a topic asks a single broker for tiered storage. Only the first such topic warns, since there may be hundreds.
     async fn tiered_storage_warning(&self, plan: &ResourcePlan<TopicModel>) -> Option<Diagnostic> {
-        let before = plan.prior.as_ref().map(|prior| prior.config.entries()).unwrap_or_default();
-        let mut configs = plan.state.config.entries();
-        configs.retain(|name, value| tiered_storage::is_requested(name, value) && before.get(name) != Some(value));
-        if configs.is_empty() || !self.session.is_first_report("tiered storage") {
+        let prior_configs = plan.prior.as_ref().map(|prior| prior.config.entries()).unwrap_or_default();
+        let planned_configs = plan.state.config.entries();
+        let is_newly_requested = planned_configs
+            .iter()
+            .any(|(name, value)| tiered_storage::is_requested(name, value) && prior_configs.get(name) != Some(value));
+        if !is_newly_requested {
+            return None;
+        }
+
+        let is_first_topic = self.session.is_first_report("tiered storage");
+        if !is_first_topic {
             return None;
         }
 
@@ -442,14 +465,10 @@ impl TopicResource {
         let mut prior = plan.prior.clone().unwrap_or_default();
         if plan.is_create() {
             // A new topic has no records, unless it adopts an existing one.
-            if plan.state.adopt_existing.is_true()
-                && let PlanConnection::Ready(connection) = &connection
-                && let Ok(Some(existing)) = connection.admin.describe_topic(name).await
-            {
-                prior.partitions = existing.partitions.into();
-            } else {
+            let Some(existing_topic) = topic_to_adopt(&connection, &plan.state).await else {
                 return Diagnostics::new();
-            }
+            };
+            prior.partitions = existing_topic.partitions.into();
         }
 
         let changes = config_changes(&prior.config, &plan.state.config);
@@ -482,10 +501,10 @@ impl TopicResource {
             return Ok(());
         }
 
+        // `records.apply` awaits this request only after its check.
         let request = async {
-            let validate_only = false;
-            let altered = connection.admin.alter_configs(name, &alteration.changes, validate_only).await;
-            altered.map_err(|error| request_error(&format!("update topic {name:?}"), &error))
+            let result = connection.admin.alter_configs(name, &alteration.changes, /* validate_only */ false).await;
+            result.map_err(|error| request_error(&format!("update topic {name:?}"), &error))
         };
         self.session.records.apply(connection.admin.client(), alteration, plan_warned_of_loss, request).await
     }
@@ -499,8 +518,7 @@ impl TopicResource {
         plan_warned_of_loss: bool,
     ) -> Result<Option<TopicInfo>, Diagnostic> {
         let name = planned.name.text();
-        let validate_only = false;
-        match connection.admin.create_topic(&new_topic(planned), validate_only).await {
+        match connection.admin.create_topic(&new_topic(planned), /* validate_only */ false).await {
             Ok(description) => {
                 self.session.records.set_applied(ConfigResource::Topic(name.to_owned()));
                 Ok(description)
@@ -526,8 +544,8 @@ impl TopicResource {
         let name = planned.name.text();
         let what = format!("adopt topic {name:?}");
         let admin = &connection.admin;
-        let existing = admin.describe_topic(name).await.map_err(|error| request_error(&what, &error))?;
-        let Some(existing) = existing else {
+        let description = admin.describe_topic(name).await.map_err(|error| request_error(&what, &error))?;
+        let Some(existing_topic) = description else {
             return Err(Diagnostic::error(
                 format!("Could not {what}"),
                 "It was deleted during the apply. Apply again.",
@@ -535,12 +553,14 @@ impl TopicResource {
         };
 
         if let Some(partitions) = planned.partitions.as_i64() {
-            if partitions < existing.partitions {
-                return Err(fewer_partitions_error(name, existing.partitions, partitions));
+            if partitions < existing_topic.partitions {
+                return Err(fewer_partitions_error(name, existing_topic.partitions, partitions));
             }
-            if partitions > existing.partitions {
-                let created = admin.create_partitions(name, to_i32(partitions)).await;
-                created.map_err(|error| request_error(&what, &error))?;
+            if partitions > existing_topic.partitions {
+                admin
+                    .create_partitions(name, to_i32(partitions))
+                    .await
+                    .map_err(|error| request_error(&what, &error))?;
             }
         }
 
@@ -550,27 +570,43 @@ impl TopicResource {
         self.alter(connection, name, &alteration, plan_warned_of_loss).await
     }
 
-    /// Registers the topics that a resource plans to remove and to have. Returns an error if a resource that was planned
-    /// earlier needs the removed topic, or removes the needed one.
-    fn conflict_error(&self, removed: Option<&TopicModel>, needed: Option<&TopicModel>) -> Option<Diagnostic> {
-        let ownership = self.session.ownership();
-        // Both topics are registered, even if the first has a conflict, so that later plans see them.
-        let mut conflict = None;
-        if let Some(name) = needed.and_then(|topic| topic.name.as_str()) {
-            let is_removed_elsewhere = ownership.plan_need(&object_name(name));
-            if is_removed_elsewhere {
-                conflict = Some(name);
-            }
-        }
-        if let Some(name) = removed.and_then(|topic| topic.name.as_str()) {
-            self.session.refusals.plan_change(Cause::DeletedTopic(name));
-            let is_needed_elsewhere = ownership.plan_removal(&object_name(name));
-            if is_needed_elsewhere {
-                conflict = conflict.or(Some(name));
-            }
-        }
-        conflict.map(two_resources_error)
+    /// Records that this plan needs the topic, if its name is known. Returns an error if another resource plans to delete it.
+    fn register_planned_topic(&self, planned: &TopicModel) -> Option<Diagnostic> {
+        let name = planned.name.as_str()?;
+        let is_deleted_elsewhere = self.session.ownership().plan_need(&object_name(name));
+        if is_deleted_elsewhere { Some(two_resources_error(name)) } else { None }
     }
+
+    /// Records that this plan deletes the topic. Returns an error if the plan of another resource needs it.
+    fn register_planned_deletion(&self, prior: &TopicModel) -> Option<Diagnostic> {
+        let name = prior.name.as_str()?;
+        self.session.refusals.plan_change(Cause::DeletedTopic(name));
+        let is_needed_elsewhere = self.session.ownership().plan_removal(&object_name(name));
+        if is_needed_elsewhere { Some(two_resources_error(name)) } else { None }
+    }
+
+    /// Records that this plan needs the planned topic and deletes the prior one. Returns the first conflict with another resource.
+    fn register_replacement(&self, prior: &TopicModel, planned: &TopicModel) -> Option<Diagnostic> {
+        // Both topics are registered, even if the first has a conflict, so that later plans see them.
+        let creation_conflict = self.register_planned_topic(planned);
+        let deletion_conflict = self.register_planned_deletion(prior);
+        creation_conflict.or(deletion_conflict)
+    }
+}
+
+/// The existing topic that a new resource will adopt. `None` if adoption is off, or if the topic cannot be described.
+async fn topic_to_adopt(connection: &PlanConnection, planned: &TopicModel) -> Option<TopicInfo> {
+    if !planned.adopt_existing.is_true() {
+        return None;
+    }
+
+    let PlanConnection::Ready(connection) = connection else { return None };
+    connection.admin.describe_topic(planned.name.text()).await.ok().flatten()
+}
+
+/// The outcome of a creation that has failed: the resource gets no state.
+fn failed_creation(error: Diagnostic) -> ResourceOutcome<TopicModel> {
+    ResourceOutcome::new(None, PrivateState::default()).with(error)
 }
 
 /// Resets `record_loss`, and returns whether the plan has warned of a loss of records. A plan passes that to the apply
@@ -591,7 +627,7 @@ fn invisible_outcome(
     let detail = format!("It was created, but the brokers do not show it yet.{cause}");
     let warning = Diagnostic::warning(format!("Topic {name:?} is not visible yet"), detail);
 
-    // The topic exists, so it has to be in the state. The next refresh sets what is unknown.
+    // The topic exists, so it has to be in the state. Unknown attributes are null until the next refresh sets them.
     let state = TopicModel {
         partitions: planned.partitions.known_or_null(),
         replication_factor: planned.replication_factor.known_or_null(),
@@ -603,11 +639,15 @@ fn invisible_outcome(
 
 /// The planned number of partitions, if it is greater than the prior one or there is no prior one.
 fn raised_partitions(prior: &TopicModel, planned: &TopicModel) -> Option<i64> {
-    let total = planned.partitions.as_i64()?;
-    match prior.partitions.as_i64() {
-        Some(present) if total <= present => None,
-        _ => Some(total),
-    }
+    let planned_count = planned.partitions.as_i64()?;
+    let is_raised = prior.partitions.as_i64().is_none_or(|prior_count| planned_count > prior_count);
+    if is_raised { Some(planned_count) } else { None }
+}
+
+/// Lets the broker validate a new topic, without creating it.
+async fn validate_creation(connection: &ClusterConnection, planned: &TopicModel) -> Result<(), Error> {
+    connection.admin.create_topic(&new_topic(planned), /* validate_only */ true).await?;
+    Ok(())
 }
 
 /// Lets the broker validate added partitions and changed configs. If both fail, it returns the error of the partitions.
@@ -625,8 +665,7 @@ async fn validate_update(
     let mut configs_result = Ok(());
     let changes = config_changes(&prior.config, &planned.config);
     if !changes.is_empty() {
-        let validate_only = true;
-        configs_result = connection.admin.alter_configs(name, &changes, validate_only).await;
+        configs_result = connection.admin.alter_configs(name, &changes, /* validate_only */ true).await;
     }
     partitions_result.and(configs_result)
 }
@@ -636,10 +675,10 @@ fn object_name(topic: &str) -> String {
     format!("topic {topic}")
 }
 
-/// The condition that a topic exists with at least the planned number of partitions.
-fn has_partitions(planned: &TopicModel) -> impl Fn(Option<&TopicInfo>) -> bool + use<> {
-    let partitions = planned.partitions.as_i64().unwrap_or(1);
-    move |info| info.is_some_and(|info| info.partitions >= partitions)
+/// Whether the topic exists with at least the planned number of partitions. If the broker chooses the number, one is enough.
+fn has_partitions(description: Option<&TopicInfo>, planned: &TopicModel) -> bool {
+    let planned_count = planned.partitions.as_i64().unwrap_or(1);
+    description.is_some_and(|info| info.partitions >= planned_count)
 }
 
 /// Waits until the brokers' description of a topic meets a condition, up to [`VISIBILITY_TIMEOUT`]. Returns the last
@@ -651,10 +690,10 @@ async fn wait_for_topic(
 ) -> Result<Option<TopicInfo>, Error> {
     let deadline = tokio::time::Instant::now() + VISIBILITY_TIMEOUT;
     loop {
-        let described = admin.describe_topic(name).await;
-        let is_met = described.as_ref().is_ok_and(|info| condition(info.as_ref()));
+        let description = admin.describe_topic(name).await;
+        let is_met = description.as_ref().is_ok_and(|info| condition(info.as_ref()));
         if is_met || tokio::time::Instant::now() >= deadline {
-            return described;
+            return description;
         }
         tokio::time::sleep(VISIBILITY_CHECK_INTERVAL).await;
     }

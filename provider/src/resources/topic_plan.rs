@@ -10,7 +10,7 @@ use super::topic_state::{DEFAULT_REPLICATION_FACTOR, REPORTED_REPLICATION_FACTOR
 /// Kafka's limit: the name and a partition number become the name of a folder.
 const MAX_NAME_LENGTH: usize = 249;
 
-/// The errors of an update or replacement that the schema alone does not find.
+/// The errors for replacing a protected topic, and for reducing the number of partitions.
 pub(super) fn update_errors(plan: &ResourcePlan<TopicModel>) -> Diagnostics {
     let Some(prior) = &plan.prior else { return Diagnostics::new() };
     if !plan.requires_replace.is_empty() {
@@ -18,11 +18,11 @@ pub(super) fn update_errors(plan: &ResourcePlan<TopicModel>) -> Diagnostics {
         return error.map(|error| error.at(AttributePath::root("name"))).into();
     }
 
-    if let Some(present) = prior.partitions.as_i64()
-        && let Some(planned) = plan.state.partitions.as_i64()
-        && planned < present
+    if let Some(prior_count) = prior.partitions.as_i64()
+        && let Some(planned_count) = plan.state.partitions.as_i64()
+        && planned_count < prior_count
     {
-        return fewer_partitions_error(prior.name.text(), present, planned).into();
+        return fewer_partitions_error(prior.name.text(), prior_count, planned_count).into();
     }
     Diagnostics::new()
 }
@@ -34,28 +34,29 @@ pub(super) fn replication_error(
     private: &PrivateState,
 ) -> Option<Diagnostic> {
     let name = prior.name.text();
-    let present = match prior.replication_factor.as_i64()? {
+    let old_factor = match prior.replication_factor.as_i64()? {
         // The state says only "the broker's default", so the actual factor comes from the private state.
         DEFAULT_REPLICATION_FACTOR => private.get(REPORTED_REPLICATION_FACTOR)?.parse().ok()?,
         factor => factor,
     };
-    let planned = planned.replication_factor.as_i64()?;
-    if planned == present || planned == DEFAULT_REPLICATION_FACTOR {
+    let new_factor = planned.replication_factor.as_i64()?;
+    if new_factor == old_factor || new_factor == DEFAULT_REPLICATION_FACTOR {
         return None;
     }
 
     let detail = format!(
-        "Topic {name:?} has replication factor {present}, and a change to {planned} would have to move its replicas, which \
-         the provider does not do. Keep {present}; or reassign the partitions with Kafka's tools first, and then set {planned}."
+        "Topic {name:?} has replication factor {old_factor}, and a change to {new_factor} would have to move its replicas, \
+         which the provider does not do. Keep {old_factor}; or reassign the partitions with Kafka's tools first, and then \
+         set {new_factor}."
     );
     let error = Diagnostic::error("The replication factor cannot be changed in place", detail);
     Some(error.at(AttributePath::root("replication_factor")))
 }
 
-pub(super) fn fewer_partitions_error(name: &str, present: i64, planned: i64) -> Diagnostic {
+pub(super) fn fewer_partitions_error(name: &str, old_count: i64, new_count: i64) -> Diagnostic {
     let detail = format!(
-        "Topic {name:?} has {present} partitions, which cannot be reduced to {planned}. Kafka cannot remove partitions, \
-         because their records would be lost. Keep at least {present}, or create a new topic with {planned} partitions \
+        "Topic {name:?} has {old_count} partitions, which cannot be reduced to {new_count}. Kafka cannot remove partitions, \
+         because their records would be lost. Keep at least {old_count}, or create a new topic with {new_count} partitions \
          and copy the records."
     );
     Diagnostic::error("The number of partitions cannot be reduced", detail).at(AttributePath::root("partitions"))
@@ -99,7 +100,8 @@ pub(super) fn existing_topic_error(name: &str) -> Diagnostic {
     Diagnostic::error("The topic already exists", detail).at(AttributePath::root("name"))
 }
 
-pub(super) fn restorable_warning(DeletedTopicStatus { name, deleted_by, .. }: &DeletedTopicStatus) -> Diagnostic {
+pub(super) fn restorable_warning(deleted_topic: &DeletedTopicStatus) -> Diagnostic {
+    let DeletedTopicStatus { name, deleted_by, .. } = deleted_topic;
     let detail = format!(
         "This plan creates an empty topic. {deleted_by} has deleted one of the same name, whose records the cluster still has. \
          To get them back, run `lockgate topic restore {name}` instead, and import the topic if it is not in the state."
@@ -109,7 +111,7 @@ pub(super) fn restorable_warning(DeletedTopicStatus { name, deleted_by, .. }: &D
 
 /// Explains why a topic name is invalid by Kafka's rules, if it is.
 pub(super) fn name_problem(name: &str) -> Option<String> {
-    let invalid = name.chars().find(|c| !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')));
+    let invalid_character = name.chars().find(|c| !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')));
     if name.is_empty() {
         Some("A topic name must not be empty.".to_owned())
     } else if name == "." || name == ".." {
@@ -117,7 +119,8 @@ pub(super) fn name_problem(name: &str) -> Option<String> {
     } else if name.len() > MAX_NAME_LENGTH {
         Some(format!("A topic name has at most {MAX_NAME_LENGTH} characters, and this one has {}.", name.len()))
     } else {
-        invalid.map(|c| format!("{name:?} contains {c:?}. A topic name has only letters, digits, '.', '_' and '-'."))
+        invalid_character
+            .map(|c| format!("{name:?} contains {c:?}. A topic name has only letters, digits, '.', '_' and '-'."))
     }
 }
 

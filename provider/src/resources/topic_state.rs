@@ -1,4 +1,4 @@
-//! The `config` of a topic with its changes, and the state of a topic as the cluster describes it.
+//! Turns the brokers' description of a topic into Terraform's state, and compares two values of a `config` attribute.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use lockgate_tfplugin::{Diagnostic, Field, PrivateState, ResourceOutcome};
 use super::topic::TopicModel;
 use crate::cluster::TopicInfo;
 
-/// The key of the reported replication factor in the private state, when it is not the configured one: Lockgate accepts any
-/// factor and reports one replica.
+/// A key in the private state. It holds the replication factor that the brokers report, if that differs from the configured
+/// factor. The two differ on Lockgate, which accepts any factor and reports one replica.
 pub(super) const REPORTED_REPLICATION_FACTOR: &str = "reported_replication_factor";
 /// The replication factor that stands for the broker's default.
 pub(super) const DEFAULT_REPLICATION_FACTOR: i64 = -1;
@@ -29,6 +29,7 @@ pub(super) fn config_changes(prior: &ConfigField, planned: &ConfigField) -> Vec<
         }
     }
     for key in before.keys() {
+        // `after` also lacks the keys whose values are unknown, but the plan does not remove those.
         if !after.contains_key(key) && !has_unknown_value(planned, key) {
             changes.push((key.clone(), ConfigChange::Delete));
         }
@@ -58,7 +59,7 @@ pub(super) fn created_state(
     match state.replication_factor.as_i64() {
         None => state.replication_factor = info.replication_factor.into(),
         // The state keeps the planned factor. The reported one is noted, so that a refresh does not take it for a change.
-        Some(planned) if planned != info.replication_factor => {
+        Some(planned_factor) if planned_factor != info.replication_factor => {
             private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
         }
         Some(_) => {}
@@ -68,21 +69,21 @@ pub(super) fn created_state(
 
 /// The warning for a topic whose id has changed.
 pub(super) fn recreation_warning(state: &TopicModel, info: &TopicInfo) -> Option<Diagnostic> {
-    let known = state.topic_id.as_str()?;
-    let present = info.id.as_deref()?;
-    if known == present {
+    let old_id = state.topic_id.as_str()?;
+    let new_id = info.id.as_deref()?;
+    if old_id == new_id {
         return None;
     }
 
     let detail = format!(
-        "Its id changed from {known} to {present}: it was deleted and created again, so its earlier records are \
+        "Its id changed from {old_id} to {new_id}: it was deleted and created again, so its earlier records are \
          gone. The state now tracks the new topic."
     );
     Some(Diagnostic::warning(format!("Topic {:?} was recreated outside Terraform", state.name.text()), detail))
 }
 
-/// The state with what the cluster says of the topic. An import, which has neither partitions nor an id yet, takes all configs
-/// that are set on the topic.
+/// Updates the state from the brokers' description of the topic and of its configs. An import, which has neither partitions nor
+/// an id yet, takes all configs that are set on the topic.
 pub(super) fn refreshed_state(
     state: TopicModel,
     info: &TopicInfo,
@@ -90,9 +91,9 @@ pub(super) fn refreshed_state(
     private: &mut PrivateState,
 ) -> TopicModel {
     let is_import = state.partitions.is_null() && state.topic_id.is_null();
-    // While the cluster reports the factor that was noted at the creation, the state keeps the configured one.
-    let reported = info.replication_factor.to_string();
-    let is_factor_unchanged = private.get(REPORTED_REPLICATION_FACTOR) == Some(reported.as_str());
+    // As long as the cluster reports the factor that the private state has noted, the state keeps the configured factor.
+    let reported_factor = info.replication_factor.to_string();
+    let is_factor_unchanged = private.get(REPORTED_REPLICATION_FACTOR) == Some(reported_factor.as_str());
 
     TopicModel {
         config: if is_import {
@@ -112,7 +113,7 @@ pub(crate) fn topic_configs(entries: &[ConfigEntry]) -> ConfigField {
     configs_from(entries, ConfigSource::Topic)
 }
 
-/// The configs that have this source; null when there are none.
+/// The writable configs that have this source; null when there are none.
 pub(super) fn configs_from(entries: &[ConfigEntry], source: ConfigSource) -> ConfigField {
     let mut configs: BTreeMap<String, Field<String>> = BTreeMap::new();
     for entry in entries {
@@ -130,14 +131,14 @@ pub(super) fn configs_from(entries: &[ConfigEntry], source: ConfigSource) -> Con
 /// brokers report for values which the resource has set, as opposed to inherited ones.
 pub(super) fn refreshed_config(config: ConfigField, entries: &[ConfigEntry], own_source: ConfigSource) -> ConfigField {
     let Field::Known(config) = config else { return config };
-    let mut refreshed = BTreeMap::new();
+    let mut new_config = BTreeMap::new();
     for (key, value) in config {
         let entry = entries.iter().find(|entry| entry.name == key);
-        if let Some(value) = refreshed_value(value, entry, own_source) {
-            refreshed.insert(key, value);
+        if let Some(new_value) = refreshed_value(value, entry, own_source) {
+            new_config.insert(key, new_value);
         }
     }
-    Field::Known(refreshed)
+    Field::Known(new_config)
 }
 
 /// Updates the `value` that the state has for a key from the cluster's `entry`. `None` if the key is no longer set.
@@ -152,14 +153,20 @@ fn refreshed_value(
     }
 
     let entry = entry?;
-    match &entry.value {
+    let Some(cluster_value) = &entry.value else {
+        // Brokers do not return sensitive values, so such a value is assumed to be unchanged.
+        return if entry.sensitive { Some(value) } else { None };
+    };
+
+    if value.as_str().is_some_and(|text| entry.has_value(text)) {
         // An equal value is not a change, even when it is inherited.
-        Some(_) if value.as_str().is_some_and(|value| entry.has_value(value)) => Some(value),
-        // Brokers do not return sensitive values, so a change of one cannot be seen.
-        None if entry.sensitive => Some(value),
-        Some(cluster_value) if entry.source == own_source => Some(cluster_value.as_str().into()),
+        Some(value)
+    } else if entry.source == own_source {
+        // The value was changed outside Terraform.
+        Some(cluster_value.as_str().into())
+    } else {
         // The key was reset outside Terraform. Without it in the state, the next plan sets it again.
-        _ => None,
+        None
     }
 }
 

@@ -162,19 +162,15 @@ impl Resource for UserResource {
             diagnostics.push(invalid_attribute("mechanisms", detail));
         }
         let allowed = MECHANISMS.map(ScramMechanism::name);
-        for found in mechanisms.known().filter(|found| !allowed.contains(found)) {
-            diagnostics.push(enum_error("mechanisms", found, &allowed));
+        for invalid_name in mechanisms.known().filter(|name| !allowed.contains(name)) {
+            diagnostics.push(enum_error("mechanisms", invalid_name, &allowed));
         }
         diagnostics
     }
 
+    /// Terraform passes every stored state through here before it plans, so this is where its credentials are registered.
     fn upgrade(&self, state: UserModel) -> UserModel {
-        let removed_elsewhere = self.session.ownership().register_holder(&state.object_names());
-        if removed_elsewhere.is_empty() {
-            return state;
-        }
-        // Another resource plans to delete the user. Forgetting the password makes Terraform plan to set it again.
-        UserModel { password: Field::Null, password_wo_version: Field::Null, ..state }
+        self.register_holder(state)
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<UserModel>, private: &mut PrivateState) -> Diagnostics {
@@ -210,11 +206,13 @@ impl Resource for UserResource {
         let credentials_to_keep = ownership.plan_change(&credentials, &ObjectNames::new());
         store_kept_objects(private, &credentials_to_keep);
 
-        match ownership.planned_password(&credentials) {
-            Some(creation) => self.takeover_error(prior, creation.password).await.into(),
-            None if kept_objects(private).is_empty() => self.own_login_warning(prior).await.into(),
-            None => Diagnostics::new(),
+        if let Some(creation) = ownership.planned_password(&credentials) {
+            // Another resource has planned to create these credentials, so this is a takeover.
+            return self.takeover_error(prior, creation.password).await.into();
         }
+
+        let deletes_all_credentials = credentials_to_keep.is_empty();
+        if deletes_all_credentials { self.own_login_warning(prior).await.into() } else { Diagnostics::new() }
     }
 
     async fn read(&self, state: UserModel, private: PrivateState) -> ResourceOutcome<UserModel> {
@@ -224,12 +222,14 @@ impl Resource for UserResource {
         };
 
         match connection.admin.cached_credentials(state.username.text()).await {
-            Ok(present) => {
+            Ok(cluster_credentials) => {
                 let is_import = state.mechanisms.is_null();
-                let state = refreshed_state(state, &present);
-                // Terraform does not upgrade an imported state, so its credentials are registered here.
-                let state = if is_import { state.map(|state| self.upgrade(state)) } else { state };
-                ResourceOutcome::new(state, private_state(&connection, private))
+                let mut new_state = refreshed_state(state, &cluster_credentials);
+                if is_import {
+                    // Terraform does not upgrade an imported state, so its credentials are registered here.
+                    new_state = new_state.map(|state| self.register_holder(state));
+                }
+                ResourceOutcome::new(new_state, private_state(&connection, private))
             }
             Err(error) => {
                 let error = read_error(&format!("user {:?}", state.username.text()), &error);
@@ -241,16 +241,17 @@ impl Resource for UserResource {
     async fn create(&self, planned: UserModel, config: UserModel) -> ResourceOutcome<UserModel> {
         let username = planned.username.text();
         let what = format!("create user {username:?}");
-        let failed = |error: Diagnostic| ResourceOutcome::new(None, PrivateState::default()).with(error);
-        let change = ChangeKind::CreateOrUpdate;
-        let connection = match connection_for_change(&self.session, change, &what, &PrivateState::default()).await {
-            Ok(connection) => connection,
-            Err(error) => return failed(error),
-        };
+        let connection =
+            match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &PrivateState::default())
+                .await
+            {
+                Ok(connection) => connection,
+                Err(error) => return failed_creation(error),
+            };
 
         let credentials = match new_credentials(&planned, &config, &planned.parsed_mechanisms()) {
             Ok(credentials) => credentials,
-            Err(error) => return failed(error),
+            Err(error) => return failed_creation(error),
         };
 
         let ownership = self.session.ownership();
@@ -267,8 +268,8 @@ impl Resource for UserResource {
                 let private = private_state(&connection, PrivateState::default());
                 ResourceOutcome::new(Some(planned), with_last_restore(&*connection.admin, private).await)
             }
-            Ok(Creation::OtherPassword) => failed(existing_user_error(username)),
-            Err(error) => failed(request_error(&what, &error)),
+            Ok(Creation::OtherPassword) => failed_creation(existing_user_error(username)),
+            Err(error) => failed_creation(request_error(&what, &error)),
         }
     }
 
@@ -281,55 +282,39 @@ impl Resource for UserResource {
     ) -> ResourceOutcome<UserModel> {
         let username = planned.username.text();
         let what = format!("update user {username:?}");
-        let credential = |mechanism: &ScramMechanism| object_name(username, Some(*mechanism));
-        let prior_mechanisms = prior.parsed_mechanisms();
-        let planned_mechanisms = planned.parsed_mechanisms();
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(lock_name(username)).await;
         let released_elsewhere = ownership.register_needed(&prior.object_names(), &planned.object_names());
-
-        let hash_changes = planned.changes_hash(&prior);
-        let mut to_set = BTreeSet::new();
-        for mechanism in &planned_mechanisms {
-            let exists = prior_mechanisms.contains(mechanism) && !released_elsewhere.contains(&credential(mechanism));
-            if hash_changes || !exists {
-                to_set.insert(*mechanism);
-            }
-        }
-
-        // A credential that another resource needs is not deleted.
-        let given_up = prior.object_names().difference(&planned.object_names()).cloned().collect();
-        let still_needed = ownership.release(&given_up, &ObjectNames::new());
+        let unwanted_credentials = prior.object_names().difference(&planned.object_names()).cloned().collect();
+        let needed_elsewhere = ownership.release(&unwanted_credentials, &ObjectNames::new());
+        // The plan's list of credentials to keep is only for a removal, so an update clears it.
         store_kept_objects(&mut private, &ObjectNames::new());
-        let to_delete: Vec<_> = prior_mechanisms
-            .difference(&planned_mechanisms)
-            .filter(|mechanism| !still_needed.contains(&credential(mechanism)))
-            .copied()
-            .collect();
 
-        // The configuration no longer names a password, and nothing else has changed.
+        let mechanisms_to_set = planned.mechanisms_to_set(&prior, &released_elsewhere);
+        let mechanisms_to_delete = planned.mechanisms_to_delete(&prior, &needed_elsewhere);
+
+        // Taking the password out of the configuration looks like a change of the password, but the credentials stay as they are.
         let only_forgets_password = released_elsewhere.is_empty()
             && planned.password(&config).is_none()
-            && planned_mechanisms.is_subset(&prior_mechanisms)
+            && planned.parsed_mechanisms().is_subset(&prior.parsed_mechanisms())
             && planned.iterations == prior.iterations;
-        let has_nothing_to_set = to_set.is_empty() || only_forgets_password;
-        if has_nothing_to_set && to_delete.is_empty() {
+        let has_nothing_to_set = mechanisms_to_set.is_empty() || only_forgets_password;
+        if has_nothing_to_set && mechanisms_to_delete.is_empty() {
             return ResourceOutcome::new(Some(planned), private);
         }
 
-        let change = ChangeKind::CreateOrUpdate;
-        let connection = match connection_for_change(&self.session, change, &what, &private).await {
+        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
-        let new = match new_credentials(&planned, &config, &to_set) {
-            Ok(new) => new,
+        let credentials_to_set = match new_credentials(&planned, &config, &mechanisms_to_set) {
+            Ok(credentials) => credentials,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
 
-        match connection.admin.alter_credentials(username, &new, &to_delete).await {
-            Ok(()) if hash_changes => {
+        match connection.admin.alter_credentials(username, &credentials_to_set, &mechanisms_to_delete).await {
+            Ok(()) if planned.changes_hash(&prior) => {
                 ResourceOutcome::new(Some(planned), with_last_restore(&*connection.admin, private).await)
             }
             Ok(()) => ResourceOutcome::new(Some(planned), private),
@@ -359,11 +344,11 @@ impl Resource for UserResource {
         };
 
         let own_credentials = prior.object_names();
-        let still_needed = ownership.release(&own_credentials, &kept_objects(&private));
+        let needed_elsewhere = ownership.release(&own_credentials, &kept_objects(&private));
         let mut mechanisms_to_delete = Vec::new();
         for credential in &cluster_credentials {
-            let name = object_name(&username, Some(credential.mechanism));
-            if own_credentials.contains(&name) && !still_needed.contains(&name) {
+            let name = object_name(&username, credential.mechanism);
+            if own_credentials.contains(&name) && !needed_elsewhere.contains(&name) {
                 mechanisms_to_delete.push(credential.mechanism);
             }
         }
@@ -402,6 +387,17 @@ impl UserResource {
         Self { session }
     }
 
+    /// Tells [`crate::ownership`] that the resource holds the credentials of this state. Returns the state to plan from.
+    fn register_holder(&self, state: UserModel) -> UserModel {
+        let removed_elsewhere = self.session.ownership().register_holder(&state.object_names());
+        if removed_elsewhere.is_empty() {
+            return state;
+        }
+
+        // Another resource plans to delete the user. Forgetting the password makes Terraform plan to set it again.
+        UserModel { password: Field::Null, password_wo_version: Field::Null, ..state }
+    }
+
     /// Registers a new user's password, and reports conflicts with the resources of the same user that were planned before.
     async fn conflict_errors(&self, plan: &ResourcePlan<UserModel>) -> Diagnostics {
         let mut diagnostics = Diagnostics::new();
@@ -417,6 +413,7 @@ impl UserResource {
                 diagnostics.extend(self.takeover_error(&plan.state, password).await);
             }
         } else if is_removed && !plan.has_changes() {
+            // Terraform does not apply an unchanged resource, so this one could not set its credentials again.
             diagnostics.push(removed_elsewhere_error(plan.state.username.text()));
         }
 
@@ -460,11 +457,15 @@ impl UserResource {
         Some(restored_password_warning(prior))
     }
 
-    async fn own_login_warning(&self, deleted: &UserModel) -> Option<Diagnostic> {
-        let username = deleted.username.text();
-        if self.session.plan_connection().await.client()?.profile().username()? != username {
+    /// Warns if the user to delete is the one that the provider logs in as.
+    async fn own_login_warning(&self, deleted_user: &UserModel) -> Option<Diagnostic> {
+        let username = deleted_user.username.text();
+        let connection = self.session.plan_connection().await;
+        let provider_username = connection.client()?.profile().username()?;
+        if provider_username != username {
             return None;
         }
+
         let detail = format!(
             "Without the user {username:?}, the rest of this apply and later runs may fail to log in. Give the provider \
              another login first."
@@ -472,23 +473,33 @@ impl UserResource {
         Some(Diagnostic::warning("The provider deletes the user that it logs in as", detail))
     }
 
+    /// Whether the cluster itself has created this user, as only Lockgate does. Without a connection, the answer is `false`.
+    async fn is_created_by_cluster(&self, username: &str) -> bool {
+        if !FIRST_USERS.contains(&username) {
+            return false;
+        }
+
+        let PlanConnection::Ready(connection) = self.session.plan_connection().await else { return false };
+        connection.admin.is_lockgate()
+    }
+
     /// The error for deleting a protected user. Without the attribute, only the users that Lockgate itself creates are protected.
     async fn deletion_protection_error(&self, prior: &UserModel) -> Option<Diagnostic> {
         let username = prior.username.text();
-        let made_by = match prior.deletion_protection.known() {
-            Some(false) => return None,
-            Some(true) => "",
-            None if !FIRST_USERS.contains(&username) => return None,
-            None => match self.session.plan_connection().await {
-                PlanConnection::Ready(connection) if connection.admin.is_lockgate() => {
-                    " The cluster itself created this user, and an administrator may need it to log in."
-                }
-                _ => return None,
-            },
-        };
+        let is_protected_by_default =
+            prior.deletion_protection.known().is_none() && self.is_created_by_cluster(username).await;
+        let is_protected = prior.deletion_protection.is_true() || is_protected_by_default;
+        if !is_protected {
+            return None;
+        }
 
+        let reason = if is_protected_by_default {
+            " The cluster itself created this user, and an administrator may need it to log in."
+        } else {
+            ""
+        };
         let detail = format!(
-            "User {username:?} has deletion protection, so nothing may destroy or replace it.{made_by} To keep the user and only \
+            "User {username:?} has deletion protection, so nothing may destroy or replace it.{reason} To keep the user and only \
              stop managing it, use a removed block with lifecycle {{ destroy = false }}. If you really want to delete it, set \
              deletion_protection = false, apply, and then remove it."
         );
@@ -527,10 +538,10 @@ impl UserModel {
         names.filter_map(|name| name.parse().ok()).collect()
     }
 
-    /// The names of the credentials of a state or plan; none while the user's name is unknown.
+    /// The names under which [`crate::ownership`] tracks the user's credentials. Empty while the user's name is unknown.
     fn object_names(&self) -> ObjectNames {
         let Some(username) = self.username.as_str() else { return ObjectNames::new() };
-        self.parsed_mechanisms().into_iter().map(|mechanism| object_name(username, Some(mechanism))).collect()
+        self.parsed_mechanisms().into_iter().map(|mechanism| object_name(username, mechanism)).collect()
     }
 
     /// Whether the password has to be hashed and set again.
@@ -540,7 +551,36 @@ impl UserModel {
             || self.iterations != prior.iterations
     }
 
-    /// The password of a planned user, if it is known.
+    /// The planned mechanisms whose credentials an update has to set. If the hash changes, these are all of them. Otherwise they
+    /// are the new ones, and those that another resource has released and may have deleted.
+    fn mechanisms_to_set(&self, prior: &Self, released_elsewhere: &ObjectNames) -> BTreeSet<ScramMechanism> {
+        if self.changes_hash(prior) {
+            return self.parsed_mechanisms();
+        }
+
+        let prior_mechanisms = prior.parsed_mechanisms();
+        let mut mechanisms = BTreeSet::new();
+        for mechanism in self.parsed_mechanisms() {
+            let is_new = !prior_mechanisms.contains(&mechanism);
+            let may_be_deleted = released_elsewhere.contains(&object_name(self.username.text(), mechanism));
+            if is_new || may_be_deleted {
+                mechanisms.insert(mechanism);
+            }
+        }
+        mechanisms
+    }
+
+    /// The prior mechanisms that this plan no longer lists, except those whose credentials another resource needs.
+    fn mechanisms_to_delete(&self, prior: &Self, needed_elsewhere: &ObjectNames) -> Vec<ScramMechanism> {
+        prior
+            .parsed_mechanisms()
+            .difference(&self.parsed_mechanisms())
+            .copied()
+            .filter(|&mechanism| !needed_elsewhere.contains(&object_name(self.username.text(), mechanism)))
+            .collect()
+    }
+
+    /// The password of a planned user, if it is known. A write-only password is only in `config`, and never in the plan.
     fn password(&self, config: &Self) -> Option<Secret> {
         config.password_wo.as_str().or_else(|| self.password.as_str()).map(Secret::from)
     }
@@ -554,6 +594,12 @@ async fn with_last_restore(admin: &dyn ClusterAdmin, mut private: PrivateState) 
     private
 }
 
+/// The outcome of a creation that has failed: the resource gets no state.
+fn failed_creation(error: Diagnostic) -> ResourceOutcome<UserModel> {
+    ResourceOutcome::new(None, PrivateState::default()).with(error)
+}
+
+/// The result of [`create_credentials`].
 enum Creation {
     Done,
     /// The user exists with another password, and was not changed.
@@ -563,59 +609,69 @@ enum Creation {
 /// Sets the credentials of a new resource.
 ///
 /// Kafka would silently replace the password of an existing user, and lock out its clients. So an existing credential is
-/// overwritten only if it has the same password, or is in `released`: another resource of this apply has given it up.
+/// overwritten only if it has the same password, or if another resource of this apply has released it.
 async fn create_credentials(
     admin: &dyn ClusterAdmin,
     username: &str,
-    new: &[NewCredential],
-    released: &ObjectNames,
+    credentials: &[NewCredential],
+    released_elsewhere: &ObjectNames,
 ) -> lockgate_client::Result<Creation> {
-    let present = admin.credentials(username).await?;
-    let (existing, missing): (Vec<_>, Vec<_>) =
-        new.iter().cloned().partition(|new| present.iter().any(|present| present.mechanism == new.mechanism));
+    let cluster_credentials = admin.credentials(username).await?;
+    let mut credentials_to_overwrite = Vec::new();
+    let mut credentials_to_add = Vec::new();
+    for credential in credentials {
+        if cluster_credentials.iter().any(|other| other.mechanism == credential.mechanism) {
+            credentials_to_overwrite.push(credential.clone());
+        } else {
+            credentials_to_add.push(credential.clone());
+        }
+    }
 
-    for NewCredential { mechanism, password, .. } in &existing {
-        let is_released = released.contains(&object_name(username, Some(*mechanism)));
+    for NewCredential { mechanism, password, .. } in &credentials_to_overwrite {
+        let is_released = released_elsewhere.contains(&object_name(username, *mechanism));
         if !is_released && !admin.can_log_in(username, *mechanism, password).await {
             return Ok(Creation::OtherPassword);
         }
     }
 
-    if !missing.is_empty() {
-        admin.create_credentials(username, &missing).await?;
+    if !credentials_to_add.is_empty() {
+        admin.create_credentials(username, &credentials_to_add).await?;
     }
-    if !existing.is_empty() {
-        admin.alter_credentials(username, &existing, &[]).await?;
+    if !credentials_to_overwrite.is_empty() {
+        admin.alter_credentials(username, &credentials_to_overwrite, &[]).await?;
     }
     Ok(Creation::Done)
 }
 
 /// Whether a user can log in with this password by all of these mechanisms.
+///
+/// `password` is `None` if it is known only after apply. It cannot be tried, so it passes only if there is no mechanism to try.
 async fn has_password(
     admin: &dyn ClusterAdmin,
     username: &str,
     mechanisms: &[ScramMechanism],
     password: Option<Secret>,
 ) -> bool {
+    let Some(password) = password else { return mechanisms.is_empty() };
     for mechanism in mechanisms {
-        let Some(password) = &password else { return false };
-        if !admin.can_log_in(username, *mechanism, password).await {
+        if !admin.can_log_in(username, *mechanism, &password).await {
             return false;
         }
     }
     true
 }
 
-/// The name of a credential among the objects that resources share; without a mechanism that of the user.
-fn object_name(username: &str, mechanism: Option<ScramMechanism>) -> String {
-    format!("user {} {username}", mechanism.map_or("", ScramMechanism::name))
+/// The name of a credential among the objects that resources share.
+fn object_name(username: &str, mechanism: ScramMechanism) -> String {
+    format!("user {} {username}", mechanism.name())
 }
 
 /// The name of the lock that covers all credentials of a user.
 fn lock_name(username: &str) -> String {
-    object_name(username, None)
+    format!("user {username}")
 }
 
+/// Builds a credential for each mechanism. Fails if there is a mechanism but no password.
 fn new_credentials(
     planned: &UserModel,
     config: &UserModel,
@@ -637,9 +693,9 @@ fn new_credentials(
 }
 
 /// The state with the listed mechanisms that still exist, or `None` without any. An import without a mechanism takes all.
-fn refreshed_state(state: UserModel, present: &[ScramCredential]) -> Option<UserModel> {
+fn refreshed_state(state: UserModel, cluster_credentials: &[ScramCredential]) -> Option<UserModel> {
     let listed_mechanisms = state.parsed_mechanisms();
-    let own_credentials: Vec<_> = present
+    let own_credentials: Vec<_> = cluster_credentials
         .iter()
         .filter(|credential| state.mechanisms.is_null() || listed_mechanisms.contains(&credential.mechanism))
         .collect();
@@ -647,7 +703,8 @@ fn refreshed_state(state: UserModel, present: &[ScramCredential]) -> Option<User
         return None;
     }
 
-    // The state has one number of iterations for all credentials, so it shows the first one that differs.
+    // The state has one number of iterations for all credentials. If any credential has another number, the state takes that
+    // number, so that Terraform sees the change.
     let state_iterations = state.iterations.as_i64();
     let differing_iterations = own_credentials
         .iter()

@@ -22,7 +22,9 @@ pub(super) fn set_defaults(plan: &mut ResourcePlan<UserModel>) {
 /// The error for a change that needs a password when the configuration has none.
 pub(super) fn missing_password_error(plan: &ResourcePlan<UserModel>) -> Option<Diagnostic> {
     let has_password = !plan.config.password_wo.is_null() || !plan.config.password.is_null();
-    if has_password || !plan.has_changes() || !plan.requires_replace.is_empty() {
+    // A replacement needs no check here, because Terraform plans it again as a creation.
+    let is_replacement = !plan.requires_replace.is_empty();
+    if has_password || !plan.has_changes() || is_replacement {
         return None;
     }
 

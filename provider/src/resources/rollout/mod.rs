@@ -1,8 +1,11 @@
 //! `lockgate_rollout`: makes an apply wait until a cloud has replaced all brokers, and fail if it does not.
 //!
-//! It changes nothing in the cluster. Its state says whether the last wait succeeded, so that the plan after a failure is not empty.
-//! A module's old package stays until the wait has succeeded: with `create_before_destroy`, Terraform deletes the package only
-//! after it has updated everything that depends on it, which includes this resource.
+//! The resource changes nothing in the cluster. Its attribute `status` says whether the last wait succeeded. Every plan sets
+//! it to `complete`, so after a failure Terraform sees a change, and the next apply waits again.
+//!
+//! Lockgate's Terraform modules for the clouds rely on this resource to keep the brokers' old software package until the wait
+//! has succeeded. With `create_before_destroy`, Terraform deletes the package only after it has updated everything that
+//! depends on the package, which includes this resource.
 //!
 //! The *revision* is a setting by which a broker reports which package and settings it runs. An *incarnation* is one run of a
 //! broker's process. For brokers that report no revision, the rollout waits until the earlier incarnations are gone.
@@ -27,9 +30,13 @@ use crate::config::parse_duration;
 use crate::session::{ChangeKind, PlanConnection, Session};
 
 const DEFAULT_TIMEOUT: &str = "20m";
+
+// The values of the attribute `status`.
 const COMPLETE: &str = "complete";
 const INCOMPLETE: &str = "incomplete";
-/// Key in the private state: the incarnations that ran when the rollout in the state was last seen complete.
+
+/// A key in the private state. Its value lists the brokers' incarnations at the last successful wait or refresh, separated by
+/// spaces. When the revision changes, these are the incarnations that have to go.
 const INCARNATIONS: &str = "incarnations";
 
 const RECOVERY_ADVICE: &str = "Brokers that were not replaced go on serving. Correct the cause and apply again, or roll back: apply \
@@ -47,7 +54,7 @@ model! {
 }
 
 impl RolloutModel {
-    /// What the rollout waits for. A broker that reports no revision counts as current, unless its incarnation is outdated.
+    /// The condition that ends the wait. A broker that reports no revision counts as current, unless its incarnation is outdated.
     fn target(&self, outdated_incarnations: BTreeSet<String>) -> Target {
         Target {
             version: self.version.known().cloned(),
@@ -55,6 +62,14 @@ impl RolloutModel {
             brokers: self.brokers.as_i64().and_then(|count| usize::try_from(count).ok()).unwrap_or(1),
             without_revision: WithoutRevision::CurrentExcept(outdated_incarnations),
         }
+    }
+
+    /// Whether an update from `prior` has to wait for the brokers. A change of only the timeout or the protection does not.
+    fn needs_wait(&self, prior: &Self) -> bool {
+        self.revision != prior.revision
+            || self.version != prior.version
+            || self.brokers != prior.brokers
+            || self.status != prior.status
     }
 
     fn with_status(self, status: &str) -> Self {
@@ -136,6 +151,9 @@ impl Resource for RolloutResource {
 
     async fn plan(&self, plan: &mut ResourcePlan<RolloutModel>, _: &mut PrivateState) -> Diagnostics {
         plan.state.status = COMPLETE.to_owned().into();
+
+        // Another `protection` value means that the module's block was renamed, which would delete the cluster. Null is
+        // allowed, because that is how the user turns the protection off.
         if let Some(prior) = &plan.prior
             && !plan.state.protection.is_null()
             && plan.state.protection != prior.protection
@@ -150,6 +168,8 @@ impl Resource for RolloutResource {
         protection_error(prior).into()
     }
 
+    /// Marks the rollout as incomplete if a broker has another version or revision. Only an apply makes it complete again.
+    ///
     /// An unreachable cluster is not an error, since the apply may repair or destroy it. The number of brokers and the
     /// balance are not checked, since they change with autoscaling.
     async fn read(&self, state: RolloutModel, mut private: PrivateState) -> ResourceOutcome<RolloutModel> {
@@ -157,31 +177,32 @@ impl Resource for RolloutResource {
             return ResourceOutcome::new(Some(state), private);
         }
 
-        let status = match self.session.plan_connection().await {
+        let response = match self.session.plan_connection().await {
             PlanConnection::Ready(connection) => connection.admin.cluster_status().await,
             PlanConnection::Failed(failure) => Err(failure.error.clone()),
             PlanConnection::Unknown => return ResourceOutcome::new(Some(state), private),
         };
-        let status = match status {
-            Ok(status) => status,
+        let cluster_status = match response {
+            Ok(cluster_status) => cluster_status,
             Err(error) => {
                 let warning = Diagnostic::warning("The brokers' versions were not refreshed", error.to_string());
                 return ResourceOutcome::new(Some(state), private).with(warning);
             }
         };
 
-        store_incarnations(&mut private, &status);
+        store_incarnations(&mut private, &cluster_status);
         let target = state.target(BTreeSet::new());
-        let has_outdated_broker = target.outdated(&status).next().is_some();
+        let has_outdated_broker = target.outdated(&cluster_status).next().is_some();
         let state = state.with_status(if has_outdated_broker { INCOMPLETE } else { COMPLETE });
         ResourceOutcome::new(Some(state), private)
     }
 
     async fn create(&self, planned: RolloutModel, _: RolloutModel) -> ResourceOutcome<RolloutModel> {
-        let outdated_incarnations = BTreeSet::new();
-        self.wait(planned, outdated_incarnations)
-            .await
-            .unwrap_or_else(|error| ResourceOutcome::new(None, PrivateState::default()).with(error))
+        // A new resource has seen no earlier incarnations, so none of them is outdated.
+        match self.wait(planned, BTreeSet::new()).await {
+            Ok(outcome) => outcome,
+            Err(error) => ResourceOutcome::new(None, PrivateState::default()).with(error),
+        }
     }
 
     async fn update(
@@ -191,18 +212,16 @@ impl Resource for RolloutResource {
         _: RolloutModel,
         private: PrivateState,
     ) -> ResourceOutcome<RolloutModel> {
-        // A change of only the timeout or the protection needs no wait.
-        let timeout = planned.timeout.clone();
-        let protection = planned.protection.clone();
-        if planned == (RolloutModel { timeout, protection: protection.clone(), ..prior.clone() }) {
+        if !planned.needs_wait(&prior) {
             return ResourceOutcome::new(Some(planned), private);
         }
 
         // The brokers that ran before have to go only if the revision changes. A rollback after a failure plans the revision
         // that is still in the state, so those brokers may stay.
-        let is_replacement = prior.revision.known().is_some() && prior.revision != planned.revision;
-        let outdated_incarnations = if is_replacement { stored_incarnations(&private) } else { BTreeSet::new() };
+        let changes_revision = prior.revision.known().is_some() && prior.revision != planned.revision;
+        let outdated_incarnations = if changes_revision { stored_incarnations(&private) } else { BTreeSet::new() };
 
+        let protection = planned.protection.clone();
         match self.wait(planned, outdated_incarnations).await {
             Ok(outcome) => outcome,
             Err(error) => {
@@ -267,6 +286,7 @@ impl RolloutResource {
     }
 }
 
+/// The error for a plan that would delete the cluster. `None` if the prior state has no protection.
 fn protection_error(prior: &RolloutModel) -> Option<Diagnostic> {
     let detail = "This plan would delete the cluster. To rename the module's block, add a `moved` block. To delete the cluster \
         with all records, set deletion_protection = false in that block, and apply that first.";
@@ -292,6 +312,7 @@ fn rollout_error(error: RolloutError) -> Diagnostic {
     }
 }
 
+/// Warns if the target has a revision, but a broker reports none to compare it with.
 fn unchecked_revision_warning(target: &Target, status: &ClusterStatus) -> Option<Diagnostic> {
     let is_unchecked = target.revision.is_some() && status.brokers.iter().any(|broker| broker.revision.is_none());
     if !is_unchecked {

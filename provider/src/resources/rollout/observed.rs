@@ -1,4 +1,4 @@
-//! The provider's cluster while its brokers are replaced.
+//! Lets the client's wait for a rollout read the cluster's status through the provider's session, and print its progress.
 
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ impl<'a> ObservedCluster<'a> {
 
 impl Observed for ObservedCluster<'_> {
     async fn status(&mut self) -> Result<ClusterStatus> {
+        // The connection is put back only if the request succeeds. After an error, the next call opens a new one.
         let connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.session.new_connection().await?,
