@@ -1,6 +1,7 @@
 //! A [`Profile`]: everything needed to open a connection, read and checked.
 //!
-//! A profile may have several logins, which are tried in turn. An `attempt` is the index of one of them.
+//! A profile comes either from the files under a cluster URL, or from bootstrap servers with TLS and SASL settings.
+//! It may have several logins, which are tried in turn. An `attempt` is the index of one of them.
 
 use std::fmt;
 use std::path::Path;
@@ -27,6 +28,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Lets a client connect to any IP address.
 const ANY_ADDRESS: AddressFilter = |_| true;
+/// The index of the login that is tried first.
+pub(crate) const FIRST_ATTEMPT: usize = 0;
 
 /// Addresses of the servers, and the credentials of both sides.
 #[derive(Clone, Debug)]
@@ -41,6 +44,7 @@ pub struct Profile {
     cluster_id: Option<String>,
     /// The SSH session through which the servers are reached. `None` for direct connections.
     pub(crate) ssh: Option<SharedSshSession>,
+    /// A broker in this process, which is used instead of `servers`.
     pub(crate) in_process: Option<InProcessBroker>,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
@@ -118,6 +122,7 @@ impl Profile {
         Ok(Self { servers, ssh, connect_timeout, request_timeout, ..profile })
     }
 
+    /// Reads the servers, the CA and the admin credentials under the cluster URL. The caller sets SSH and the timeouts.
     async fn from_cluster(url: ClusterUrl, settings: &Settings) -> Result<Self> {
         let files = discovery::discover(&url, settings.admin_user).await?;
         let server_name = settings.tls.as_ref().and_then(|tls| tls.server_name.clone());
@@ -135,6 +140,7 @@ impl Profile {
         })
     }
 
+    /// Uses the bootstrap servers, TLS and SASL of `settings`. The caller sets SSH and the timeouts.
     async fn from_servers(settings: &Settings) -> Result<Self> {
         let servers = settings.bootstrap_servers.clone().unwrap_or_default();
         if servers.is_empty() {
@@ -216,14 +222,15 @@ impl Profile {
         self.tls.as_ref().map(|tls| tls.ca_pem.as_str())
     }
 
-    /// The user that authenticates with a password, if any. The broker chooses the name for other logins.
+    /// The user name of the first login, if that login has a password. For other logins, the broker chooses the name.
     pub fn username(&self) -> Option<&str> {
-        self.credential(0).map(|credential| credential.username.as_str())
+        self.credential(FIRST_ATTEMPT).map(|credential| credential.username.as_str())
     }
 
-    /// Whether both log in with the same passwords, if any.
+    /// Whether both profiles have the same password credentials in the same order. Other kinds of login are not compared.
     pub(crate) fn has_credentials_of(&self, other: &Self) -> bool {
-        (0..self.attempts().max(other.attempts())).all(|attempt| self.credential(attempt) == other.credential(attempt))
+        let attempts = self.attempts().max(other.attempts());
+        (0..attempts).all(|attempt| self.credential(attempt) == other.credential(attempt))
     }
 
     /// The number of logins to try. Without SASL there is still one attempt.
@@ -247,10 +254,12 @@ impl Profile {
         }
     }
 
-    /// The login that the local proxy performs in place of krafka, the library of producers and consumers. That is every login
-    /// without a password: krafka lacks Kerberos, and the other mechanisms then need only one implementation.
+    /// The login that the local proxy performs in place of krafka, the library of producers and consumers. `None` if there is
+    /// no login, or if it has a password, which krafka handles itself.
+    ///
+    /// Kerberos needs the proxy, because krafka lacks it. Tokens and AWS IAM use it too, so that they are implemented only once.
     pub(crate) fn relayed_login(&self) -> Option<&Login> {
-        self.login(0).filter(|login| !matches!(login, Login::Password(_)))
+        self.login(FIRST_ATTEMPT).filter(|login| !matches!(login, Login::Password(_)))
     }
 
     /// User and mechanism of the attempt.
@@ -272,6 +281,7 @@ impl Profile {
     }
 }
 
+/// The PEM text of the trusted authorities: either the configured CA or the system's authorities.
 fn load_ca(settings: &TlsSettings) -> Result<String> {
     let ca = read_pem("CA", settings.ca_pem.as_deref(), settings.ca_file.as_deref(), pem::certificate_bundle)?;
 
@@ -314,7 +324,7 @@ fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
     Ok(TlsCredentials { ca_pem: ca, client, server_name: settings.server_name.clone() })
 }
 
-/// Parses PEM that is given inline or as a file. Returns `None` if neither is given.
+/// Parses PEM that is given inline or as a file. Returns `None` if neither is given. `what` names the item in errors.
 pub(crate) fn read_pem(
     what: &'static str,
     inline: Option<&str>,

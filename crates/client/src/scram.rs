@@ -20,7 +20,7 @@ use serde::Serialize;
 
 use lockgate_common::Secret;
 
-/// Says that there is no channel binding and no other identity.
+/// The start of the first message. It says that there is no channel binding and no separate authorization identity.
 const GS2_HEADER: &str = "n,,";
 /// Characters of the client's part of the nonce.
 const NONCE_LENGTH: usize = 32;
@@ -44,17 +44,27 @@ impl ScramMechanism {
         }
     }
 
-    /// `Hi` of RFC 5802: the expensive part.
+    /// Derives `SaltedPassword` with PBKDF2, which RFC 5802 calls `Hi`. This is slow by design.
     pub(crate) fn salt_password(self, password: &Secret, salt: &[u8], iterations: u32) -> Vec<u8> {
         let (algorithm, length) = match self {
             Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, digest::SHA256_OUTPUT_LEN),
             Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, digest::SHA512_OUTPUT_LEN),
         };
 
-        let mut salted = vec![0; length];
+        let mut salted_password = vec![0; length];
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
-        pbkdf2::derive(algorithm, iterations, salt, password.expose().as_bytes(), &mut salted);
-        salted
+        pbkdf2::derive(algorithm, iterations, salt, password.expose().as_bytes(), &mut salted_password);
+        salted_password
+    }
+
+    /// Computes `ClientProof`, which is `ClientKey` XOR `ClientSignature`.
+    fn client_proof(self, salted_password: &[u8], auth_message: &str) -> Vec<u8> {
+        let client_key = hmac::sign(&self.hmac_key(salted_password), b"Client Key");
+        let stored_key = self.hash(client_key.as_ref());
+        let client_signature = hmac::sign(&self.hmac_key(stored_key.as_ref()), auth_message.as_bytes());
+
+        let byte_pairs = client_key.as_ref().iter().zip(client_signature.as_ref());
+        byte_pairs.map(|(key_byte, signature_byte)| key_byte ^ signature_byte).collect()
     }
 
     fn hmac_key(self, key: &[u8]) -> hmac::Key {
@@ -91,12 +101,12 @@ impl FromStr for ScramMechanism {
     }
 }
 
-/// A login that has begun.
+/// The client's state during one login.
 pub(crate) struct ScramClient {
     mechanism: ScramMechanism,
     password: Secret,
     nonce: String,
-    /// User and nonce, as the server gets them.
+    /// The first message without the GS2 header: the user name and the nonce.
     first_message_bare: String,
 }
 
@@ -121,6 +131,7 @@ impl ScramClient {
     }
 
     fn with_nonce(mechanism: ScramMechanism, username: &str, password: Secret, nonce: String) -> Self {
+        // `=` and `,` are the separators of a message, so they are escaped.
         let username = username.replace('=', "=3D").replace(',', "=2C");
         Self { mechanism, password, first_message_bare: format!("n={username},r={nonce}"), nonce }
     }
@@ -131,8 +142,8 @@ impl ScramClient {
 
     /// Answers the server's first message. This runs PBKDF2, so call it on a thread that may block.
     pub(crate) fn prove(&self, challenge: &[u8]) -> Result<ScramProof, ScramError> {
-        let text = std::str::from_utf8(challenge).map_err(|_| ScramError::Encoding("first"))?;
-        let Challenge { nonce, salt, iterations } = Challenge::parse(text)?;
+        let server_first_message = std::str::from_utf8(challenge).map_err(|_| ScramError::Encoding("first"))?;
+        let Challenge { nonce, salt, iterations } = Challenge::parse(server_first_message)?;
 
         // The server has to extend the nonce, or an earlier login could be replayed.
         let extends_client_nonce = nonce.starts_with(&self.nonce) && nonce.len() > self.nonce.len();
@@ -145,13 +156,9 @@ impl ScramClient {
 
         let mechanism = self.mechanism;
         let salted_password = mechanism.salt_password(&self.password, &salt, iterations);
-        let client_key = hmac::sign(&mechanism.hmac_key(&salted_password), b"Client Key");
-
         let final_message_bare = format!("c={},r={nonce}", BASE64_STANDARD.encode(GS2_HEADER));
-        let auth_message = format!("{},{text},{final_message_bare}", self.first_message_bare);
-        let stored_key = mechanism.hmac_key(mechanism.hash(client_key.as_ref()).as_ref());
-        let signature = hmac::sign(&stored_key, auth_message.as_bytes());
-        let proof: Vec<u8> = client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, byte)| key ^ byte).collect();
+        let auth_message = format!("{},{server_first_message},{final_message_bare}", self.first_message_bare);
+        let proof = mechanism.client_proof(&salted_password, &auth_message);
 
         Ok(ScramProof {
             final_message: format!("{final_message_bare},p={}", BASE64_STANDARD.encode(proof)),
@@ -161,7 +168,7 @@ impl ScramClient {
 }
 
 impl ServerVerifier {
-    /// `auth_message` is made of the messages of both sides.
+    /// `auth_message` is the text that both sides sign: the first three messages, without the GS2 header and the proof.
     pub(crate) fn new(mechanism: ScramMechanism, salted_password: &[u8], auth_message: String) -> Self {
         let server_key = hmac::sign(&mechanism.hmac_key(salted_password), b"Server Key");
         Self { server_key: mechanism.hmac_key(server_key.as_ref()), auth_message }
@@ -181,9 +188,9 @@ impl ServerVerifier {
             return Err(ScramError::Server(error.to_owned()));
         }
 
-        // A missing or malformed signature becomes an empty one, which fails the check.
-        let signature = text.strip_prefix("v=").map(|rest| rest.split(',').next().unwrap_or_default());
-        let signature = signature.and_then(|signature| BASE64_STANDARD.decode(signature).ok()).unwrap_or_default();
+        let first_attribute = text.split(',').next().unwrap_or_default();
+        let encoded_signature = first_attribute.strip_prefix("v=").ok_or(ScramError::Proof)?;
+        let signature = BASE64_STANDARD.decode(encoded_signature).map_err(|_| ScramError::Proof)?;
         hmac::verify(&self.server_key, self.auth_message.as_bytes(), &signature).map_err(|_| ScramError::Proof)
     }
 }
@@ -196,20 +203,27 @@ struct Challenge<'a> {
 }
 
 impl<'a> Challenge<'a> {
+    /// Parses `r=NONCE,s=SALT,i=ITERATIONS`, or the server's refusal `e=REASON`.
     fn parse(text: &'a str) -> Result<Self, ScramError> {
         if let Some(error) = text.strip_prefix("e=") {
             return Err(ScramError::Server(error.to_owned()));
         }
 
         let mut attributes = text.split(',');
-        let mut next_attribute = |prefix: &str| attributes.next().and_then(|attribute| attribute.strip_prefix(prefix));
-        let nonce = next_attribute("r=").ok_or(ScramError::Missing("nonce"))?;
-        let salt = next_attribute("s=").and_then(|salt| BASE64_STANDARD.decode(salt).ok());
-        let salt = salt.ok_or(ScramError::Missing("salt"))?;
-        let iterations = next_attribute("i=").and_then(|iterations| iterations.parse().ok());
-        let iterations = iterations.ok_or(ScramError::Missing("iterations"))?;
+        let nonce = next_attribute(&mut attributes, "r=").ok_or(ScramError::Missing("nonce"))?;
+        let salt = next_attribute(&mut attributes, "s=")
+            .and_then(|salt| BASE64_STANDARD.decode(salt).ok())
+            .ok_or(ScramError::Missing("salt"))?;
+        let iterations = next_attribute(&mut attributes, "i=")
+            .and_then(|iterations| iterations.parse().ok())
+            .ok_or(ScramError::Missing("iterations"))?;
         Ok(Self { nonce, salt, iterations })
     }
+}
+
+/// Consumes the next attribute, and returns its value if it begins with `prefix`.
+fn next_attribute<'a>(attributes: &mut impl Iterator<Item = &'a str>, prefix: &str) -> Option<&'a str> {
+    attributes.next()?.strip_prefix(prefix)
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

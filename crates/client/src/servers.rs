@@ -1,4 +1,4 @@
-//! Bootstrap servers, as the provider, the command line, variables and properties files give them.
+//! Parses and checks lists of bootstrap servers, from the Terraform provider, flags, variables and properties files.
 
 use std::net::Ipv6Addr;
 
@@ -7,8 +7,19 @@ use crate::settings::Settings;
 
 /// Splits `a:9092, b:9092`. Like Kafka's Java client, it ignores the protocol in `SASL_SSL://a:9092`.
 pub fn split_servers(list: &str) -> Vec<String> {
-    let servers = list.split(',').map(|server| server.split_once("://").map_or(server, |(_, server)| server).trim());
-    servers.filter(|server| !server.is_empty()).map(str::to_owned).collect()
+    list.split(',')
+        .map(without_protocol)
+        .map(str::trim)
+        .filter(|server| !server.is_empty())
+        .map(str::to_owned)
+        .collect()
+}
+
+fn without_protocol(server: &str) -> &str {
+    match server.split_once("://") {
+        Some((_protocol, address)) => address,
+        None => server,
+    }
 }
 
 /// Returns each server as `host:port`. An entry may itself be a list, as the outputs of cloud providers are.
@@ -23,8 +34,9 @@ pub fn parse_servers(entries: &[String]) -> Result<Vec<String>> {
 
     let mut has_valid_host = false;
     for server in &servers {
-        let (host, port) = server.rsplit_once(':').unwrap_or_default();
-        if host.is_empty() || !matches!(port.parse::<u16>(), Ok(1..)) {
+        let Some((host, port)) = server.rsplit_once(':') else { return Err(invalid_server(server)) };
+        let is_valid_port = port.parse::<u16>().is_ok_and(|port| port != 0);
+        if host.is_empty() || !is_valid_port {
             return Err(invalid_server(server));
         }
         if is_valid_host(host) {
@@ -32,34 +44,43 @@ pub fn parse_servers(entries: &[String]) -> Result<Vec<String>> {
         }
     }
 
-    // One server is enough to connect. Without any, a caller would wait for a name that can never be resolved.
+    // Invalid host names are tolerated as long as one is valid, because one server is enough to connect. If none is valid,
+    // fail now, or the caller would wait for a name that can never be resolved.
     if !has_valid_host {
         return Err(invalid_server(servers.first().map_or("", String::as_str)));
     }
     Ok(servers)
 }
 
-/// Fails if every entry has a prefix such as `SSL://` whose TLS or SASL settings are missing. Such servers would only
-/// close the connection.
+/// Fails if every entry has a prefix such as `SSL://` that needs TLS or SASL settings which are missing. Without this check,
+/// the user would see only that the servers close the connection.
 pub(crate) fn check_protocol(entries: &[String], settings: &Settings) -> Result<()> {
-    let mut missing = None;
+    let mut last_result = Ok(());
     for entry in entries {
-        let (protocol, _) = entry.split_once("://").unwrap_or_default();
-        let protocol = protocol.trim().to_ascii_uppercase();
-        missing = match protocol.as_str() {
-            "SSL" | "SASL_SSL" if settings.tls.is_none() => Some((protocol, "tls")),
-            "SASL_SSL" | "SASL_PLAINTEXT" if settings.sasl.is_none() => Some((protocol, "sasl")),
-            // This entry is usable, and one is enough.
-            _ => return Ok(()),
-        };
+        last_result = check_entry_protocol(entry, settings);
+        // One usable entry is enough.
+        if last_result.is_ok() {
+            break;
+        }
     }
+    last_result
+}
 
-    let Some((protocol, setting)) = missing else { return Ok(()) };
+fn check_entry_protocol(entry: &str, settings: &Settings) -> Result<()> {
+    let Some((prefix, _address)) = entry.split_once("://") else { return Ok(()) };
+    let protocol = prefix.trim().to_ascii_uppercase();
+
+    let missing_setting = match protocol.as_str() {
+        "SSL" | "SASL_SSL" if settings.tls.is_none() => "tls",
+        "SASL_SSL" | "SASL_PLAINTEXT" if settings.sasl.is_none() => "sasl",
+        _ => return Ok(()),
+    };
     Err(Error::Settings(format!(
-        "The bootstrap servers begin with {protocol}://, but {setting} is not set. Set it, or remove the prefix."
+        "The bootstrap servers begin with {protocol}://, but {missing_setting} is not set. Set it, or remove the prefix."
     )))
 }
 
+/// Whether `host` is an IPv6 address, such as `[fe80::1%eth0]`, or has only the characters of host names and IPv4 addresses.
 fn is_valid_host(host: &str) -> bool {
     let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
     let without_zone = host.split_once('%').map_or(host, |(address, _)| address);

@@ -1,4 +1,7 @@
-//! What a user may set to name a cluster, where each value comes from, and which settings go together.
+//! The connection settings of a client, and how they are merged with the `LOCKGATE_…` environment variables.
+//!
+//! There are two ways to name a cluster. A *cluster URL* is the location of the cluster's files, which provide the servers,
+//! the CA and admin credentials. The other way is a list of bootstrap servers, with TLS and SASL settings.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -36,7 +39,7 @@ pub struct Settings {
     pub isolation_level: Option<IsolationLevel>,
 }
 
-/// Inline PEM and files exclude each other, per item.
+/// TLS settings. The CA, the client certificate and the client key may each be given as PEM text or as a file, but not as both.
 #[derive(Clone, Default, PartialEq)]
 pub struct TlsSettings {
     pub ca_pem: Option<String>,
@@ -51,7 +54,7 @@ pub struct TlsSettings {
     pub server_name: Option<String>,
 }
 
-/// Leaves out the PEM texts, because that of a certificate may also contain the key.
+/// Leaves out the PEM texts, because even a certificate's text may contain the private key.
 impl fmt::Debug for TlsSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |is_given: bool| if is_given { "given" } else { "none" };
@@ -88,20 +91,16 @@ impl AdminUser {
 }
 
 impl TlsSettings {
+    /// Whether all fields other than `server_name` are unset.
     fn has_only_server_name(&self) -> bool {
         Self { server_name: None, ..self.clone() } == Self::default()
     }
 }
 
 impl Settings {
-    /// Reads the `LOCKGATE_…` variables. Empty ones count as not set. Line ends are removed from the values, because
-    /// files of variables that were written on Windows leave them there.
+    /// Reads the `LOCKGATE_…` variables, which `env` looks up by name. Empty ones count as not set.
     pub fn from_env(env: impl Fn(&str) -> Option<String>) -> Result<Self> {
-        let get = |name: &str| {
-            let value = env(name)?;
-            let value = value.trim_end_matches(['\r', '\n']);
-            if value.is_empty() { None } else { Some(value.to_owned()) }
-        };
+        let get = |name: &str| clean_variable(&env(name)?);
         let path = |name: &str| get(name).map(PathBuf::from);
 
         let system_ca = match get("LOCKGATE_TLS_SYSTEM_CA").as_deref() {
@@ -134,29 +133,36 @@ impl Settings {
 
     /// Completes these settings from `env`, without mixing values that were meant for different clusters:
     ///
-    /// - If `cluster` is set here, servers, TLS and SASL are not taken.
-    /// - If servers, TLS or SASL are set here, `cluster` is not taken.
-    /// - All TLS settings come from one side. So does SASL, except for what a login of the same user and kind lacks.
-    /// - SSH is always taken, because it does not name a cluster.
+    /// - If `self` has a cluster URL, the environment's servers, TLS and SASL are ignored.
+    /// - If `self` has servers, TLS or SASL, the environment's cluster URL is ignored.
+    /// - TLS settings come either all from `self` or all from the environment.
+    /// - So do SASL settings, except that the environment may fill the gaps in a login of the same user and kind.
+    /// - SSH settings are always merged, because they do not name a cluster.
     pub fn or(mut self, mut env: Settings) -> Result<Self> {
         let ssh = SshTunnel::merge(self.ssh.take(), env.ssh.take())?;
         Ok(Self { ssh, ..self.or_cluster(env)? })
     }
 
     /// The part of [`Self::or`] that merges everything but SSH.
-    fn or_cluster(mut self, env: Settings) -> Result<Self> {
+    fn or_cluster(self, env: Settings) -> Result<Self> {
         self.check("the settings")?;
         if self.cluster.is_some() {
             return Ok(self);
         }
 
         let has_own_connection = self.bootstrap_servers.is_some() || self.tls.is_some() || self.sasl.is_some();
-        if !has_own_connection {
-            env.check("the LOCKGATE_ environment variables")?;
-            let Self { aws, admin_user, connect_timeout, request_timeout, isolation_level, .. } = self;
-            return Ok(Self { aws, admin_user, connect_timeout, request_timeout, isolation_level, ..env });
+        if has_own_connection {
+            return self.complete_connection(env);
         }
 
+        // The connection comes entirely from the environment. Only the settings that do not name a cluster are kept.
+        env.check("the LOCKGATE_ environment variables")?;
+        let Self { aws, admin_user, connect_timeout, request_timeout, isolation_level, .. } = self;
+        Ok(Self { aws, admin_user, connect_timeout, request_timeout, isolation_level, ..env })
+    }
+
+    /// Takes the servers, TLS and SASL from `env` where `self` lacks them. `self` has at least one of them, and no cluster URL.
+    fn complete_connection(mut self, env: Settings) -> Result<Self> {
         self.bootstrap_servers = self.bootstrap_servers.or(env.bootstrap_servers);
         if self.bootstrap_servers.is_none() && env.cluster.is_some() {
             return Err(Error::Settings(
@@ -181,7 +187,7 @@ impl Settings {
         Ok(url.map(|url| url.with_aws_identity(self.aws.clone())))
     }
 
-    /// Whether nothing names a cluster.
+    /// Whether neither a cluster URL nor bootstrap servers are set.
     pub fn is_empty(&self) -> bool {
         self.cluster.is_none() && self.bootstrap_servers.is_none()
     }
@@ -205,6 +211,12 @@ impl Settings {
              sasl instead."
         )))
     }
+}
+
+/// Removes the line end that a file of variables from Windows leaves in a value. Returns `None` if the value is then empty.
+fn clean_variable(value: &str) -> Option<String> {
+    let value = value.trim_end_matches(['\r', '\n']);
+    if value.is_empty() { None } else { Some(value.to_owned()) }
 }
 
 /// Whether a consumer sees the records of open and aborted transactions.

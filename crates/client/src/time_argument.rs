@@ -8,7 +8,8 @@ use time::format_description::well_known::Rfc3339;
 
 /// The suffixes of an age, each with its length in milliseconds.
 const UNITS: [(char, i64); 4] = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
-/// As seconds these are the years 2001 to 2286, and as milliseconds a few months of 1970.
+/// Numbers that the user probably meant as seconds since 1970. As seconds they are in the years 2001 to 2286, but as
+/// milliseconds in the first months of 1970.
 const LIKELY_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 
 /// An age or a point in time, in milliseconds.
@@ -19,6 +20,7 @@ pub enum TimeArgument {
 }
 
 impl TimeArgument {
+    /// The time in milliseconds since 1970.
     pub fn time_ms(self, now_ms: i64) -> i64 {
         match self {
             Self::Ago(age_ms) => now_ms - age_ms,
@@ -54,13 +56,15 @@ struct ParsedDate {
 
 /// Parses RFC 3339, also with a space before the time, and without the time, its seconds or its zone.
 fn parse_date(text: &str) -> Option<ParsedDate> {
-    let (day, time) = text.split_once([' ', 'T', 't']).unwrap_or((text, "00:00Z"));
-    let (clock, zone) = time.split_at(time.find(['Z', 'z', '+', '-']).unwrap_or(time.len()));
+    // A day without a time means midnight in UTC.
+    let (day, time_of_day) = text.split_once([' ', 'T', 't']).unwrap_or((text, "00:00Z"));
+    let zone_start = time_of_day.find(['Z', 'z', '+', '-']).unwrap_or(time_of_day.len());
+    let (clock, zone) = time_of_day.split_at(zone_start);
 
     // Add the parts that RFC 3339 requires and the text lacks.
-    let seconds = if clock.len() == "14:00".len() { ":00" } else { "" };
-    let utc = if zone.is_empty() { "Z" } else { "" };
-    let time = OffsetDateTime::parse(&format!("{day}T{clock}{seconds}{zone}{utc}"), &Rfc3339).ok()?;
+    let added_seconds = if clock.len() == "HH:MM".len() { ":00" } else { "" };
+    let zone_or_utc = if zone.is_empty() { "Z" } else { zone };
+    let time = OffsetDateTime::parse(&format!("{day}T{clock}{added_seconds}{zone_or_utc}"), &Rfc3339).ok()?;
 
     let time_ms = time.unix_timestamp() * 1_000 + i64::from(time.millisecond());
     Some(ParsedDate { time_ms, lacks_zone: zone.is_empty() })
@@ -69,9 +73,11 @@ fn parse_date(text: &str) -> Option<ParsedDate> {
 /// A time to look for in a partition: a [`TimeArgument`], or a plain number of milliseconds since 1970, as records have it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordTime {
+    /// A plain number of milliseconds since 1970.
     Millis(i64),
+    /// An age, a day, or a time with a zone.
     Written(TimeArgument),
-    /// A time without a zone. It is taken as UTC, although the user may mean local time.
+    /// A time without a zone, in milliseconds since 1970. It is taken as UTC, although the user may mean local time.
     WithoutZone(i64),
 }
 

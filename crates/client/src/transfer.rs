@@ -1,4 +1,4 @@
-//! What the command line asks to be read from a restore point, and what a restore of one topic reports.
+//! The arguments of the commands that read a restore point, and the report of a restore of one topic.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,8 +12,11 @@ use crate::Admin;
 
 /// A restore point that a command reads.
 pub struct Transfer {
+    /// The id of the restore point. `None` means the newest one.
     pub id: Option<String>,
+    /// The URL under which the restore points are stored.
     pub from: String,
+    /// The memory that the command may use for the data that it transfers.
     pub memory_mib: usize,
     pub progress: watch::Sender<TransferProgress>,
 }
@@ -24,13 +27,14 @@ pub struct TopicRestore {
     pub topic: String,
     pub new_topic: String,
     pub dry_run: bool,
-    /// The cluster that gets the new topic, and its URL if it was named by one.
+    /// A client of the cluster that gets the new topic.
     pub admin: Admin,
+    /// That cluster's URL, if the user has given one.
     pub cluster: Option<String>,
 }
 
 impl TopicRestore {
-    /// The same command for a certain point.
+    /// The command line that repeats this restore from the restore point with the id `point`.
     pub fn command(&self, point: &str) -> String {
         let Self { topic, new_topic, .. } = self;
         let from = shell_quoted(&self.transfer.from);
@@ -50,7 +54,7 @@ pub struct TopicRestoreReport {
     pub point: RestorePointStatus,
     pub topic: String,
     pub new_topic: String,
-    /// The configs that were set on the original. The new topic does not get them.
+    /// The configs that were set on the original topic. The new topic does not get them.
     pub original_configs: BTreeMap<String, String>,
     pub partitions: Vec<RestoredPartition>,
 }
@@ -58,16 +62,16 @@ pub struct TopicRestoreReport {
 #[derive(Default, Serialize)]
 pub struct RestoredPartition {
     pub partition: i32,
-    /// The log start and the log end in the point.
+    /// The log start offset and the log end offset in the restore point.
     pub start_offset: i64,
     pub end_offset: i64,
-    /// The committed records in the point. `None` unless all were read.
+    /// The number of committed records in the restore point. `None` unless all were read.
     pub records: Option<i64>,
-    /// The records of aborted and open transactions, which were left out.
+    /// The number of records of aborted and open transactions, which were left out.
     pub uncommitted: i64,
-    /// The records that the new topic had from an earlier run.
+    /// The number of records that the new partition had from an earlier run.
     pub restored_before: i64,
-    /// The records that it has now, by its offsets. `None` in a dry run and after an error.
+    /// The number of records that the new partition has now, computed from its offsets. `None` in a dry run and after an error.
     pub restored: Option<i64>,
     pub error: Option<String>,
 }

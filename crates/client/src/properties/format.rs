@@ -25,7 +25,7 @@ pub(super) fn parse_pairs(text: &str) -> Result<BTreeMap<String, String>, String
     let text = text.replace("\r\n", "\n");
     let mut lines = text.split(['\n', '\r']).zip(1..);
     let mut pairs = BTreeMap::new();
-    while let Some((line, number)) = lines.next() {
+    while let Some((line, line_number)) = lines.next() {
         let line = line.trim_start_matches(BLANKS);
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
@@ -46,22 +46,27 @@ pub(super) fn parse_pairs(text: &str) -> Result<BTreeMap<String, String>, String
             continue;
         }
 
-        let (key, value) = split(&logical_line);
-        // Java takes a line without a separator as a key without a value. Here that needs a dot, as Kafka's keys have.
-        if value.is_none() && !key.contains('.') {
-            return Err(format!("line {number} is not of the form key=value"));
-        }
-
-        let unescaped = |text: &str| {
-            unescape(text)
-                .ok_or_else(|| format!("line {number} has a \\u without the four hexadecimal digits of a character"))
-        };
-        let key = unescaped(key)?;
-        let value = unescaped(value.unwrap_or_default())?;
-        // Java keeps blanks at the end of a value, but Kafka trims them.
-        pairs.insert(key, value.trim().to_owned());
+        let (key, value) = parse_logical_line(&logical_line, line_number)?;
+        pairs.insert(key, value);
     }
     Ok(pairs)
+}
+
+/// The key and the value of a line in Java's syntax, with their escapes resolved.
+fn parse_logical_line(line: &str, line_number: i32) -> Result<(String, String), String> {
+    let (key, value) = split(line);
+    // Java takes a line without a separator as a key with an empty value. Such a line is accepted here only if it looks like
+    // one of Kafka's keys, by containing a dot.
+    if value.is_none() && !key.contains('.') {
+        return Err(format!("line {line_number} is not of the form key=value"));
+    }
+
+    let invalid_escape = || format!("line {line_number} has a \\u without the four hexadecimal digits of a character");
+    let key = unescape(key).ok_or_else(invalid_escape)?;
+    let value = unescape(value.unwrap_or_default()).ok_or_else(invalid_escape)?;
+
+    // Java keeps blanks at the end of a value, but Kafka trims them.
+    Ok((key, value.trim().to_owned()))
 }
 
 /// The key and the value of a line with one of librdkafka's keys. `None` for any other line.
@@ -106,24 +111,26 @@ fn unescape(text: &str) -> Option<String> {
     let mut units = Vec::with_capacity(text.len());
     let mut letters = text.chars();
     while let Some(letter) = letters.next() {
-        let letter = match letter {
-            '\\' => match letters.next() {
-                Some('u') => {
-                    units.push(read_hex_unit(&mut letters)?);
-                    continue;
-                }
-                Some('t') => '\t',
-                Some('n') => '\n',
-                Some('r') => '\r',
-                Some('f') => '\x0C',
-                Some(other) => other,
-                None => break,
-            },
-            letter => letter,
-        };
-        units.extend_from_slice(letter.encode_utf16(&mut [0; 2]));
+        if letter != '\\' {
+            push_utf16(&mut units, letter);
+            continue;
+        }
+
+        match letters.next() {
+            Some('u') => units.push(read_hex_unit(&mut letters)?),
+            Some('t') => push_utf16(&mut units, '\t'),
+            Some('n') => push_utf16(&mut units, '\n'),
+            Some('r') => push_utf16(&mut units, '\r'),
+            Some('f') => push_utf16(&mut units, '\x0C'),
+            Some(other) => push_utf16(&mut units, other),
+            None => break,
+        }
     }
     String::from_utf16(&units).ok()
+}
+
+fn push_utf16(units: &mut Vec<u16>, letter: char) {
+    units.extend_from_slice(letter.encode_utf16(&mut [0; 2]));
 }
 
 /// Reads the four hexadecimal digits after `\u`.

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::str::Chars;
 
-/// Parses the options. Unlike in Kafka, any value may lack quotes, and then ends at a blank or `;`. Errors quote no text.
+/// Parses the options. Unlike in Kafka, any value may lack quotes, and then ends at a blank or `;`.
+/// Errors never quote the text, because it may contain a password.
 pub(super) fn parse_options(jaas: &str) -> Result<BTreeMap<&str, String>, &'static str> {
     let mut options = BTreeMap::new();
     let mut rest = jaas.trim_start();
@@ -15,7 +16,8 @@ pub(super) fn parse_options(jaas: &str) -> Result<BTreeMap<&str, String>, &'stat
         let Some(after_equals) = after_name.strip_prefix('=') else {
             // Words without `=` are skipped before the first option: they are the module's class and `required`. After an
             // option, such a word is the rest of a value that needed quotes.
-            if !options.is_empty() || name.is_empty() {
+            let is_before_options = options.is_empty() && !name.is_empty();
+            if !is_before_options {
                 return Err("has a value that contains a space or quote: put the value between double quotes");
             }
             rest = after_name;
@@ -31,24 +33,35 @@ pub(super) fn parse_options(jaas: &str) -> Result<BTreeMap<&str, String>, &'stat
 
 /// Returns the value, and the text that follows it.
 fn parse_value(text: &str) -> Result<(String, &str), &'static str> {
-    let Some(quote) = text.chars().next().filter(|quote| matches!(quote, '"' | '\'')) else {
-        let end = text.find(|letter: char| letter.is_whitespace() || letter == ';').unwrap_or(text.len());
-        return Ok((text[..end].to_owned(), &text[end..]));
-    };
+    match text.chars().next() {
+        Some(quote @ ('"' | '\'')) => parse_quoted_value(&text[1..], quote),
+        _ => {
+            let end = text.find(|letter: char| letter.is_whitespace() || letter == ';').unwrap_or(text.len());
+            Ok((text[..end].to_owned(), &text[end..]))
+        }
+    }
+}
 
+/// `text` begins after the opening `quote`. Returns the value, and the text after the closing quote.
+fn parse_quoted_value(text: &str, quote: char) -> Result<(String, &str), &'static str> {
     let mut value = String::new();
-    let mut letters = text[1..].chars();
+    let mut letters = text.chars();
     loop {
         match letters.next() {
             None => return Err("has a value whose closing quote is missing"),
             Some(letter) if letter == quote => return Ok((value, letters.as_str())),
-            Some('\\') => value.extend(unescape(&mut letters)),
+            Some('\\') => {
+                if let Some(letter) = unescape(&mut letters) {
+                    value.push(letter);
+                }
+            }
             Some(letter) => value.push(letter),
         }
     }
 }
 
 /// Reads the escape after a backslash. The escapes are those of C, which Java's tokenizer follows.
+/// Returns `None` at the end of the text.
 fn unescape(letters: &mut Chars<'_>) -> Option<char> {
     // Up to three octal digits are the code of a character.
     let digits: String = letters.as_str().chars().take(3).take_while(|letter| ('0'..='7').contains(letter)).collect();

@@ -112,42 +112,48 @@ fn tls_settings(keys: &mut UnreadKeys) -> Result<TlsSettings, String> {
     })
 }
 
-/// Takes the location of a trust store or key store, whose keys begin with `store`. A store that is not PEM is an error,
-/// which suggests the command `convert`.
-fn pem_store(keys: &mut UnreadKeys, store: &str, convert: &str) -> Result<Option<PathBuf>, String> {
+/// Takes the location of a trust store or key store. `store` is the prefix of its keys, such as `ssl.keystore`.
+/// A store that is not PEM is an error, whose message suggests `convert_command`.
+fn pem_store(keys: &mut UnreadKeys, store: &str, convert_command: &str) -> Result<Option<PathBuf>, String> {
     let kind = keys.take(&[&format!("{store}.type")]);
     let location = keys.take(&[&format!("{store}.location")]);
     let is_pem = kind.is_some_and(|kind| kind.eq_ignore_ascii_case("PEM"));
     if location.is_some() && !is_pem {
         return Err(format!(
-            "{store}.location must be a PEM file, with {store}.type=PEM. Java key stores are not read; convert it: {convert}"
+            "{store}.location must be a PEM file, with {store}.type=PEM. Java key stores are not read; convert it: {convert_command}"
         ));
     }
     Ok(location.map(PathBuf::from))
 }
 
-/// Hides a value in a message, unless it is one short word. A value may have swallowed the next line, and so a secret.
+/// Hides a value in a message, unless it is one short word. After a stray backslash, a value includes the next line of the
+/// file, which may hold a secret.
 fn redact(value: &str) -> &str {
     let is_word = value.len() <= MAX_SHOWN_VALUE_BYTES
         && value.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_".contains(&letter));
     if is_word { value } else { "…" }
 }
 
+/// Takes `isolation.level` if its value is valid. With any other value the key stays, and is reported as unused.
 fn isolation_level(keys: &mut UnreadKeys) -> Option<IsolationLevel> {
-    if keys.take_if("isolation.level", "read_committed") {
-        Some(IsolationLevel::ReadCommitted)
-    } else if keys.take_if("isolation.level", "read_uncommitted") {
-        Some(IsolationLevel::ReadUncommitted)
+    const KEY: &str = "isolation.level";
+
+    let level = if keys.has_value(KEY, "read_committed") {
+        IsolationLevel::ReadCommitted
+    } else if keys.has_value(KEY, "read_uncommitted") {
+        IsolationLevel::ReadUncommitted
     } else {
-        None
-    }
+        return None;
+    };
+    keys.take(&[KEY]);
+    Some(level)
 }
 
 /// Keys with values that are not read yet.
 struct UnreadKeys(BTreeMap<String, String>);
 
 impl UnreadKeys {
-    /// Takes the value of the first of these keys that has one.
+    /// Removes these keys in order until one has a value that is not empty, and returns that value.
     fn take(&mut self, names: &[&str]) -> Option<String> {
         for name in names {
             let value = self.0.remove(*name).unwrap_or_default();
@@ -158,30 +164,34 @@ impl UnreadKeys {
         None
     }
 
-    /// Takes the key if it has this value, and returns whether it did.
-    fn take_if(&mut self, name: &str, value: &str) -> bool {
-        let has_value = self.0.get(name).is_some_and(|found| found.eq_ignore_ascii_case(value));
-        if has_value {
+    /// Whether the key has this value, ignoring case.
+    fn has_value(&self, name: &str, value: &str) -> bool {
+        self.0.get(name).is_some_and(|actual| actual.eq_ignore_ascii_case(value))
+    }
+
+    /// Removes the key if it has this value.
+    fn take_if(&mut self, name: &str, value: &str) {
+        if self.has_value(name, value) {
             self.0.remove(name);
         }
-        has_value
     }
 
     /// Lists the remaining keys for a message. `None` if there are none.
     fn unused(self) -> Option<String> {
         // The end of a password that was broken into two lines looks like a key, too. So only Kafka's own names are shown.
-        let (names, others): (Vec<_>, Vec<_>) = self.0.into_keys().partition(|key| is_kafka_key(key));
+        let (kafka_keys, unknown_keys): (Vec<_>, Vec<_>) = self.0.into_keys().partition(|key| is_kafka_key(key));
 
-        let mut listed: Vec<_> = names.iter().map(|name| without_secret(name).to_owned()).collect();
-        match others.len() {
+        let mut items: Vec<_> = kafka_keys.iter().map(|key| without_secret(key).to_owned()).collect();
+        match unknown_keys.len() {
             0 => {}
-            1 => listed.push("1 unknown key".to_owned()),
-            count => listed.push(format!("{count} unknown keys")),
+            1 => items.push("1 unknown key".to_owned()),
+            count => items.push(format!("{count} unknown keys")),
         }
-        if listed.is_empty() { None } else { Some(listed.join(", ")) }
+        if items.is_empty() { None } else { Some(items.join(", ")) }
     }
 }
 
+/// Whether the key looks like the name of a setting of a Kafka client.
 fn is_kafka_key(key: &str) -> bool {
     let has_key_characters =
         key.bytes().all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit() || b".-_".contains(&letter));

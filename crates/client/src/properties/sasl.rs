@@ -11,8 +11,10 @@ use crate::login::{LoginMechanism, SaslSettings, parse_extension};
 
 type JaasOptions<'a> = BTreeMap<&'a str, String>;
 
-/// Takes the keys of the login. A setting's own key has precedence over the option in `sasl.jaas.config`, except for
-/// OAuth extensions, where the option wins.
+/// Reads the SASL settings and the AWS identity, and removes their keys from `keys`.
+///
+/// Many settings can be given both by a key of their own and by an option in `sasl.jaas.config`. The key has precedence,
+/// except for OAuth extensions, where the option wins.
 pub(super) fn read(keys: &mut UnreadKeys) -> Result<(SaslSettings, AwsIdentity), String> {
     let mechanism = match keys.take(&["sasl.mechanism", "sasl.mechanisms"]) {
         // The error for an unknown mechanism quotes the text, so it is redacted first. Valid names pass unchanged.
@@ -20,35 +22,49 @@ pub(super) fn read(keys: &mut UnreadKeys) -> Result<(SaslSettings, AwsIdentity),
         None => None,
     };
     let jaas = keys.take(&["sasl.jaas.config"]).unwrap_or_default();
-    let mut options = jaas::parse_options(&jaas).map_err(|reason| format!("sasl.jaas.config {reason}"))?;
+    let options = jaas::parse_options(&jaas).map_err(|reason| format!("sasl.jaas.config {reason}"))?;
 
     let mut aws = AwsIdentity::default();
     let settings = match mechanism {
-        None | Some(LoginMechanism::Password(_)) => SaslSettings {
-            username: keys.take(&["sasl.username"]).or_else(|| options.remove("username")),
-            password: keys.take(&["sasl.password"]).or_else(|| options.remove("password")).map(Secret::from),
-            ..SaslSettings::default()
-        },
+        None | Some(LoginMechanism::Password(_)) => password_settings(keys, options),
         Some(LoginMechanism::OauthBearer) => token_settings(keys, options)?,
-        Some(LoginMechanism::Gssapi) => SaslSettings {
-            username: keys.take(&["sasl.kerberos.principal"]).or_else(|| options.remove("principal")),
-            keytab_file: keys.take(&["sasl.kerberos.keytab"]).or_else(|| options.remove("keyTab")).map(PathBuf::from),
-            service_name: keys.take(&["sasl.kerberos.service.name"]).or_else(|| options.remove("serviceName")),
-            ..SaslSettings::default()
-        },
+        Some(LoginMechanism::Gssapi) => kerberos_settings(keys, options),
         Some(LoginMechanism::AwsMskIam) => {
-            aws.profile = options.remove("awsProfileName");
-            aws.role = options.remove("awsRoleArn").map(|arn| AwsRole {
-                arn,
-                external_id: options.remove("awsRoleExternalId"),
-                session_name: options.remove("awsRoleSessionName"),
-            });
+            read_aws_options(&mut aws, options);
             SaslSettings::default()
         }
     };
     Ok((SaslSettings { mechanism, ..settings }, aws))
 }
 
+fn password_settings(keys: &mut UnreadKeys, mut options: JaasOptions<'_>) -> SaslSettings {
+    SaslSettings {
+        username: keys.take(&["sasl.username"]).or_else(|| options.remove("username")),
+        password: keys.take(&["sasl.password"]).or_else(|| options.remove("password")).map(Secret::from),
+        ..SaslSettings::default()
+    }
+}
+
+fn kerberos_settings(keys: &mut UnreadKeys, mut options: JaasOptions<'_>) -> SaslSettings {
+    SaslSettings {
+        username: keys.take(&["sasl.kerberos.principal"]).or_else(|| options.remove("principal")),
+        keytab_file: keys.take(&["sasl.kerberos.keytab"]).or_else(|| options.remove("keyTab")).map(PathBuf::from),
+        service_name: keys.take(&["sasl.kerberos.service.name"]).or_else(|| options.remove("serviceName")),
+        ..SaslSettings::default()
+    }
+}
+
+/// Sets the profile and the role of `aws` from the options.
+fn read_aws_options(aws: &mut AwsIdentity, mut options: JaasOptions<'_>) {
+    aws.profile = options.remove("awsProfileName");
+    aws.role = options.remove("awsRoleArn").map(|arn| AwsRole {
+        arn,
+        external_id: options.remove("awsRoleExternalId"),
+        session_name: options.remove("awsRoleSessionName"),
+    });
+}
+
+/// The settings of OAUTHBEARER. The endpoint URL names either a file with the token or a server that issues tokens.
 fn token_settings(keys: &mut UnreadKeys, mut options: JaasOptions<'_>) -> Result<SaslSettings, String> {
     let mut extensions = BTreeMap::new();
     if let Some(list) = keys.take(&["sasl.oauthbearer.extensions"]) {

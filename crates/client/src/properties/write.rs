@@ -22,19 +22,22 @@ pub enum ClientFormat {
 pub enum ClientTrust {
     /// No TLS.
     Plaintext,
+    /// The certificate authorities of the application's system.
     System,
-    /// The CA as PEM text. Only Java can use it: a file of librdkafka cannot contain the line breaks that it needs.
+    /// The CA as PEM text. It fits only into Java's config files: librdkafka needs PEM's line breaks, which its files cannot hold.
     Pem(String),
+    /// The path of a PEM file with the CA.
     File(String),
 }
 
-/// What an application needs to connect with a password.
+/// The settings with which an application connects and logs in with a password.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     pub servers: Vec<String>,
     pub trust: ClientTrust,
     pub mechanism: SaslMechanism,
     pub user: String,
+    /// `None` is written as [`PASSWORD_PLACEHOLDER`].
     pub password: Option<Secret>,
 }
 
@@ -84,14 +87,17 @@ impl ClientConfig {
             SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => "scram.ScramLoginModule",
         };
 
-        let quoted =
-            |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");
         format!(
             "org.apache.kafka.common.security.{module} required username=\"{}\" password=\"{}\";",
-            quoted(&self.user),
-            quoted(password)
+            escape_jaas_value(&self.user),
+            escape_jaas_value(password)
         )
     }
+}
+
+/// Escapes a value that will stand between double quotes in `sasl.jaas.config`.
+fn escape_jaas_value(value: &str) -> String {
+    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r")
 }
 
 fn format_line(key: &str, value: &str, format: ClientFormat) -> Result<String> {

@@ -1,4 +1,4 @@
-//! Translates krafka's errors.
+//! Translates the errors of krafka, the library of producers and consumers, into this crate's errors.
 
 use krafka::KrafkaError;
 
@@ -11,22 +11,24 @@ impl ErrorContext<'_> {
         let what = self.operation.to_owned();
 
         match error {
-            // krafka uses `Auth` both for a refused login and for a failed TLS handshake.
+            // krafka uses `Auth` both for a refused login and for a failed TLS handshake. It counts as a refused login if it has
+            // no underlying error, and the profile has a user.
             KrafkaError::Auth { message, source: None } if self.user.is_some() => {
                 self.authentication_error(login_failure_reason(message))
             }
             KrafkaError::Auth { message, .. } => tls_error(server, message),
+            // A TLS alert from the server arrives as an I/O error.
             KrafkaError::Network(io) if io.to_string().contains("alert") => tls_error(server, &io.to_string()),
             KrafkaError::Network(io) => Error::Connection { what, server, reason: io.to_string() },
             KrafkaError::Timeout { .. } => Error::Timeout { what, server, after: self.timeout },
-            // krafka drops the broker's message with the cause, so name both likely causes.
+            // The broker's message says which policy was violated, but krafka drops it. So name both likely causes.
             KrafkaError::Broker { code: code @ krafka::error::ErrorCode::PolicyViolation, .. } => {
                 let message = format!(
                     "refused while {what}; if a mirror fills the topic, promote it first; or {NAMESPACE_LIMIT}"
                 );
                 Error::Broker(BrokerError { code: error_code(code.to_i16()), message: Some(message) })
             }
-            // krafka's text here is its own advice to programmers; the broker's code says it better.
+            // krafka's message is advice for programmers, so only the broker's error code is kept.
             KrafkaError::Broker { code, .. } => Error::Broker(BrokerError {
                 code: error_code(code.to_i16()),
                 message: Some(format!("refused while {what}")),

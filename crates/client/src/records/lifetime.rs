@@ -1,7 +1,8 @@
-//! Tells krafka, the library of producers and consumers, when a login expires that the local proxy has made in its place.
+//! Tells krafka, the library of producers and consumers, when its SASL session with a broker expires.
 //!
-//! Only a SASL exchange can carry that time, so krafka makes one with the proxy, with a dummy password. krafka then
-//! replaces the connection in time, and loses no request.
+//! For some mechanisms, the local proxy logs in to the broker in krafka's place, so only the proxy learns the session's
+//! lifetime. Kafka's protocol carries a lifetime only in a SASL response. So krafka logs in to the proxy with a dummy
+//! password, and gets the real lifetime in the answer. It then replaces the connection in time, and loses no request.
 
 use std::io;
 use std::time::Duration;
@@ -15,22 +16,28 @@ use tokio::net::TcpStream;
 
 /// The size limit for the two requests of the SASL exchange (bytes).
 const MAX_REQUEST: u32 = 1 << 10;
-/// Every request has an API key, a version and a correlation id (bytes).
+/// The size of the API key, the version and the correlation id, which every request has (bytes).
 const MIN_REQUEST: u32 = 8;
+/// The session lifetime that means "no limit" in Kafka's protocol.
+const UNLIMITED_LIFETIME_MS: i64 = 0;
 
 /// krafka's security settings when the proxy logs in for it: no TLS, and the dummy password.
 pub(crate) fn relayed_security() -> AuthConfig {
     AuthConfig::sasl_plain("relay", "relay")
 }
 
-/// Accepts krafka's dummy login, and reports the lifetime of the real one. In the protocol, 0 means no limit.
+/// Accepts krafka's dummy login, and reports the lifetime of the real login. `None` means that it does not expire.
 pub(super) async fn tell_lifetime(client: &mut TcpStream, lifetime: Option<Duration>) -> io::Result<()> {
-    let millis = lifetime.map_or(0, |lifetime| i64::try_from(lifetime.as_millis()).unwrap_or(i64::MAX));
+    let lifetime_ms = match lifetime {
+        Some(lifetime) => i64::try_from(lifetime.as_millis()).unwrap_or(i64::MAX),
+        None => UNLIMITED_LIFETIME_MS,
+    };
+
     respond(client, &SaslHandshakeResponse::default()).await?;
-    respond(client, &SaslAuthenticateResponse::default().with_session_lifetime_ms(millis)).await
+    respond(client, &SaslAuthenticateResponse::default().with_session_lifetime_ms(lifetime_ms)).await
 }
 
-/// Reads one request, and sends `response` whatever its body says.
+/// Reads one request, ignores its body, and answers with `response`.
 async fn respond<R: Encodable + HeaderVersion>(client: &mut TcpStream, response: &R) -> io::Result<()> {
     let length = client.read_u32().await?;
     if !(MIN_REQUEST..=MAX_REQUEST).contains(&length) {

@@ -14,11 +14,14 @@ pub(crate) use self::socks::SocksServer;
 use crate::admin::Admin;
 use crate::connection::{CLIENT_ID, TlsCredentials};
 use crate::error::{Error, ErrorContext, Result};
+use crate::profile::FIRST_ATTEMPT;
 use crate::{Profile, SaslMechanism};
 
 impl Admin {
-    /// A factory of producers and consumers, with the credential that the cluster accepts. With SSH, or a login without a
-    /// password, they connect through a local proxy that this `Admin` owns. Keep it or a clone alive while they run.
+    /// A factory of producers and consumers, with the credential that the cluster accepts.
+    ///
+    /// With SSH, or a login without a password, the clients connect through a local proxy that this `Admin` owns. Keep this
+    /// `Admin` or a clone of it alive while the clients run.
     pub async fn kafka(&self) -> Result<Kafka> {
         let attempt = self.accepted_credential().await?;
         let profile = self.profile();
@@ -50,7 +53,7 @@ impl Admin {
         })
     }
 
-    /// Converts an error of krafka's clients; `operation` was being done.
+    /// Converts an error of krafka's clients. `operation` names the failed step in the message.
     pub fn krafka_error(&self, operation: &str, error: &KrafkaError) -> Error {
         let is_connection_error = matches!(
             error,
@@ -66,8 +69,12 @@ impl Admin {
 
         let profile = self.profile();
         let server = profile.servers().join(",");
-        let context =
-            ErrorContext { server: &server, operation, user: profile.user(0), timeout: profile.request_timeout };
+        let context = ErrorContext {
+            server: &server,
+            operation,
+            user: profile.user(FIRST_ATTEMPT),
+            timeout: profile.request_timeout,
+        };
         context.krafka_error(error)
     }
 }
@@ -76,6 +83,7 @@ impl Profile {
     /// The security settings for krafka's producers and consumers. `attempt` is the index of the login to use.
     pub(crate) fn security(&self, attempt: usize) -> AuthConfig {
         if self.relayed_login().is_some() {
+            // The local proxy does TLS and SASL with the broker.
             return relayed_security();
         }
 

@@ -23,23 +23,33 @@ use tokio::time::timeout;
 use super::lifetime::tell_lifetime;
 use crate::connection::{OpenSocket, open_socket};
 use crate::error::{Error, ErrorContext};
-use crate::profile::Profile;
+use crate::profile::{FIRST_ATTEMPT, Profile};
 
 const USERNAME: &str = "lockgate";
 /// The length of the proxy's password, which is far beyond guessing.
 const PASSWORD_LETTERS: usize = 32;
-/// The limit for a client's first messages. It is on the same machine.
+/// The time limit for a client's login and request, and again for its dummy SASL exchange.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of the copy buffer for each direction, which is that of an SSH packet (bytes).
 const BUFFER: usize = 32 << 10;
+/// The pause after a failed `accept`. The error may persist, as with too many open files, and must not cause a busy loop.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 const SOCKS_VERSION: u8 = 5;
-const LOGIN_VERSION: u8 = 1;
+/// The only supported command.
+const CONNECT: u8 = 1;
+const RESERVED: u8 = 0;
+
+// Methods of authentication.
 const PASSWORD_METHOD: u8 = 2;
 const NO_METHOD: u8 = 0xFF;
-const CONNECT: u8 = 1;
+
+// The login with a password.
+const LOGIN_VERSION: u8 = 1;
 const LOGIN_ACCEPTED: u8 = 0;
 const LOGIN_REFUSED: u8 = 1;
+
+// Kinds of address.
 const IPV4_ADDRESS: u8 = 1;
 const HOST_NAME: u8 = 3;
 const IPV6_ADDRESS: u8 = 4;
@@ -96,6 +106,7 @@ impl Drop for SocksServer {
 struct SocksTunnel {
     profile: Arc<Profile>,
     password: Secret,
+    /// See [`SocksServer::last_failure`].
     failure: Arc<Mutex<Option<Error>>>,
 }
 
@@ -111,27 +122,32 @@ async fn accept_clients(listener: TcpListener, tunnel: SocksTunnel) {
                 });
             }
             Err(error) => {
-                // The cause may be too many open files. Without the pause this would take all of a processor.
                 tracing::debug!(%error, "connection not accepted");
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
 impl SocksTunnel {
+    /// Serves one client until its connection ends.
     async fn serve(&self, mut client: TcpStream) -> io::Result<()> {
         client.set_nodelay(true)?;
-        let request = timeout(GREETING_TIMEOUT, read_request(&mut client, &self.password)).await??;
-        let Some(server) = request else { return Ok(()) };
+        let requested_address = timeout(GREETING_TIMEOUT, read_request(&mut client, &self.password)).await??;
+        let Some(broker_address) = requested_address else {
+            // The client was refused, and has been told so.
+            return Ok(());
+        };
 
-        let connection = self.connect_to_broker(&server).await;
+        let connection = self.connect_to_broker(&broker_address).await;
+        // Record the error for `last_failure`. A success clears the previous error.
         *self.failure.lock().expect("the lock is not poisoned") = connection.as_ref().err().cloned();
 
         match connection {
             Ok(OpenSocket { socket: mut broker, lifetime }) => {
                 reply(&mut client, SocksReply::Succeeded).await?;
                 if self.profile.relayed_login().is_some() {
+                    // krafka has to learn when the broker's SASL session expires, to reconnect in time.
                     timeout(GREETING_TIMEOUT, tell_lifetime(&mut client, lifetime)).await??;
                 }
                 copy_bidirectional_with_sizes(&mut client, &mut broker, BUFFER, BUFFER).await?;
@@ -143,8 +159,7 @@ impl SocksTunnel {
     }
 
     async fn connect_to_broker(&self, server: &str) -> Result<OpenSocket, Error> {
-        let first_login = 0;
-        let mut settings = self.profile.connection_settings(first_login);
+        let mut settings = self.profile.connection_settings(FIRST_ATTEMPT);
         // Unless the login is relayed, krafka does TLS and SASL itself.
         if self.profile.relayed_login().is_none() {
             settings.tls = None;
@@ -154,14 +169,15 @@ impl SocksTunnel {
         let context = ErrorContext {
             server,
             operation: "the connection",
-            user: self.profile.user(first_login),
+            user: self.profile.user(FIRST_ATTEMPT),
             timeout: settings.connect_timeout,
         };
         open_socket(server, settings).await.map_err(|error| context.connection_error(error))
     }
 }
 
-/// Lets the client log in and reads where it wants to connect to: `host:port`. `None` if it was refused.
+/// Authenticates the client, and returns the `host:port` to which it wants to connect. If its login or command is not
+/// accepted, sends it the refusal and returns `None`.
 async fn read_request(
     client: &mut (impl AsyncRead + AsyncWrite + Unpin),
     password: &Secret,
@@ -177,16 +193,19 @@ async fn read_request(
     }
     client.write_all(&[SOCKS_VERSION, PASSWORD_METHOD]).await?;
 
+    // The login has the user name and the password.
     let _login_version = client.read_u8().await?;
     let given_user = read_bytes(client).await?;
     let given_password = read_bytes(client).await?;
-    let is_known = given_user == USERNAME.as_bytes() && bool::from(given_password.ct_eq(password.expose().as_bytes()));
-    if !is_known {
+    let is_login_valid =
+        given_user == USERNAME.as_bytes() && bool::from(given_password.ct_eq(password.expose().as_bytes()));
+    if !is_login_valid {
         client.write_all(&[LOGIN_VERSION, LOGIN_REFUSED]).await?;
         return Ok(None);
     }
     client.write_all(&[LOGIN_VERSION, LOGIN_ACCEPTED]).await?;
 
+    // The request has a command and the address of the server.
     let [_version, command, _reserved] = read_array(client).await?;
     let server = read_server(client).await?;
     if command != CONNECT {
@@ -209,9 +228,11 @@ async fn read_server(client: &mut (impl AsyncRead + Unpin)) -> io::Result<String
     Ok(format!("{host}:{}", client.read_u16().await?))
 }
 
-/// Answers with the address 0.0.0.0:0, because SSH does not tell the real one and clients ignore it.
+/// Answers the client's request.
 async fn reply(client: &mut (impl AsyncWrite + Unpin), reply: SocksReply) -> io::Result<()> {
-    client.write_all(&[SOCKS_VERSION, reply as u8, 0, IPV4_ADDRESS, 0, 0, 0, 0, 0, 0]).await
+    // The last six bytes are the local address and port of the outgoing connection. They are zero, because SSH does not report
+    // them and clients ignore them.
+    client.write_all(&[SOCKS_VERSION, reply as u8, RESERVED, IPV4_ADDRESS, 0, 0, 0, 0, 0, 0]).await
 }
 
 /// Reads a length of one byte, and then that many bytes.

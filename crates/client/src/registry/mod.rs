@@ -1,6 +1,9 @@
 //! A client of the schema registry.
 //!
 //! Lockgate's registry is asked over the connection of [`Admin`], so it needs no address, tunnel or credential of its own.
+//!
+//! The terms are Confluent's: a *subject* is a named series of schema versions, a *context* is a namespace of subjects and
+//! schema ids, and a *level* is a compatibility level.
 
 mod transport;
 
@@ -17,7 +20,10 @@ use serde_json::{Map, Value, json};
 
 use crate::{Admin, Error, Result};
 pub use lockgate_common::names::REGISTRY_MEDIA_TYPE as MEDIA_TYPE;
-use transport::Transport;
+use transport::{Response, Transport};
+
+/// The version number that the registry takes as "the latest version".
+const LATEST_VERSION: i32 = -1;
 
 /// An error response.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, thiserror::Error)]
@@ -57,6 +63,7 @@ pub struct SchemaDefinition {
 }
 
 impl SchemaDefinition {
+    /// The schema as the JSON body of a request.
     fn body(&self) -> Value {
         json!({"schemaType": self.schema_type, "schema": self.schema, "references": self.references})
     }
@@ -72,6 +79,7 @@ pub struct RegisteredSchema {
     pub definition: SchemaDefinition,
 }
 
+/// A client of one schema registry.
 #[derive(Clone)]
 pub struct Registry(Transport);
 
@@ -81,6 +89,7 @@ impl Admin {
     }
 }
 
+/// Percent-encodes a path segment or a query value.
 fn escaped(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
     utf8_percent_encode(text, RESERVED).to_string()
@@ -93,6 +102,10 @@ fn path(route: &str, subject: &str) -> Result<String> {
     } else {
         Ok(format!("{route}/{}", escaped(subject)))
     }
+}
+
+fn level_in_config(config: &Value) -> Option<CompatibilityLevel> {
+    config["compatibilityLevel"].as_str()?.parse().ok()
 }
 
 /// `None` if the registry says that the subject, version, schema or setting does not exist, or is deleted.
@@ -113,11 +126,15 @@ pub fn subject_and_version(text: &str) -> (&str, Option<i32>) {
     (text, None)
 }
 
-/// Parses `NAME=SUBJECT[@VERSION]`. The registry takes version -1 as the latest one.
+/// Parses `NAME=SUBJECT[@VERSION]`. Without a version, the reference is to the latest one.
 pub fn parse_reference(text: &str) -> Result<SchemaReference, String> {
     let (name, target) = text.split_once('=').ok_or("it must be written as NAME=SUBJECT or NAME=SUBJECT@VERSION")?;
     let (subject, version) = subject_and_version(target);
-    Ok(SchemaReference { name: name.to_owned(), subject: subject.to_owned(), version: version.unwrap_or(-1) })
+    Ok(SchemaReference {
+        name: name.to_owned(),
+        subject: subject.to_owned(),
+        version: version.unwrap_or(LATEST_VERSION),
+    })
 }
 
 impl Registry {
@@ -126,9 +143,15 @@ impl Registry {
         Transport::http(url, user_info).map(Self)
     }
 
-    async fn call<T: DeserializeOwned>(&self, method: &str, target: &str, body: Option<Value>) -> Result<T> {
-        let body = body.map(|body| body.to_string()).unwrap_or_default();
-        let (status, body) = self.0.send(method, target, body).await?;
+    async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T> {
+        self.call("GET", target, None).await
+    }
+
+    /// Sends a request, and parses the JSON of the response. `target` is the path with its query.
+    async fn call<T: DeserializeOwned>(&self, method: &str, target: &str, request_body: Option<Value>) -> Result<T> {
+        let Self(transport) = self;
+        let request_text = request_body.map(|json| json.to_string()).unwrap_or_default();
+        let Response { status, body } = transport.send(method, target, request_text).await?;
 
         let unreadable = |error| Error::Answer {
             what: format!("{method} {target}"),
@@ -142,36 +165,41 @@ impl Registry {
     }
 
     pub async fn subjects(&self, with_deleted: bool) -> Result<Vec<String>> {
-        self.call("GET", &format!("/subjects?deleted={with_deleted}"), None).await
+        self.get(&format!("/subjects?deleted={with_deleted}")).await
     }
 
     pub async fn versions(&self, subject: &str, with_deleted: bool) -> Result<Vec<i32>> {
-        self.call("GET", &format!("{}/versions?deleted={with_deleted}", path("/subjects", subject)?), None).await
+        let path = path("/subjects", subject)?;
+        self.get(&format!("{path}/versions?deleted={with_deleted}")).await
     }
 
     /// A version of a subject, or the latest one if there is no number.
     pub async fn version(&self, subject: &str, version: Option<i32>) -> Result<RegisteredSchema> {
         let version = version.map_or_else(|| "latest".to_owned(), |version| version.to_string());
-        self.call("GET", &format!("{}/versions/{version}", path("/subjects", subject)?), None).await
+        let path = path("/subjects", subject)?;
+        self.get(&format!("{path}/versions/{version}")).await
     }
 
-    /// Fetches a schema by its id. Ids are unique only within a context, which `subject` selects unless it is empty.
+    /// Fetches a schema by its id. Numeric ids are unique only within a context, so the registry looks in the context of
+    /// `subject`. An empty subject selects no particular context.
     pub async fn by_id(&self, id: SchemaId, subject: &str) -> Result<RegisteredSchema> {
         let target = match id {
             SchemaId::Id(id) => format!("/schemas/ids/{id}?subject={}", escaped(subject)),
             SchemaId::Guid(guid) => format!("/schemas/guids/{:032x}", u128::from_be_bytes(guid)),
         };
-        self.call("GET", &target, None).await
+        self.get(&target).await
     }
 
-    /// The version with an equivalent schema.
+    /// Finds the subject's version whose schema is equivalent to `schema`.
     pub async fn look_up(&self, subject: &str, schema: &SchemaDefinition) -> Result<Option<RegisteredSchema>> {
-        optional(self.call("POST", &path("/subjects", subject)?, Some(schema.body())).await)
+        let path = path("/subjects", subject)?;
+        optional(self.call("POST", &path, Some(schema.body())).await)
     }
 
-    /// Returns the new version, or the one with an equivalent schema.
+    /// Adds a version to the subject and returns it. If a version has an equivalent schema already, returns that one instead.
     pub async fn register(&self, subject: &str, schema: &SchemaDefinition) -> Result<RegisteredSchema> {
-        self.call("POST", &format!("{}/versions", path("/subjects", subject)?), Some(schema.body())).await
+        let path = path("/subjects", subject)?;
+        self.call("POST", &format!("{path}/versions"), Some(schema.body())).await
     }
 
     /// The reasons why the schema is incompatible, at `level` or else at the subject's own level. Empty if it is compatible.
@@ -186,61 +214,73 @@ impl Registry {
             messages: Vec<String>,
         }
 
-        let level = level.map(|level| format!("&compatibility={}", level.name())).unwrap_or_default();
-        let target = format!("{}/versions?verbose=true{level}", path("/compatibility/subjects", subject)?);
+        let level_parameter = level.map(|level| format!("&compatibility={}", level.name())).unwrap_or_default();
+        let path = path("/compatibility/subjects", subject)?;
+        let target = format!("{path}/versions?verbose=true{level_parameter}");
         let response: CompatibilityResponse = self.call("POST", &target, Some(schema.body())).await?;
         Ok(response.messages)
     }
 
-    /// Deletes one version or all, and returns their numbers.
+    /// Deletes one version, or all if `version` is `None`. Returns the numbers of the deleted versions.
     pub async fn delete(&self, subject: &str, version: Option<i32>, permanent: bool) -> Result<Vec<i32>> {
         let path = path("/subjects", subject)?;
         match version {
             None => self.call("DELETE", &format!("{path}?permanent={permanent}"), None).await,
             Some(version) => {
-                Ok(vec![self.call("DELETE", &format!("{path}/versions/{version}?permanent={permanent}"), None).await?])
+                let target = format!("{path}/versions/{version}?permanent={permanent}");
+                let deleted_version = self.call("DELETE", &target, None).await?;
+                Ok(vec![deleted_version])
             }
         }
     }
 
-    /// The subject's own level. An empty subject is the whole registry.
+    /// The level that is set on the subject itself, if any. With an empty subject, the level of the whole registry.
     pub async fn compatibility(&self, subject: &str) -> Result<Option<CompatibilityLevel>> {
-        let config: Option<Value> = optional(self.call("GET", &format!("/config/{}", escaped(subject)), None).await)?;
-        Ok(config.and_then(|config| config["compatibilityLevel"].as_str()?.parse().ok()))
+        let target = format!("/config/{}", escaped(subject));
+        let config: Option<Value> = optional(self.get(&target).await)?;
+        Ok(config.as_ref().and_then(level_in_config))
     }
 
     /// The level that applies to a subject: its own, or else that of its context or of the whole registry.
     pub async fn effective_compatibility(&self, subject: &str) -> Result<CompatibilityLevel> {
-        let config: Value =
-            self.call("GET", &format!("{}?defaultToGlobal=true", path("/config", subject)?), None).await?;
-        Ok(config["compatibilityLevel"].as_str().and_then(|level| level.parse().ok()).unwrap_or_default())
+        let path = path("/config", subject)?;
+        let config: Value = self.get(&format!("{path}?defaultToGlobal=true")).await?;
+        Ok(level_in_config(&config).unwrap_or_default())
     }
 
     /// Sets the subject's own level, or removes it with `None`. The subject's other settings stay.
     pub async fn set_compatibility(&self, subject: &str, level: Option<CompatibilityLevel>) -> Result<()> {
         let path = path("/config", subject)?;
-        let config = match level {
-            Some(level) => json!({"compatibility": level}),
-            // The API deletes only a whole config. It returns that config, so the other settings can be put back.
-            None => {
-                let deleted_config = optional(self.call("DELETE", &path, None).await)?;
-                let mut other_settings: Map<_, _> = deleted_config.unwrap_or_default();
-                other_settings.remove("compatibilityLevel");
-                if other_settings.is_empty() {
-                    return Ok(());
-                }
-                other_settings.into()
-            }
-        };
+        match level {
+            Some(level) => self.put_config(&path, json!({"compatibility": level})).await,
+            None => self.remove_compatibility(&path).await,
+        }
+    }
 
-        self.call::<Value>("PUT", &path, Some(config)).await?;
+    async fn remove_compatibility(&self, config_path: &str) -> Result<()> {
+        // The API deletes only a whole config. It returns that config, so the other settings can be put back.
+        let deleted_config = optional(self.call("DELETE", config_path, None).await)?;
+        let mut other_settings: Map<_, _> = deleted_config.unwrap_or_default();
+        other_settings.remove("compatibilityLevel");
+        if other_settings.is_empty() {
+            return Ok(());
+        }
+        self.put_config(config_path, other_settings.into()).await
+    }
+
+    async fn put_config(&self, config_path: &str, config: Value) -> Result<()> {
+        self.call::<Value>("PUT", config_path, Some(config)).await?;
         Ok(())
+    }
+
+    /// The numbers of the subject's versions that are not deleted.
+    async fn live_versions(&self, subject: &str) -> Result<Vec<i32>> {
+        self.versions(subject, false).await
     }
 
     /// A warning if a version is not the latest one of its subject.
     pub async fn older_version_warning(&self, subject: &str, version: i32) -> Result<Option<String>> {
-        let with_deleted = false;
-        let versions = optional(self.versions(subject, with_deleted).await)?.unwrap_or_default();
+        let versions = optional(self.live_versions(subject).await)?.unwrap_or_default();
         match versions.into_iter().max() {
             Some(latest) if latest > version => Ok(Some(format!(
                 "The schema is an older version of {subject}: it is version {version}, and the latest version stays {latest}. \
@@ -250,27 +290,15 @@ impl Registry {
         }
     }
 
-    /// Lets Lockgate write to a topic that another registry has written. Returns the numbers of `subjects` and `versions`.
+    /// Lets Lockgate write to a schemas topic that another registry has written. Returns a JSON object with the counts
+    /// `subjects` and `versions`.
     pub async fn take_over(&self) -> Result<Value> {
         self.call("POST", "/lockgate/take-over", None).await
     }
 
     /// Parses a schema, after fetching its direct and indirect references.
     pub async fn parse(&self, schema: &RegisteredSchema) -> Result<Schema> {
-        let mut texts = Vec::new();
-        let mut names = HashSet::new();
-        let mut pending: VecDeque<_> = schema.qualified_references().collect();
-        while texts.len() < MAX_REFERENCES
-            && let Some(SchemaReference { name, subject, version }) = pending.pop_front()
-        {
-            let is_new = names.insert(name.clone());
-            if is_new {
-                let target = format!("{}/versions/{version}?deleted=true", path("/subjects", &subject)?);
-                let referenced: RegisteredSchema = self.call("GET", &target, None).await?;
-                pending.extend(referenced.qualified_references());
-                texts.push(ReferencedText { name, text: referenced.definition.schema });
-            }
-        }
+        let texts = self.fetch_references(schema).await?;
 
         let parsed =
             Schema::parse(schema.definition.schema_type, &schema.definition.schema, &texts, &Budget::for_stored());
@@ -280,10 +308,32 @@ impl Registry {
             reason: error.to_string(),
         })
     }
+
+    /// Fetches the texts of up to `MAX_REFERENCES` direct and indirect references, breadth first and once for each name.
+    async fn fetch_references(&self, schema: &RegisteredSchema) -> Result<Vec<ReferencedText>> {
+        let mut texts = Vec::new();
+        let mut seen_names = HashSet::new();
+        let mut queue: VecDeque<_> = schema.qualified_references().collect();
+
+        while texts.len() < MAX_REFERENCES {
+            let Some(SchemaReference { name, subject, version }) = queue.pop_front() else { break };
+            let is_new = seen_names.insert(name.clone());
+            if !is_new {
+                continue;
+            }
+
+            let path = path("/subjects", &subject)?;
+            let referenced_schema: RegisteredSchema =
+                self.get(&format!("{path}/versions/{version}?deleted=true")).await?;
+            queue.extend(referenced_schema.qualified_references());
+            texts.push(ReferencedText { name, text: referenced_schema.definition.schema });
+        }
+        Ok(texts)
+    }
 }
 
 impl RegisteredSchema {
-    /// The references, each with the context of this subject unless it names its own.
+    /// The schema's references. A reference that names no context gets the context of this schema's subject.
     pub fn qualified_references(&self) -> impl Iterator<Item = SchemaReference> {
         // A subject in a context is written as `:.context:name`.
         let context = self.subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map(|(context, _)| context);

@@ -12,11 +12,26 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(super) enum Transport {
+    /// Lockgate's own registry, over the Kafka connection to a broker.
     Broker(Admin),
-    Http { client: reqwest::Client, url: String, login: Option<(String, String)> },
+    /// Any registry with Confluent's HTTP API.
+    Http { client: reqwest::Client, url: String, login: Option<BasicAuth> },
+}
+
+#[derive(Clone)]
+pub(super) struct BasicAuth {
+    user: String,
+    password: String,
+}
+
+/// The HTTP status and the body of a registry's response.
+pub(super) struct Response {
+    pub(super) status: u16,
+    pub(super) body: Bytes,
 }
 
 impl Transport {
+    /// `user_info` is `user:password`. Without a colon, the password is empty.
     pub(super) fn http(url: &str, user_info: Option<&str>) -> Result<Self> {
         let is_valid = Url::parse(url).is_ok_and(|url| {
             matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
@@ -30,33 +45,34 @@ impl Transport {
 
         let login = user_info.map(|text| {
             let (user, password) = text.split_once(':').unwrap_or((text, ""));
-            (user.to_owned(), password.to_owned())
+            BasicAuth { user: user.to_owned(), password: password.to_owned() }
         });
         let client =
             lockgate_bucket::http::client(CONNECT_TIMEOUT).map_err(|error| Error::Settings(error.to_string()))?;
         Ok(Self::Http { client, url: url.trim_end_matches('/').to_owned(), login })
     }
 
-    /// The status and the body of the response.
-    pub(super) async fn send(&self, method: &str, target: &str, body: String) -> Result<(u16, Bytes)> {
+    /// Sends one request. `target` is the path with its query.
+    pub(super) async fn send(&self, method: &str, target: &str, body: String) -> Result<Response> {
         match self {
             Self::Broker(admin) => {
                 // The broker's answer is the HTTP status in two bytes, followed by the body.
-                let mut field = admin.query_registry(format!("{method} {target} {body}").into()).await?;
-                let status = field.try_get_u16().unwrap_or_default();
-                Ok((status, field))
+                let mut answer = admin.query_registry(format!("{method} {target} {body}").into()).await?;
+                let status = answer.try_get_u16().unwrap_or_default();
+                Ok(Response { status, body: answer })
             }
             Self::Http { client, url, login } => {
                 let method = method.parse().expect("methods are constants");
                 let mut request = client.request(method, format!("{url}{}", target.trim_end_matches('/')));
-                if let Some((user, password)) = login {
+                if let Some(BasicAuth { user, password }) = login {
                     request = request.basic_auth(user, Some(password));
                 }
 
-                let failed = |error| http_error(url, &error);
-                let response =
-                    request.header(CONTENT_TYPE, super::MEDIA_TYPE).body(body).send().await.map_err(failed)?;
-                Ok((response.status().as_u16(), response.bytes().await.map_err(failed)?))
+                let request = request.header(CONTENT_TYPE, super::MEDIA_TYPE).body(body);
+                let response = request.send().await.map_err(|error| http_error(url, &error))?;
+                let status = response.status().as_u16();
+                let body = response.bytes().await.map_err(|error| http_error(url, &error))?;
+                Ok(Response { status, body })
             }
         }
     }

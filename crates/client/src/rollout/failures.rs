@@ -2,6 +2,7 @@
 //!
 //! A broker that fails to start writes a [`StartFailure`] into the bucket. A *reading* is the list of these failures at one
 //! poll. A failure is *fatal* if waiting will not help: its cause is a bad setting, or the broker keeps crashing.
+//! A *revision* identifies the settings with which a broker starts.
 
 use std::time::Duration;
 
@@ -15,10 +16,11 @@ use crate::settings::{AdminUser, Settings};
 /// A bucket that does not answer must not hold up the wait for the brokers.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Reads the failures under a cluster's URL. They only explain a wait, so an error of the bucket is not passed on.
+/// Reads the failures under a cluster's URL. A rollout can go on without them, so errors of the bucket are only logged.
 pub struct StartFailureReader {
     url: Option<ClusterUrl>,
     user: AdminUser,
+    /// Opened at the first read.
     bucket: OnceCell<Bucket>,
 }
 
@@ -27,7 +29,7 @@ impl StartFailureReader {
         Self { url: settings.cluster_url().ok().flatten(), user: settings.admin_user, bucket: OnceCell::new() }
     }
 
-    /// The failures, newest first. Empty without a cluster URL.
+    /// The failures, newest first. Empty without a cluster URL, and if the bucket fails or does not answer in time.
     pub async fn read(&self) -> Vec<StartFailure> {
         let Some(url) = &self.url else { return Vec::new() };
         match tokio::time::timeout(READ_TIMEOUT, self.read_from_bucket(url)).await {
@@ -36,7 +38,7 @@ impl StartFailureReader {
         }
     }
 
-    /// Logs an error of the bucket, and returns `None` for it.
+    /// Returns `None`, and logs the error, if the bucket cannot be opened or read.
     async fn read_from_bucket(&self, url: &ClusterUrl) -> Option<Vec<StartFailure>> {
         let bucket = self.bucket.get_or_try_init(|| url.open_as_client(self.user.file())).await;
         let bucket = bucket.inspect_err(|error| tracing::debug!(%error, "bucket not opened")).ok()?;
@@ -55,7 +57,8 @@ pub(super) struct FailureHistory {
 }
 
 impl FailureHistory {
-    /// Records a reading, without the failures of other versions and revisions. Returns a fatal failure, if it has one.
+    /// Records a reading, and returns its newest fatal failure, if any. Ignores the failures of brokers whose version or revision
+    /// is not the target's.
     pub(super) fn observe(
         &mut self,
         mut failures: Vec<StartFailure>,
@@ -72,29 +75,36 @@ impl FailureHistory {
             target.revision.is_some() && status.is_some_and(|status| !target.is_revision_running(status));
         let fatal_failure = failures.iter().find(|failure| self.is_fatal(failure, no_broker_runs_revision)).cloned();
 
-        // Failures are never deleted, so an empty reading after others means an error of the bucket. Keep the last one then.
-        if self.last.is_none() || !failures.is_empty() {
+        // Failures are never deleted. So if a later reading is empty, either the last one was empty too or the bucket could not be
+        // read. In both cases the last reading stays.
+        let keep_last_reading = self.last.is_some() && failures.is_empty();
+        if !keep_last_reading {
             self.last = Some(failures);
         }
         fatal_failure
     }
 
     fn is_fatal(&self, failure: &StartFailure, no_broker_runs_revision: bool) -> bool {
-        // A revision identifies the settings. So even an old failure over a bad setting counts, until a broker runs that revision.
+        // The same revision has the same bad setting, however old the failure is. Only a broker that runs this revision shows
+        // that the settings work after all.
         if failure.is_bad_setting && no_broker_runs_revision {
             return true;
         }
 
-        // Otherwise only a failure counts that is new since the last reading.
+        // Any other failure may be left over from a cause that is fixed. It counts only if it has appeared since the last reading.
         let Some(last_reading) = &self.last else { return false };
         if last_reading.contains(failure) {
             return false;
         }
 
-        // A short crash loop may end by itself. So a loop is fatal only once the broker has rewritten its failure, which it
-        // does once a minute.
+        if failure.is_bad_setting {
+            return true;
+        }
+
+        // `is_repeated` means that the host has failed before: it is in a crash loop. A short loop may end by itself, so a loop is
+        // fatal only if the last reading showed it too, and the broker has rewritten its failure since. It does that once a minute.
         let was_in_crash_loop = last_reading.iter().any(|earlier| earlier.host == failure.host && earlier.is_repeated);
-        failure.is_bad_setting || (failure.is_repeated && was_in_crash_loop)
+        failure.is_repeated && was_in_crash_loop
     }
 
     pub(super) fn newest(&self) -> Option<&StartFailure> {

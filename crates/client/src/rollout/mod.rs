@@ -29,13 +29,13 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The cluster that [`wait`] observes, and the user who waits for it.
 pub trait Observed: Send {
-    /// Connects again if the last call has failed.
+    /// Reads the cluster's status. Reconnects first if the previous call has failed.
     fn status(&mut self) -> impl Future<Output = Result<ClusterStatus>> + Send;
 
     /// The failed starts, newest first. Empty if they cannot be read.
     fn start_failures(&self) -> impl Future<Output = Vec<StartFailure>> + Send;
 
-    /// The cluster's URL, if it has one, which tells its cloud.
+    /// The cluster's URL, if it has one. The URL's scheme selects the cloud for [`TimeoutAdvice`].
     fn cluster_name(&self) -> &str;
 
     /// Tells the user what the rollout still waits for.
@@ -45,6 +45,7 @@ pub trait Observed: Send {
 /// When [`wait`] ends without success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timeout {
+    /// A limit for the whole wait.
     Total(Duration),
     /// Begins again whenever a new broker has joined or an old one has left, so it fits any number of brokers.
     WithoutProgress(Duration),
@@ -71,10 +72,12 @@ pub enum RolloutError {
     TimedOut { timeout: Timeout, missing: String, advice: TimeoutAdvice },
 }
 
-/// What is known about brokers that did not come in time. Its text continues a message, with a paragraph for each part.
+/// Hints at why brokers did not start in time. It is displayed at the end of an error message, with a paragraph for each hint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimeoutAdvice {
+    /// The newest failed start of a broker.
     failure: Option<Box<StartFailure>>,
+    /// Advice about the cloud's quota of machines.
     quota: Option<String>,
 }
 
@@ -97,33 +100,38 @@ impl fmt::Display for TimeoutAdvice {
     }
 }
 
-/// The furthest that the rollout has come. Only a new best counts as progress, so a broker in a crash loop makes none.
+/// The furthest that the rollout has come. Only a new best counts as progress, so that a broker that keeps joining and
+/// crashing does not extend the timeout.
 struct Progress {
     /// The highest number of brokers that ran the target.
     most_current: usize,
-    /// The lowest number of brokers that still had to be replaced.
-    fewest_outdated: usize,
+    /// The lowest number of brokers that still had to be replaced. `None` before the first status.
+    fewest_outdated: Option<usize>,
     /// When either number last improved.
-    at: Instant,
-}
-
-/// A reason to wait that the user was told.
-struct Report {
-    reason: String,
     at: Instant,
 }
 
 impl Progress {
     /// Updates the best numbers, and the time if one of them has improved.
     fn observe(&mut self, target: &Target, status: &ClusterStatus) {
-        let outdated = target.outdated(status).count();
-        let current = status.brokers.len() - outdated;
-        if current > self.most_current || outdated < self.fewest_outdated {
+        let outdated_brokers = target.outdated(status).count();
+        let current_brokers = status.brokers.len() - outdated_brokers;
+
+        if current_brokers > self.most_current {
+            self.most_current = current_brokers;
             self.at = Instant::now();
         }
-        self.most_current = self.most_current.max(current);
-        self.fewest_outdated = self.fewest_outdated.min(outdated);
+        if self.fewest_outdated.is_none_or(|fewest| outdated_brokers < fewest) {
+            self.fewest_outdated = Some(outdated_brokers);
+            self.at = Instant::now();
+        }
     }
+}
+
+/// A message that has told the user why the rollout still waits.
+struct Report {
+    reason: String,
+    at: Instant,
 }
 
 /// Polls the cluster, and returns the first status in which the target is reached. After any other status, it looks for
@@ -134,8 +142,8 @@ pub async fn wait(
     timeout: Timeout,
 ) -> Result<ClusterStatus, RolloutError> {
     let began = Instant::now();
-    let mut progress = Progress { most_current: 0, fewest_outdated: usize::MAX, at: began };
-    let mut history = FailureHistory::default();
+    let mut progress = Progress { most_current: 0, fewest_outdated: None, at: began };
+    let mut failure_history = FailureHistory::default();
     let mut last_status: Option<ClusterStatus> = None;
     let mut last_report: Option<Report> = None;
 
@@ -143,39 +151,44 @@ pub async fn wait(
         // A sentence about why the target is not reached yet.
         let missing = match cluster.status().await {
             Ok(status) => {
-                let Some(missing) = target.missing(&status) else { return Ok(status) };
+                let Some(missing) = target.missing(&status) else {
+                    // The target is reached.
+                    return Ok(status);
+                };
                 progress.observe(target, &status);
                 last_status = Some(status);
                 missing
             }
-            // After a first status, every error is retried: the settings are right, and a broker may just be stopping.
+            // One successful read proves that the client's settings are right. After it, every error is retried, because it may
+            // come from a broker that is stopping.
             Err(error) if error.is_transient() || last_status.is_some() => error.to_string(),
             Err(error) => return Err(error.into()),
         };
 
+        // Failed starts matter only while further brokers have to start, and not while shards are merely being balanced.
         let lacks_brokers = last_status.as_ref().is_none_or(|status| target.lacks_brokers(status));
         if lacks_brokers {
             let failures = cluster.start_failures().await;
-            let fatal_failure = history.observe(failures, target, last_status.as_ref());
+            let fatal_failure = failure_history.observe(failures, target, last_status.as_ref());
             if let Some(failure) = fatal_failure {
                 return Err(RolloutError::StartFailed { failure: Box::new(failure), missing });
             }
         }
 
-        let remaining = match timeout {
+        let time_left = match timeout {
             Timeout::Total(limit) => limit.saturating_sub(began.elapsed()),
             Timeout::WithoutProgress(limit) => limit.saturating_sub(progress.at.elapsed()),
         };
-        if remaining.is_zero() {
+        if time_left.is_zero() {
             let advice = if lacks_brokers {
-                TimeoutAdvice::new(cluster.cluster_name(), history.newest().cloned())
+                TimeoutAdvice::new(cluster.cluster_name(), failure_history.newest().cloned())
             } else {
                 TimeoutAdvice::default()
             };
             return Err(RolloutError::TimedOut { timeout, missing, advice });
         }
 
-        let reason = match history.newest() {
+        let reason = match failure_history.newest() {
             Some(failure) if lacks_brokers => format!("{missing} Last failed start of a broker: {failure}"),
             _ => missing,
         };
@@ -187,6 +200,7 @@ pub async fn wait(
             cluster.report(began.elapsed(), &reason);
             last_report = Some(Report { reason, at: Instant::now() });
         }
-        sleep(POLL_INTERVAL.min(remaining)).await;
+
+        sleep(POLL_INTERVAL.min(time_left)).await;
     }
 }

@@ -1,7 +1,9 @@
-//! Where a cloud shows why a machine of the Terraform modules is missing, and the quota that the modules need.
+//! Advice for a rollout that has timed out because machines are missing: which quota Lockgate's Terraform modules need in
+//! each cloud, and which commands show why a machine was not created.
 
 /// The parts of the advice that differ between clouds.
 struct CloudAdvice {
+    /// The quotas against which the machines count.
     quota: &'static str,
     /// The additional machines that an upgrade needs.
     surge: &'static str,
@@ -9,19 +11,20 @@ struct CloudAdvice {
     places: String,
 }
 
-/// Advice about the quota of machines, for a cluster in a cloud's own object store; `None` for other URLs, and for addresses.
+/// The advice for the cloud that the URL `cluster` belongs to. `None` if it is not a URL in AWS, Azure or Google Cloud.
 pub(super) fn quota_advice(cluster: &str) -> Option<String> {
-    let (place, parameters) = cluster.split_once('?').unwrap_or((cluster, ""));
-    let parameter = |name: &str| parameters.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-    if parameter("endpoint").is_some() {
+    let (base_url, query) = cluster.split_once('?').unwrap_or((cluster, ""));
+    // With a custom endpoint, the scheme does not tell which cloud runs the store.
+    if query_parameter(query, "endpoint").is_some() {
         return None;
     }
 
-    let (scheme, path) = place.split_once("://")?;
-    // The modules give the prefix and the group of machines the same name.
+    let (scheme, path) = base_url.split_once("://")?;
+    // The modules use one name for the group of machines and for the prefix in the bucket, which ends the URL's path.
+    // Words in capitals are placeholders for the user to fill in.
     let name = path.trim_end_matches('/').rsplit_once('/').map_or("NAME", |(_, name)| name);
     let CloudAdvice { quota, surge, places } = match scheme {
-        "s3" => aws_advice(name, parameter("region").unwrap_or("REGION")),
+        "s3" => aws_advice(name, query_parameter(query, "region").unwrap_or("REGION")),
         "az" => azure_advice(name),
         "gs" => gcp_advice(name),
         _ => return None,
@@ -32,6 +35,10 @@ pub(super) fn quota_advice(cluster: &str) -> Option<String> {
          leaves no reason in the bucket. An apply needs the vCPUs of all brokers, the jump host and the monitoring machine, and an \
          upgrade those of {surge}. They count against {quota}. Refused machines and a machine's console are shown by:\n{places}"
     ))
+}
+
+fn query_parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
+    query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
 fn aws_advice(name: &str, region: &str) -> CloudAdvice {

@@ -1,4 +1,4 @@
-//! Compares a cluster's status with what its brokers should run.
+//! Compares a cluster's status with the version and the settings that its brokers should run.
 //!
 //! A *version* is a release of Lockgate, and a *revision* identifies a broker's settings. A broker is *outdated* if either
 //! differs from the target's. An *incarnation* is one run of a broker's process.
@@ -13,7 +13,9 @@ const MAX_CLOCK_DIFFERENCE_MS: u64 = 60_000;
 /// The state in which a rollout has succeeded: all brokers have this version and revision, and the shards are balanced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Target {
+    /// `None` accepts any version.
     pub version: Option<String>,
+    /// `None` accepts any revision.
     pub revision: Option<String>,
     /// Minimum number of brokers that accept shards.
     pub brokers: usize,
@@ -24,9 +26,10 @@ pub struct Target {
 /// revisions of other brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum WithoutRevision {
+    /// The broker has to be replaced.
     #[default]
     Outdated,
-    /// It counts as current, unless it is one of these incarnations, which ran before the rollout.
+    /// The broker counts as up to date, unless it is one of these incarnations, which ran before the rollout.
     CurrentExcept(BTreeSet<String>),
 }
 
@@ -40,7 +43,7 @@ impl Target {
         })
     }
 
-    /// Whether the broker counts as running the target's revision.
+    /// Whether the broker counts as running the target's revision. `is_revision_running` says whether any broker reports it.
     fn has_revision(&self, broker: &BrokerStatus, is_revision_running: bool) -> bool {
         if self.revision.is_none() {
             return true;
@@ -51,7 +54,7 @@ impl Target {
 
         match &self.without_revision {
             WithoutRevision::Outdated => false,
-            // New brokers evidently report their revision, so a broker without one is old.
+            // Another broker reports the target's revision, so new brokers do report one. This broker must be an old one.
             WithoutRevision::CurrentExcept(_) if is_revision_running => false,
             WithoutRevision::CurrentExcept(old_incarnations) => match &broker.incarnation {
                 Some(incarnation) => !old_incarnations.contains(incarnation),
@@ -74,18 +77,18 @@ impl Target {
 
     /// Why the target is not reached, as a sentence; `None` if it is.
     pub fn missing(&self, status: &ClusterStatus) -> Option<String> {
-        // A journal member is a broker that holds a shard's unflushed writes. Report it before the outdated brokers, or
-        // the user might stop it to continue the rollout, and lose those writes.
+        // A journal member is a broker that holds a shard's unflushed writes. If a shard waits for one, report that first.
+        // If the member were listed as outdated instead, the user might stop it, and lose those writes.
         if let Some(reason) = awaited_running_member(status) {
             return Some(reason);
         }
 
-        let outdated: Vec<String> = self.outdated(status).map(describe_broker).collect();
-        if !outdated.is_empty() {
-            let count = outdated.len();
-            let all = status.brokers.len();
-            let wanted = self.describe();
-            return Some(format!("{count} of {all} brokers do not run {wanted}: {}.", outdated.join(", ")));
+        let outdated_brokers: Vec<String> = self.outdated(status).map(describe_broker).collect();
+        if !outdated_brokers.is_empty() {
+            let count = outdated_brokers.len();
+            let total = status.brokers.len();
+            let target = self.describe();
+            return Some(format!("{count} of {total} brokers do not run {target}: {}.", outdated_brokers.join(", ")));
         }
 
         let accepting_brokers = accepting(status);
@@ -132,20 +135,22 @@ fn describe_broker(broker: &BrokerStatus) -> String {
     format!("broker {} ({}, {})", broker.id, broker.release, broker.revision.as_deref().unwrap_or("no revision"))
 }
 
+/// Why the shards are not balanced, as a sentence; `None` if they are.
 fn balance_problem(status: &ClusterStatus) -> Option<String> {
     if status.balanced {
         return None;
     }
 
-    let unserved = status.shards.iter().filter(|shard| shard.owner.is_none());
-    let unserved = unserved.map(|shard| shard.shard.to_string()).collect::<Vec<_>>().join(",");
-    if !unserved.is_empty() {
+    let unowned_shards: Vec<String> =
+        status.shards.iter().filter(|shard| shard.owner.is_none()).map(|shard| shard.shard.to_string()).collect();
+    if !unowned_shards.is_empty() {
+        let shard_list = unowned_shards.join(",");
         if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) {
             return Some(format!(
-                "no broker serves shard {unserved} now; `lockgate cluster status` shows the journal members that are waited for."
+                "no broker serves shard {shard_list} now; `lockgate cluster status` shows the journal members that are waited for."
             ));
         }
-        return Some(format!("no broker serves shard {unserved} now."));
+        return Some(format!("no broker serves shard {shard_list} now."));
     }
 
     if status.balancer.as_ref().is_some_and(|balancer| balancer.bucket_is_slow) {

@@ -1,4 +1,4 @@
-//! Connections to brokers through an SSH host, which looks up their names and connects to them.
+//! Connections to brokers through an SSH host (a jump host), which resolves the brokers' names and connects to them.
 
 mod session;
 
@@ -17,7 +17,7 @@ pub struct SshTunnel {
 }
 
 impl SshTunnel {
-    /// `get` returns the values of variables that are not empty.
+    /// Reads the `LOCKGATE_SSH…` variables. Returns `None` if none is set. `get` looks up a variable, and omits empty ones.
     pub(crate) fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>> {
         let address = get("LOCKGATE_SSH").map(|text| text.parse()).transpose();
         let tunnel = Self {
@@ -34,39 +34,48 @@ impl SshTunnel {
         if tunnel == Self::default() { Ok(None) } else { Ok(Some(tunnel)) }
     }
 
-    /// Completes `own` from the environment. The environment's host key is not taken if it names another host.
+    /// Merges the explicit settings `own` with those from the environment. Returns `None` if no tunnel is to be used.
     pub(crate) fn merge(own: Option<Self>, env: Option<Self>) -> Result<Option<Self>> {
-        let Some(Self { address, settings }) = own else {
-            // Anything else in the environment has no effect without a host.
-            return match env {
-                Some(env) if env.address.is_some() => Ok(Some(env.checked()?)),
-                _ => Ok(None),
-            };
+        let tunnel = match (own, env) {
+            (Some(own), env) => own.complete_from(env.unwrap_or_default()),
+            (None, Some(env)) if env.address.is_some() => env,
+            // Without an SSH host, the other variables have no effect.
+            (None, _) => return Ok(None),
+        };
+        Ok(Some(tunnel.checked()?))
+    }
+
+    /// Fills the settings that are not set from `env`.
+    fn complete_from(self, env: Self) -> Self {
+        let Self { address, settings } = self;
+
+        // A key's text and its file exclude each other, so both come from the same source.
+        let has_own_key = settings.private_key.is_some() || settings.private_key_file.is_some();
+        let (private_key, private_key_file) = if has_own_key {
+            (settings.private_key, settings.private_key_file)
+        } else {
+            (env.settings.private_key, env.settings.private_key_file)
         };
 
-        let env = env.unwrap_or_default();
-        let (private_key, private_key_file) = match (settings.private_key, settings.private_key_file) {
-            (None, None) => (env.settings.private_key, env.settings.private_key_file),
-            given => given,
-        };
-
+        // `KnownHosts` is the default, so it counts as not set. The environment's host key is not used for another host.
         let is_same_host = address.is_none() || env.address.is_none() || address == env.address;
+        let host_key = match settings.host_key {
+            HostKeyPolicy::KnownHosts if is_same_host => env.settings.host_key,
+            own_policy => own_policy,
+        };
+
         let settings = SshSettings {
             private_key,
             private_key_file,
             passphrase: settings.passphrase.or(env.settings.passphrase),
-            host_key: match settings.host_key {
-                // `KnownHosts` is the default, so `own` has not chosen a host key.
-                HostKeyPolicy::KnownHosts if is_same_host => env.settings.host_key,
-                own => own,
-            },
+            host_key,
             known_hosts_file: settings.known_hosts_file.or(env.settings.known_hosts_file),
             ..settings
         };
-        Self { address: address.or(env.address), settings }.checked().map(Some)
+        Self { address: address.or(env.address), settings }
     }
 
-    /// Returns the tunnel unchanged, unless its private key is given in a wrong way.
+    /// Returns the tunnel unchanged. Fails if the private key is given twice, or if its text stands in place of its path.
     fn checked(self) -> Result<Self> {
         let file = self.settings.private_key_file.as_ref();
         let problem = if self.settings.private_key.is_some() && file.is_some() {

@@ -22,7 +22,7 @@ pub(crate) enum TunnelError {
     Broker(String),
 }
 
-/// An SSH session that is opened for the first connection, and again for the next one after it has ended. Cheap to clone.
+/// An SSH session that is opened on first use, and reopened on the next use after it has ended. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct SharedSshSession {
     shared: Arc<SessionState>,
@@ -31,8 +31,9 @@ pub(crate) struct SharedSshSession {
 struct SessionState {
     address: SshAddress,
     settings: SshSettings,
-    /// Where the cluster's own jump host publishes its key.
+    /// The cluster URL. If the cluster has its own SSH host (jump host), that host publishes its key under this URL.
     cluster: Option<ClusterUrl>,
+    /// The latest session. `None` before the first use, and after a session was lost.
     current: Mutex<Option<Arc<SshSession>>>,
 }
 
@@ -54,28 +55,29 @@ impl SharedSshSession {
         Ok(Self { shared: Arc::new(SessionState { address, settings, cluster, current: Mutex::default() }) })
     }
 
-    /// Has the SSH host connect to `host:port`, for `limit` at most. The session itself has its own limits.
+    /// Asks the SSH host to connect to `server`, which is `host:port`. `limit` is the timeout for that step only: opening the
+    /// SSH session has its own timeouts.
     pub(crate) async fn open_tcp(&self, server: &str, limit: Duration) -> Result<SshStream, TunnelError> {
         let (host, port) = split_server(server).ok_or_else(|| TunnelError::Broker("it is not host:port".to_owned()))?;
 
-        let mut is_repeated = false;
+        let mut has_retried = false;
         loop {
             let session = self.session().await.map_err(TunnelError::Host)?;
             let error = match timeout(limit, session.open_tcp(host, port)).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => error,
-                Err(_) => {
+                Err(_elapsed) => {
                     let reason = format!("no answer through the SSH host {} within {limit:?}", self.shared.address);
                     return Err(TunnelError::Broker(reason));
                 }
             };
 
             match error {
-                // A lost session may be noticed only at its next use, so it is opened again once.
-                SshError::Disconnected(reason) if !is_repeated => {
+                // A session may have been lost while it was idle, which shows only now. So retry once with a new session.
+                SshError::Disconnected(reason) if !has_retried => {
                     tracing::debug!(reason, "SSH session lost");
                     self.forget(&session).await;
-                    is_repeated = true;
+                    has_retried = true;
                 }
                 SshError::TargetUnreachable(_) => {
                     let reason = format!("{} cannot connect to it, or cannot resolve its name", self.shared.address);
@@ -127,7 +129,7 @@ impl SessionState {
     }
 }
 
-/// `host:port`, the host without the brackets of an IPv6 address.
+/// Splits `host:port`, and removes the brackets around an IPv6 address.
 fn split_server(server: &str) -> Option<(&str, u16)> {
     let (host, port) = server.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
