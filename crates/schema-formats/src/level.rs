@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Budget, Schema, SchemaError};
 
+/// A *transitive* level compares a new schema with all earlier versions, and not only with the latest one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum CompatibilityLevel {
@@ -17,6 +18,7 @@ pub enum CompatibilityLevel {
     /// The latest version can read records of the new schema.
     Forward,
     ForwardTransitive,
+    /// Both backward and forward.
     Full,
     FullTransitive,
 }
@@ -44,7 +46,7 @@ impl CompatibilityLevel {
         }
     }
 
-    /// How many of the newest versions a new schema is compared with.
+    /// The largest number of versions that a new schema is compared with, counted from the newest one.
     pub fn compared_versions(self) -> usize {
         match self {
             Self::None => 0,
@@ -53,7 +55,7 @@ impl CompatibilityLevel {
         }
     }
 
-    /// A sentence for each place where `new` is incompatible with `old`, which has this version.
+    /// Returns a message for each place where `new` is incompatible with `old`. `version` is the version number of `old`.
     pub fn check(self, new: &Schema, old: &Schema, version: i32, budget: &Budget) -> Result<Vec<String>, SchemaError> {
         let mut messages = Vec::new();
         if matches!(self, Self::Backward | Self::BackwardTransitive | Self::Full | Self::FullTransitive) {
@@ -74,12 +76,9 @@ impl FromStr for CompatibilityLevel {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| {
-            format!(
-                "{text:?} is not a valid compatibility level; expected one of {}",
-                Self::ALL.map(Self::name).join(", ")
-            )
+        Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(text)).ok_or_else(|| {
+            let names = Self::ALL.map(Self::name).join(", ");
+            format!("{text:?} is not a valid compatibility level; expected one of {names}")
         })
     }
 }

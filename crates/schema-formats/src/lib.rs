@@ -1,6 +1,9 @@
 //! Schemas in the three formats of a schema registry: parsing, equivalence, compatibility, and the encoding of records.
 //!
 //! Nothing here does I/O. A schema comes with the texts of all schemas that it refers to.
+//!
+//! In a comparison, the *writer* is the schema with which records were written, and the *reader* is the schema that has to read
+//! them. Schemas are untrusted input, so parsing and comparing charge a [`Budget`] of work, counted in *steps*, and of memory.
 
 mod avro;
 mod budget;
@@ -31,6 +34,8 @@ pub use level::CompatibilityLevel;
 use limits::{MAX_INCOMPATIBILITIES, STACK_BYTES};
 pub use limits::{MAX_REFERENCES, MAX_REQUEST_MEMORY_BYTES, MAX_REQUEST_STEPS, MAX_SCHEMA_BYTES};
 pub use records::{EncodedRecord, Notation};
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -66,8 +71,10 @@ impl FromStr for SchemaType {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| format!("{text:?} is not a valid schema type; expected AVRO, JSON or PROTOBUF"))
+        Self::ALL
+            .into_iter()
+            .find(|kind| kind.name().eq_ignore_ascii_case(text))
+            .ok_or_else(|| format!("{text:?} is not a valid schema type; expected AVRO, JSON or PROTOBUF"))
     }
 }
 
@@ -109,7 +116,7 @@ pub enum SchemaError {
 }
 
 impl SchemaError {
-    /// Shortens the reason, because libraries quote their input, which may be megabytes.
+    /// An `Invalid` error. The reason is shortened, because libraries quote their input, which may be megabytes.
     fn new(reason: impl fmt::Display) -> Self {
         Self::Invalid(shortened(reason.to_string()))
     }
@@ -124,7 +131,7 @@ fn shortened(mut text: String) -> String {
     text
 }
 
-/// A place where a reader's schema cannot read what a writer's schema allows.
+/// A place where the writer's schema allows data that the reader's schema cannot read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incompatibility {
     pub path: String,
@@ -143,7 +150,7 @@ impl fmt::Display for Incompatibility {
     }
 }
 
-/// A parsed schema with all that it refers to.
+/// A parsed schema, together with the schemas that it refers to.
 pub struct Schema(Format);
 
 enum Format {
@@ -152,8 +159,25 @@ enum Format {
     Protobuf(Box<protobuf::ProtobufSchema>),
 }
 
+impl Format {
+    fn parse(
+        kind: SchemaType,
+        text: &str,
+        references: &[ReferencedText],
+        budget: &Budget,
+    ) -> Result<Self, SchemaError> {
+        Ok(match kind {
+            SchemaType::Avro => Self::Avro(Box::new(avro::AvroSchema::parse(text, references, budget)?)),
+            SchemaType::Json => Self::Json(Box::new(json::JsonSchema::parse(text, references, budget)?)),
+            SchemaType::Protobuf => {
+                Self::Protobuf(Box::new(protobuf::ProtobufSchema::parse(text, references, budget)?))
+            }
+        })
+    }
+}
+
 impl Schema {
-    /// A Protobuf schema may also be a `FileDescriptorProto` in base64, as most serializers send it.
+    /// Parses a schema. For Protobuf, `text` may also be a `FileDescriptorProto` in base64, as most serializers send it.
     pub fn parse(
         kind: SchemaType,
         text: &str,
@@ -161,23 +185,17 @@ impl Schema {
         budget: &Budget,
     ) -> Result<Self, SchemaError> {
         budget.spend(1)?;
-        let text = text.trim_start_matches('\u{feff}');
+        let text = text.trim_start_matches(BYTE_ORDER_MARK);
         if text.trim().is_empty() {
             return Err(SchemaError::new("the schema is empty"));
         }
+        // A schema that is already stored stays readable at any size.
         if text.len() > MAX_SCHEMA_BYTES && !budget.is_for_stored() {
             return Err(SchemaError::new(format!("the schema has more than {MAX_SCHEMA_BYTES} bytes")));
         }
 
-        with_large_stack(|| {
-            Ok(Self(match kind {
-                SchemaType::Avro => Format::Avro(Box::new(avro::AvroSchema::parse(text, references, budget)?)),
-                SchemaType::Json => Format::Json(Box::new(json::JsonSchema::parse(text, references, budget)?)),
-                SchemaType::Protobuf => {
-                    Format::Protobuf(Box::new(protobuf::ProtobufSchema::parse(text, references, budget)?))
-                }
-            }))
-        })?
+        let format = with_large_stack(|| Format::parse(kind, text, references, budget))??;
+        Ok(Self(format))
     }
 
     /// Further checks for new schemas. They are not part of parsing, so that schemas which another registry has accepted stay usable.
@@ -219,8 +237,10 @@ impl Schema {
         }
     }
 
-    /// The normalized text without custom options, which is what earlier releases stored. Only a serialized Protobuf descriptor has
-    /// one, if it uses the options of `confluent/meta.proto` without importing that file.
+    /// The normalized text without custom options, which is the form in which earlier releases stored the schema.
+    ///
+    /// `None` unless the schema is a serialized Protobuf descriptor that uses the options of `confluent/meta.proto` without
+    /// importing that file.
     pub fn normalized_without_meta(&self) -> Option<&str> {
         match &self.0 {
             Format::Protobuf(schema) => schema.normalized_without_meta.as_deref(),
@@ -228,7 +248,8 @@ impl Schema {
         }
     }
 
-    /// The text for the `format` parameter: `resolved` for Avro, `serialized` for Protobuf. `None` for all others.
+    /// The text for the `format` parameter of the registry's API: `resolved` for Avro, `serialized` for Protobuf. `None` for any
+    /// other combination.
     pub fn formatted(&self, format: &str) -> Option<String> {
         match (&self.0, format) {
             (Format::Avro(schema), "resolved") => Some(schema.resolved.clone()),
@@ -259,7 +280,8 @@ impl Schema {
     }
 }
 
-/// The GUID of a schema, as Confluent's registry computes it for one without `annotations` (metadata and rules).
+/// The GUID of a schema. `annotations` is the text of its metadata and rules. If it is empty, the GUID equals the one that
+/// Confluent's registry computes.
 pub fn guid_of(text: &str, references: &[SchemaReference], annotations: &str) -> [u8; 16] {
     let mut hash = Md5::new();
     hash.update(text);
@@ -275,7 +297,8 @@ pub fn guid_of(text: &str, references: &[SchemaReference], annotations: &str) ->
 /// Runs recursive work on a thread of its own, and waits for it. Fails if the thread cannot start, or if it panics.
 fn with_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, SchemaError> {
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
-        thread.map_err(SchemaError::new)?.join().map_err(|_| SchemaError::new("the schema cannot be processed"))
+        let thread =
+            std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work).map_err(SchemaError::new)?;
+        thread.join().map_err(|_panic| SchemaError::new("the schema cannot be processed"))
     })
 }

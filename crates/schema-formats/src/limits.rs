@@ -8,16 +8,19 @@ pub const MAX_REFERENCES: usize = 1_000;
 pub const MAX_REQUEST_STEPS: usize = 100_000_000;
 /// Memory for the parsing and comparing of one request (bytes, estimated).
 pub const MAX_REQUEST_MEMORY_BYTES: usize = 512 << 20;
-/// Nested messages of a Protobuf schema, brackets in an option, and parts of a name. `protoc` allows 32 levels of messages.
+/// The depth to which messages, or the brackets in an option, may be nested in a Protobuf schema. It also limits the parts of a
+/// dotted name. `protoc` allows 32 levels of messages.
 pub(crate) const MAX_PROTOBUF_DEPTH: usize = 48;
 /// Nested constraints in a comparison of JSON schemas, references included.
 pub(crate) const MAX_COMPARISON_DEPTH: usize = 2_000;
-/// The search for a document that only a writer's JSON schema accepts begins no further attempt after this number, or this work (steps).
+/// Attempts to find a *counterexample*: a document that the writer's JSON schema accepts and the reader's refuses.
 pub(crate) const MAX_COUNTEREXAMPLE_ATTEMPTS: usize = 2_000;
+/// The work after which the search for a counterexample begins no further attempt (steps).
 pub(crate) const MAX_COUNTEREXAMPLE_STEPS: usize = 10_000_000;
-/// The part of that work for building the document from the formulas of the proof.
+/// The share of that work for building a counterexample from the formulas of the compatibility proof (steps).
 pub(crate) const MAX_CONSTRUCTION_STEPS: usize = 800_000;
-/// A comparison ends after this number of findings.
+/// A comparison ends after it has found this many incompatibilities.
 pub(crate) const MAX_INCOMPATIBILITIES: usize = 20;
-/// Parsers and comparisons are recursive. Their limits of depth fit this stack, of which only used pages take memory.
+/// The stack for the recursive parsers and comparisons. It is large enough for the depth limits above. Only the pages that are
+/// used take memory.
 pub(crate) const STACK_BYTES: usize = 64 << 20;

@@ -5,7 +5,8 @@ pub fn integer(bytes: &[u8]) -> Option<i64> {
     match bytes.len() {
         2 => Some(i16::from_be_bytes(bytes.try_into().ok()?).into()),
         4 => Some(i32::from_be_bytes(bytes.try_into().ok()?).into()),
-        _ => Some(i64::from_be_bytes(bytes.try_into().ok()?)),
+        8 => Some(i64::from_be_bytes(bytes.try_into().ok()?)),
+        _ => None,
     }
 }
 
@@ -13,12 +14,15 @@ pub fn integer(bytes: &[u8]) -> Option<i64> {
 pub fn float(bytes: &[u8]) -> Option<String> {
     match bytes.len() {
         4 => Some(format!("{:?}", f32::from_be_bytes(bytes.try_into().ok()?))),
-        _ => Some(format!("{:?}", f64::from_be_bytes(bytes.try_into().ok()?))),
+        8 => Some(format!("{:?}", f64::from_be_bytes(bytes.try_into().ok()?))),
+        _ => None,
     }
 }
 
-/// Reads a key or value that seems to start with a schema's id as a `long`, because every small `long` looks like the magic byte
-/// and an id. `None` if it has another size, or if the record has a `header` with the id, which proves that it has a schema.
+/// Decodes a `long` that may have been mistaken for data with a schema.
+///
+/// Data with a schema starts with a zero byte and the schema's id, and every small `long` starts with a zero byte too. Returns
+/// `None` if `data` does not have the size of a `long`, or if the record has a `header` with a schema's id, which rules out a mistake.
 pub fn framed_lookalike(data: &[u8], header: Option<&[u8]>) -> Option<i64> {
     if data.len() == size_of::<i64>() && header.is_none() { integer(data) } else { None }
 }

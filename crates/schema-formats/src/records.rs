@@ -12,10 +12,12 @@ use crate::decimal::Decimal;
 use crate::exact_json::{Json, nearest_number};
 use crate::{Format, Schema, SchemaError};
 
-/// The largest double that has a fraction.
+/// The largest double that has a fraction. From 2^52 on, all doubles are integers.
 const LARGEST_WITH_FRACTION: f64 = (1u64 << 52) as f64 - 0.5;
 /// The most digits that an integer of 64 bits has.
 const INTEGER_DIGITS: usize = 20;
+/// An integer has no digits after the point.
+const INTEGER_SCALE: usize = 0;
 
 /// How JSON shows the logical types of Avro.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +50,7 @@ impl Schema {
             Format::Avro(schema) => return schema.encode(&record, text.len(), notation),
             Format::Json(schema) => {
                 schema.check_record(&record.to_value(&mut nearest_number))?;
-                if let Some(probe) = with_fractions(&record, |text| has_fraction(text).unwrap_or(false)) {
+                if let Some(probe) = with_fractions(&record, has_fraction) {
                     schema.check_record(&probe)?;
                 }
                 record.to_text().into_bytes()
@@ -69,8 +71,8 @@ impl Schema {
     pub fn decode_text(&self, bytes: &[u8], notation: Notation) -> Result<String, SchemaError> {
         match &self.0 {
             Format::Avro(schema) => schema.decode(bytes, notation, FieldOrder::Sorted),
-            Format::Json(_) => Ok(Json::parse(str::from_utf8(bytes).map_err(SchemaError::new)?)?.to_text()),
-            Format::Protobuf(schema) => Ok(Json::parse(&schema.decode(bytes)?)?.to_text()),
+            Format::Json(_) => compact_sorted(str::from_utf8(bytes).map_err(SchemaError::new)?),
+            Format::Protobuf(schema) => compact_sorted(&schema.decode(bytes)?),
         }
     }
 
@@ -90,18 +92,24 @@ impl Schema {
     }
 }
 
-fn has_fraction(text: &str) -> Option<bool> {
-    Some(Decimal::parse(text)?.normalized().scale() > 0)
+/// Rewrites JSON without whitespace and with sorted keys.
+fn compact_sorted(json: &str) -> Result<String, SchemaError> {
+    Ok(Json::parse(json)?.to_text())
 }
 
+/// Whether the text is a number whose exact value is not an integer.
+fn has_fraction(text: &str) -> bool {
+    Decimal::parse(text).is_some_and(|number| number.normalized().scale() > 0)
+}
+
+/// Converts the text of a number: exactly if it is an integer of 64 bits, and otherwise to the nearest double.
 fn exact_or_nearest(text: &str) -> Value {
     exact_integer(text).unwrap_or_else(|| nearest_number(text))
 }
 
 /// Parses an integer of 64 bits in any spelling, such as `9007199254740993.0`. `None` for any other number.
 fn exact_integer(text: &str) -> Option<Value> {
-    let scale = 0;
-    let number = Decimal::parse(text)?.rescaled(INTEGER_DIGITS, scale)?;
+    let number = Decimal::parse(text)?.rescaled(INTEGER_DIGITS, INTEGER_SCALE)?;
     let is_zero = number.precision() == 0;
     if is_zero {
         // A `Decimal` has lost the sign of -0.0, so the text is parsed again.
@@ -115,25 +123,36 @@ fn exact_integer(text: &str) -> Option<Value> {
     }
 }
 
-/// Builds the probe of a record. It replaces each number that is an integer as a double, although `is_no_integer` holds for its
-/// text. `None` if there is no such number.
-fn with_fractions(record: &Json<'_>, is_no_integer: impl Fn(&str) -> bool) -> Option<Value> {
+/// Builds the probe of a record, by replacing each number that only looks like an integer after rounding to a double.
+/// `is_non_integer` decides from a number's exact text. Returns `None` if there is no such number, so that no probe is needed.
+fn with_fractions(record: &Json<'_>, is_non_integer: impl Fn(&str) -> bool) -> Option<Value> {
     let mut replaced_count = 0u32;
     let probe = record.to_value(&mut |text| {
-        let nearest = nearest_number(text);
-        let Some(number) = nearest.as_f64().filter(|number| number.fract() == 0.0 && is_no_integer(text)) else {
-            return nearest;
-        };
-
-        // Take the next double towards zero, or a smaller one that can have a fraction. The cap shrinks with each replacement, so
-        // that large numbers do not become equal and fail `uniqueItems`.
-        let max_magnitude = LARGEST_WITH_FRACTION - f64::from(replaced_count);
-        replaced_count += 1;
-        let magnitude = if number == 0.0 { f64::MIN_POSITIVE } else { number.abs().next_down().min(max_magnitude) };
-        magnitude.copysign(number).into()
+        let rounded_value = nearest_number(text);
+        match rounded_value.as_f64() {
+            Some(double) if double.fract() == 0.0 && is_non_integer(text) => {
+                let replacement = double_with_fraction(double, replaced_count);
+                replaced_count += 1;
+                replacement.into()
+            }
+            _ => rounded_value,
+        }
     });
 
-    (replaced_count > 0).then_some(probe)
+    if replaced_count == 0 { None } else { Some(probe) }
+}
+
+/// A double that has a fraction and the sign of `integer`, and that is close to `integer` where doubles allow that.
+fn double_with_fraction(integer: f64, earlier_replacements: u32) -> f64 {
+    if integer == 0.0 {
+        return f64::MIN_POSITIVE.copysign(integer);
+    }
+
+    // The next double towards zero has a fraction, unless it is too large. Large numbers are therefore capped. The cap shrinks with
+    // each replacement, so that they do not all become equal and fail `uniqueItems`.
+    let max_magnitude = LARGEST_WITH_FRACTION - f64::from(earlier_replacements);
+    let magnitude = integer.abs().next_down().min(max_magnitude);
+    magnitude.copysign(integer)
 }
 
 #[cfg(test)]

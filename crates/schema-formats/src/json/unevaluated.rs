@@ -4,6 +4,13 @@
 //! *evaluator* has a subschema for. The evaluators are the closing schema itself, and the schemas *nested* in it that apply to the
 //! same value, through `allOf`, `$ref`, `if` and the like. A nested evaluator counts only if its *guards* hold: for `then`, the
 //! guard is that `if` holds.
+//!
+//! For example, `{"allOf": [{"properties": {"a": true}}], "unevaluatedProperties": false}` allows only the property `a`. It has two
+//! evaluators without guards: itself, and the schema in `allOf`.
+//!
+//! The *reader's* schema has to accept all values that the *writer's* schema allows. This is checked member by member. The writer may
+//! allow a member in several ways, its [`Case`]s. In each case, either the member satisfies the subschema of the reader's keyword,
+//! or one of the reader's evaluators is sure to evaluate it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
@@ -25,24 +32,38 @@ const EVALUATOR_ENTRY_BYTES: usize = 4 * size_of::<Guard<'static>>();
 pub(super) enum Guard<'a> {
     /// The value satisfies this schema.
     Holds(Node<'a>),
-    /// The value satisfies this branch of a `oneOf`. The number is the address of the schema that has the `oneOf`.
-    Chosen(Node<'a>, usize),
+    /// The value satisfies this branch of a `oneOf`. `parent_address` identifies the schema that has the `oneOf`.
+    Chosen { branch: Node<'a>, parent_address: usize },
     /// The value fails this schema.
     Fails(Node<'a>),
+    /// The value has this property, which is a key of `dependentSchemas`.
     HasProperty(&'a str),
 }
 
-/// A schema for the same value as the closing schema, which evaluates its members if all guards hold.
+impl<'a> Guard<'a> {
+    /// The schema that the value has to satisfy, if the guard is of that kind.
+    fn required_schema(self) -> Option<Node<'a>> {
+        match self {
+            Self::Holds(schema) | Self::Chosen { branch: schema, .. } => Some(schema),
+            Self::Fails(_) | Self::HasProperty(_) => None,
+        }
+    }
+}
+
+/// A schema that applies to the same value as the closing schema. It evaluates members of that value if all its guards hold.
 pub(super) struct Evaluator<'a> {
     node: Node<'a>,
     guards: Vec<Guard<'a>>,
     /// Whether it has a reference whose target is not known, and which may evaluate any member.
     is_open: bool,
+    /// False for the closing schema itself. A nested evaluator with an `unevaluated…` keyword of its own evaluates all members.
+    is_nested: bool,
 }
 
 impl<'a> Evaluator<'a> {
-    /// The ways in which it may evaluate a member for which it has no subschema.
-    fn other_cases(&self, member: Member<'a, '_>, is_nested: bool) -> Vec<Case<'a>> {
+    /// The ways in which this evaluator may evaluate a member for which it has no subschema: by `contains`, by its own
+    /// `unevaluated…` keyword, or through a reference with an unknown target.
+    fn other_cases(&self, member: Member<'a, '_>) -> Vec<Case<'a>> {
         let case_of = |schema| Case { schemas: vec![schema], ..Case::default() };
 
         let mut cases = Vec::new();
@@ -51,7 +72,9 @@ impl<'a> Evaluator<'a> {
         {
             cases.push(case_of(contained));
         }
-        if is_nested && let Some(unevaluated) = self.node.child(member.unevaluated_keyword()) {
+        if self.is_nested
+            && let Some(unevaluated) = self.node.child(member.unevaluated_keyword())
+        {
             cases.push(case_of(unevaluated));
         }
         if self.is_open {
@@ -78,6 +101,7 @@ pub(super) fn is_closing(schema: Node<'_>) -> bool {
 }
 
 impl<'a> Comparison<'a> {
+    /// Checks the reader's `unevaluatedProperties`: for each name that either side declares, and once for all undeclared names.
     pub(super) fn unevaluated_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let Some(reader_schema) = reader.child("unevaluatedProperties") else { return Ok(Problems::new()) };
         let reader_evaluators = self.evaluators(reader)?;
@@ -89,26 +113,24 @@ impl<'a> Comparison<'a> {
             names.extend(evaluator.node.entries("properties").map(|(name, _)| name));
         }
 
-        // `None` stands for all other names.
-        all_of(names.into_iter().map(Some).chain([None]).map(|text| {
-            let path = match text {
-                Some(name) => format!("{path}/properties/{name}"),
+        let declared_names = names.into_iter().map(|text| Name { text: Some(text), ..Name::default() });
+        let undeclared_names = Name::default();
+        all_of(declared_names.chain([undeclared_names]).map(|name| {
+            let path = match name.text {
+                Some(text) => format!("{path}/properties/{text}"),
                 None => format!("{path}/unevaluatedProperties"),
             };
-            self.unevaluated(
-                reader_schema,
-                &reader_evaluators,
-                writer,
-                Member::Property(Name { text, ..Name::default() }),
-                &path,
-            )
+            self.unevaluated(reader_schema, &reader_evaluators, writer, Member::Property(name), &path)
         }))
     }
 
+    /// Checks the reader's `unevaluatedItems`, index by index.
     pub(super) fn unevaluated_items(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let Some(reader_schema) = reader.child("unevaluatedItems") else { return Ok(Problems::new()) };
         let reader_evaluators = self.evaluators(reader)?;
         let path = format!("{path}/unevaluatedItems");
+
+        // From this index on, both sides treat all items alike. So checking it covers all later items.
         let rest_index = longest_prefix(&reader_evaluators).max(self.written_prefix(writer)?);
         all_of(
             (0..=rest_index)
@@ -134,7 +156,8 @@ impl<'a> Comparison<'a> {
         Ok(names)
     }
 
-    /// In each case in which the writer allows the member, the reader has to evaluate it, or its value has to satisfy `reader_schema`.
+    /// Checks one member against `reader_schema`, which is the subschema of the reader's `unevaluated…` keyword. A mismatch does not
+    /// count in a case in which one of the reader's `evaluators` evaluates the member, because the keyword then does not apply.
     fn unevaluated(
         &mut self,
         reader_schema: Node<'a>,
@@ -144,6 +167,7 @@ impl<'a> Comparison<'a> {
         path: &str,
     ) -> Checked {
         self.each_case(writer, member, |this, case| {
+            // The case may assume that the property's name matches a pattern. The reader's evaluators can rely on that, too.
             let member = match member {
                 Member::Property(name) => Member::Property(Name { matches: case.pattern, ..name }),
                 Member::Item(_) => member,
@@ -153,9 +177,9 @@ impl<'a> Comparison<'a> {
                 return Ok(problems);
             }
 
-            for (index, evaluator) in evaluators.iter().enumerate() {
-                let is_nested = index > 0;
-                if this.scoped(|this| this.evaluates(evaluator, is_nested, writer, member, case))? {
+            for evaluator in evaluators {
+                let is_evaluated = this.scoped(|this| this.evaluates(evaluator, writer, member, case))?;
+                if is_evaluated {
                     return Ok(Problems::new());
                 }
             }
@@ -163,27 +187,15 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Whether one of the reader's schemas is sure to evaluate the member in this case.
+    /// Whether this evaluator of the reader is sure to evaluate the member in this case of the writer.
     fn evaluates(
         &mut self,
         evaluator: &Evaluator<'a>,
-        is_nested: bool,
         writer: Constraint<'a>,
         member: Member<'a, '_>,
         case: &Case<'a>,
     ) -> Result<bool, SchemaError> {
-        let node = evaluator.node;
-        // A reference with an unknown target has to be the same on both sides, so it evaluates the same members as the writer's.
-        let mut covers_member = evaluator.is_open
-            || (is_nested && node.get(member.unevaluated_keyword()).is_some())
-            || self.applying(node, member)?.is_total();
-        if !covers_member
-            && matches!(member, Member::Item(_))
-            && let Some(contained) = node.evaluating_contains()
-        {
-            covers_member = self.case(contained, case, "#")?.is_empty();
-        }
-        if !covers_member {
+        if !self.covers_member(evaluator, member, case)? {
             return Ok(false);
         }
         if evaluator.guards.is_empty() {
@@ -193,8 +205,8 @@ impl<'a> Comparison<'a> {
         // Each of the evaluator's guards has to follow from what the writer guarantees in this case.
         let mut writer_constraints = vec![writer];
         for guard in &case.guards {
-            if let Guard::Holds(schema) | Guard::Chosen(schema, _) = guard {
-                writer_constraints.extend(self.constraints(*schema, writer.closing)?);
+            if let Some(schema) = guard.required_schema() {
+                writer_constraints.extend(self.constraints(schema, writer.closing)?);
             }
         }
         for guard in &evaluator.guards {
@@ -205,6 +217,36 @@ impl<'a> Comparison<'a> {
         Ok(true)
     }
 
+    /// Whether the reader's evaluator evaluates the member, provided that the evaluator's guards hold.
+    fn covers_member(
+        &mut self,
+        evaluator: &Evaluator<'a>,
+        member: Member<'a, '_>,
+        case: &Case<'a>,
+    ) -> Result<bool, SchemaError> {
+        let node = evaluator.node;
+        // A reference with an unknown target has to be the same on both sides, so it evaluates the same members as the writer's.
+        if evaluator.is_open {
+            return Ok(true);
+        }
+        if evaluator.is_nested && node.get(member.unevaluated_keyword()).is_some() {
+            return Ok(true);
+        }
+        let has_subschema = self.applying(node, member)?.is_total();
+        if has_subschema {
+            return Ok(true);
+        }
+
+        // `contains` evaluates the items that satisfy it.
+        if matches!(member, Member::Item(_))
+            && let Some(contains_schema) = node.evaluating_contains()
+        {
+            let problems = self.case(contains_schema, case, "#")?;
+            return Ok(problems.is_empty());
+        }
+        Ok(false)
+    }
+
     /// Whether the reader's guard holds for all values for which the writer's constraints and guards hold.
     fn guard_follows(
         &mut self,
@@ -212,20 +254,23 @@ impl<'a> Comparison<'a> {
         writer_constraints: &[Constraint<'a>],
         writer_guards: &[Guard<'a>],
     ) -> Result<bool, SchemaError> {
-        if let Guard::Holds(schema) | Guard::Chosen(schema, _) = reader_guard {
+        if let Some(schema) = reader_guard.required_schema() {
             return self.follows(schema, writer_constraints);
         }
 
+        // The other kinds of guard follow only from a writer's guard of the same kind.
         self.budget.spend(writer_guards.len())?;
-        for guard in writer_guards {
-            match (reader_guard, *guard) {
-                (Guard::HasProperty(name), Guard::HasProperty(writer_name)) if name == writer_name => return Ok(true),
-                (Guard::Fails(condition), Guard::Fails(writer_condition))
-                    if self.implies(condition, writer_condition)? =>
-                {
-                    return Ok(true);
+        for writer_guard in writer_guards {
+            let follows = match (reader_guard, *writer_guard) {
+                (Guard::HasProperty(reader_name), Guard::HasProperty(writer_name)) => reader_name == writer_name,
+                // If the reader's condition implies the writer's, a value that fails the writer's also fails the reader's.
+                (Guard::Fails(reader_condition), Guard::Fails(writer_condition)) => {
+                    self.implies(reader_condition, writer_condition)?
                 }
-                _ => {}
+                _ => false,
+            };
+            if follows {
+                return Ok(true);
             }
         }
         Ok(false)
@@ -239,20 +284,15 @@ impl<'a> Comparison<'a> {
         member: Member<'a, '_>,
     ) -> Result<Vec<Case<'a>>, SchemaError> {
         let evaluators = self.evaluators(closing)?;
-        let mut occurrences =
-            evaluators.iter().filter(|evaluator| address(evaluator.node.value) == address(nested_schema.value));
-        // The guards of `nested_schema` are known to hold only if it occurs once.
-        let known_guards = match (occurrences.next(), occurrences.next()) {
-            (Some(occurrence), None) => occurrence.guards.as_slice(),
-            _ => &[],
-        };
+        let known_guards = guards_of(nested_schema, &evaluators);
 
         let mut cases = Vec::new();
         let mut certain_schemas = Vec::new();
         let mut is_always_evaluated = false;
-        for (index, evaluator) in evaluators.iter().enumerate() {
+        for evaluator in evaluators.iter() {
             let Evaluator { node, guards, .. } = evaluator;
             self.budget.spend(1 + guards.len() * known_guards.len())?;
+            // Only one branch of a `oneOf` holds, so evaluators in another branch than `nested_schema` do not count.
             if guards.iter().any(|guard| known_guards.iter().any(|other| are_exclusive(*guard, *other))) {
                 continue;
             }
@@ -261,36 +301,39 @@ impl<'a> Comparison<'a> {
             // An evaluator without guards counts in every case.
             if guards.is_empty() {
                 certain_schemas.extend(&applying.certain);
-                is_always_evaluated |= applying.is_total();
+                if applying.is_total() {
+                    is_always_evaluated = true;
+                }
             }
 
-            let is_nested = index > 0;
-            let other_cases = if applying.is_total() { Vec::new() } else { evaluator.other_cases(member, is_nested) };
-            let fallback_schema = None;
-            for case in applying.cases(fallback_schema).into_iter().chain(other_cases) {
+            let other_cases = if applying.is_total() { Vec::new() } else { evaluator.other_cases(member) };
+            for case in applying.cases(None).into_iter().chain(other_cases) {
                 self.hold(1 + guards.len())?;
                 cases.push(Case { guards: guards.clone(), ..case });
             }
         }
 
+        // In the last case, no evaluator evaluates the member, so the closing schema's keyword applies.
         if !is_always_evaluated {
             let unevaluated_schema = closing.child(member.unevaluated_keyword()).unwrap_or(closing.anything());
             cases.push(Case { schemas: vec![unevaluated_schema], ..Case::default() });
         }
 
         // Subschemas that apply in every case make the distinction of cases unnecessary.
-        Ok(if certain_schemas.is_empty() { cases } else { vec![Case { schemas: certain_schemas, ..Case::default() }] })
+        if !certain_schemas.is_empty() {
+            return Ok(vec![Case { schemas: certain_schemas, ..Case::default() }]);
+        }
+        Ok(cases)
     }
 
-    /// The evaluators of a schema: first the schema itself, then the nested ones.
+    /// The evaluators of a schema: first the schema itself, then the nested ones. The result is cached.
     fn evaluators(&mut self, schema: Node<'a>) -> Result<Evaluators<'a>, SchemaError> {
         if let Some(evaluators) = self.evaluators.get(&address(schema.value)) {
             return Ok(evaluators.clone());
         }
 
         let mut walk = EvaluatorWalk::default();
-        let no_guards = &[];
-        self.add_evaluators(schema, no_guards, &mut walk)?;
+        self.add_evaluators(schema, &[], &mut walk)?;
         let evaluators = Evaluators::from(walk.evaluators);
         self.evaluators.insert(address(schema.value), evaluators.clone());
         Ok(evaluators)
@@ -320,6 +363,7 @@ impl<'a> Comparison<'a> {
         for keyword in node.reference_keywords() {
             match node.targets(keyword, self.budget)?.as_slice() {
                 [target] => unguarded_parts.push(*target),
+                // The reference has no known target, or several possible ones.
                 _ => is_open = true,
             }
         }
@@ -327,25 +371,40 @@ impl<'a> Comparison<'a> {
 
         let entry_count = 1 + guards.len() + unguarded_parts.len() + guarded_parts.len();
         self.budget.reserve(entry_count * EVALUATOR_ENTRY_BYTES)?;
-        walk.evaluators.push(Evaluator { node, guards: guards.to_vec(), is_open });
+        let is_nested = !walk.ancestors.is_empty();
+        walk.evaluators.push(Evaluator { node, guards: guards.to_vec(), is_open, is_nested });
 
         walk.ancestors.push(node_address);
         for part in unguarded_parts {
             self.add_evaluators(part, guards, walk)?;
         }
         for (part, guard) in guarded_parts {
-            self.add_evaluators(part, &[guards, &[guard]].concat(), walk)?;
+            let part_guards = [guards, &[guard]].concat();
+            self.add_evaluators(part, &part_guards, walk)?;
         }
         walk.ancestors.pop();
         Ok(())
     }
 }
 
+/// The guards that are known to hold where `schema` applies. If the schema occurs several times among the evaluators, any of the
+/// occurrences may be meant, so no guard is known.
+fn guards_of<'a, 'e>(schema: Node<'a>, evaluators: &'e [Evaluator<'a>]) -> &'e [Guard<'a>] {
+    let mut occurrences = evaluators.iter().filter(|evaluator| address(evaluator.node.value) == address(schema.value));
+    let Some(first_occurrence) = occurrences.next() else { return &[] };
+    let occurs_again = occurrences.next().is_some();
+    if occurs_again { &[] } else { &first_occurrence.guards }
+}
+
 /// The subschemas for the same value that count only under a condition, each with that condition.
 fn guarded_parts(node: Node<'_>) -> Vec<(Node<'_>, Guard<'_>)> {
     let mut parts = Vec::new();
-    parts.extend(node.list("anyOf").map(|branch| (branch, Guard::Holds(branch))));
-    parts.extend(node.list("oneOf").map(|branch| (branch, Guard::Chosen(branch, address(node.value)))));
+    for branch in node.list("anyOf") {
+        parts.push((branch, Guard::Holds(branch)));
+    }
+    for branch in node.list("oneOf") {
+        parts.push((branch, Guard::Chosen { branch, parent_address: address(node.value) }));
+    }
     if let Some(condition) = node.child("if") {
         parts.push((condition, Guard::Holds(condition)));
         if let Some(part) = node.child("then") {
@@ -359,10 +418,11 @@ fn guarded_parts(node: Node<'_>) -> Vec<(Node<'_>, Guard<'_>)> {
     parts
 }
 
-/// Whether they are different branches of one `oneOf`.
+/// Whether the guards choose different branches of one `oneOf`, so that they cannot both hold.
 fn are_exclusive(left: Guard<'_>, right: Guard<'_>) -> bool {
-    let (Guard::Chosen(left, left_choice), Guard::Chosen(right, right_choice)) = (left, right) else { return false };
-    left_choice == right_choice && address(left.value) != address(right.value)
+    let Guard::Chosen { branch: left_branch, parent_address: left_parent } = left else { return false };
+    let Guard::Chosen { branch: right_branch, parent_address: right_parent } = right else { return false };
+    left_parent == right_parent && address(left_branch.value) != address(right_branch.value)
 }
 
 /// The number of leading items that each have a subschema of their own.

@@ -1,4 +1,6 @@
 //! Checks of a new schema: against the meta-schema of its draft, and for the targets of `$ref`.
+//!
+//! The `jsonschema` crate does the validation. Its work is estimated here, and charged to the request's [`Budget`] in *steps*.
 
 use jsonschema::meta::MetaValidator;
 use serde_json::{Value, json};
@@ -12,9 +14,10 @@ use crate::{Budget, SchemaError};
 
 /// Work of the meta-schema's validator for one subschema (steps).
 const SUBSCHEMA_STEPS: usize = 40;
-/// Each array or object in a list is compared with the whole list. This many such comparisons cost the list's weight.
+/// To find duplicates, the validator compares each array or object in a list with all other items. This many such passes over
+/// the list are charged as one [`weight`] of the list.
 const COMPARISONS_PER_WEIGHT: usize = 8;
-/// Items of a list among which the cause of an error is searched.
+/// The search for the cause of an error looks only at this many items of each list.
 const MAX_SEARCHED_ITEMS: usize = 1_000;
 
 /// The JSON pointer to a whole document.
@@ -25,7 +28,7 @@ pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result
     visit(root, ROOT_POINTER, budget, &mut |node, _| budget.spend(validation_steps(node.value)))?;
 
     if !meta_validator(dialect).is_valid(root.value) {
-        // The error is searched one subschema at a time. Given the whole schema, the validator would collect all errors.
+        // Asked for the reason, the validator would collect all errors of the whole schema. So it gets one subschema at a time.
         visit(root, ROOT_POINTER, budget, &mut |node, pointer| {
             budget.spend(validation_steps(node.value))?;
             match first_error(&without_subschemas(node.value), dialect) {
@@ -41,16 +44,17 @@ pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result
 
 /// Refuses a `$ref` without a target, unless it refers to a meta-schema.
 fn check_reference(node: Node<'_>, pointer: &str, budget: &Budget) -> Result<(), SchemaError> {
-    match node.value["$ref"].as_str() {
-        Some(url) if node.targets("$ref", budget)?.is_empty() && !url.contains("://json-schema.org/") => {
-            Err(SchemaError::new(format!("#{pointer}: $ref {url:?} is neither in the schema nor in its references")))
-        }
-        _ => Ok(()),
+    let Some(url) = node.value["$ref"].as_str() else { return Ok(()) };
+    let has_target = !node.targets("$ref", budget)?.is_empty();
+    let is_meta_schema = url.contains("://json-schema.org/");
+    if has_target || is_meta_schema {
+        return Ok(());
     }
+    Err(SchemaError::new(format!("#{pointer}: $ref {url:?} is neither in the schema nor in its references")))
 }
 
-/// Estimates the validator's work for one subschema. It may compare all lists and objects in a list with each other, and parse a
-/// pattern again for each escape.
+/// Estimates the validator's work for one subschema. Two things are expensive: lists whose items have to be unique, and
+/// patterns, which the validator may parse again for each escape in them.
 fn validation_steps(schema: &Value) -> usize {
     let mut steps = SUBSCHEMA_STEPS;
     for keyword in ["enum", "required", "type"] {
@@ -90,11 +94,11 @@ fn meta_validator(dialect: Dialect) -> MetaValidator<'static> {
 
 /// The pointer and the reason of the first error that the meta-schema finds.
 fn first_error(schema: &Value, dialect: Dialect) -> Option<String> {
-    let checked = meta_validator(dialect).validate(schema);
-    checked.err().map(|error| format!("{}: {error}", error.instance_path()))
+    let error = meta_validator(dialect).validate(schema).err()?;
+    Some(format!("{}: {error}", error.instance_path()))
 }
 
-/// A small copy, in which each subschema is `{}`.
+/// A copy of the schema in which each subschema is `{}`, so that only the schema's own keywords are validated.
 fn without_subschemas(schema: &Value) -> Value {
     let Value::Object(keywords) = schema else { return json!({}) };
     keywords.iter().map(|(keyword, value)| (keyword.clone(), pruned_keyword(keyword, value))).collect()
@@ -103,34 +107,38 @@ fn without_subschemas(schema: &Value) -> Value {
 /// Copies the value of a keyword without its subschemas.
 fn pruned_keyword(keyword: &str, value: &Value) -> Value {
     match value {
+        // A keyword with named subschemas, such as `properties`.
         Value::Object(entries) if SCHEMA_MAPS.contains(&keyword) => {
             entries.iter().map(|(key, entry)| (key.clone(), emptied(entry))).collect()
         }
+        // A keyword with one subschema or a list of them, such as `not` or `allOf`.
         _ if APPLICATORS.contains(&keyword) => emptied(value),
-        _ => {
-            let all_levels = usize::MAX;
-            pruned(value, all_levels)
-        }
+        _ => pruned(value),
     }
 }
 
 /// Replaces a subschema, or each one in a list, by `{}`.
 fn emptied(value: &Value) -> Value {
-    let kept_levels = if value.is_array() { 1 } else { 0 };
-    pruned(value, kept_levels)
+    match value {
+        Value::Array(items) => items.iter().take(MAX_SEARCHED_ITEMS).map(without_content).collect(),
+        other => without_content(other),
+    }
 }
 
-/// A copy whose lists are short, and whose lists and objects are empty below this number of levels.
-fn pruned(value: &Value, levels: usize) -> Value {
-    match (value, levels.checked_sub(1)) {
-        (Value::Array(_), None) => json!([]),
-        (Value::Object(_), None) => json!({}),
-        (Value::Array(items), Some(levels_left)) => {
-            items.iter().take(MAX_SEARCHED_ITEMS).map(|item| pruned(item, levels_left)).collect()
-        }
-        (Value::Object(entries), Some(levels_left)) => {
-            entries.iter().map(|(key, entry)| (key.clone(), pruned(entry, levels_left))).collect()
-        }
-        (scalar, _) => scalar.clone(),
+/// Empties an array or an object. The type stays, so that the validator still finds a value of a wrong type.
+fn without_content(value: &Value) -> Value {
+    match value {
+        Value::Array(_) => json!([]),
+        Value::Object(_) => json!({}),
+        scalar => scalar.clone(),
+    }
+}
+
+/// A copy in which each list has at most [`MAX_SEARCHED_ITEMS`] items.
+fn pruned(value: &Value) -> Value {
+    match value {
+        Value::Array(items) => items.iter().take(MAX_SEARCHED_ITEMS).map(pruned).collect(),
+        Value::Object(entries) => entries.iter().map(|(key, entry)| (key.clone(), pruned(entry))).collect(),
+        scalar => scalar.clone(),
     }
 }

@@ -10,51 +10,60 @@ use prost_reflect::prost_types::{
 use super::camel_case;
 use crate::{Budget, SchemaError};
 
-/// Lets the pool accept names of fields that differ only in case and underscores, as far as `protoc` does.
+/// Lets the pool accept *similar* field names, which differ only in case and underscores, where `protoc` accepts them.
 pub(super) fn allow_similar_names(file: &mut FileDescriptorProto) {
-    let is_proto3 = file.syntax() == "proto3";
-    let mut has_similar_names = false;
-    each_message(&mut file.message_type, &mut |message| {
-        let folded_names: HashSet<_> =
-            message.field.iter().map(|field| field.name().replace('_', "").to_ascii_lowercase()).collect();
-        if folded_names.len() < message.field.len() {
-            has_similar_names = true;
-            if !is_proto3 {
+    if file.syntax() == "proto3" {
+        // Without `syntax` the file counts as proto2, for which the pool compares only JSON names. Such a file still reads proto3
+        // records. A file with invalid enums stays proto3, so that the pool refuses it.
+        if any_message(&file.message_type, has_similar_names) && enums_start_with_zero(file) {
+            file.syntax = None;
+        }
+    } else {
+        each_message(&mut file.message_type, &mut |message| {
+            if has_similar_names(message) {
                 separate_json_names(&mut message.field);
             }
-        }
-    });
-
-    // Without `syntax` the file counts as proto2, for which the pool compares only JSON names. It still reads proto3 records.
-    if has_similar_names && is_proto3 && enums_start_with_zero(file) {
-        file.syntax = None;
+        });
     }
 }
 
-/// Gives fields whose JSON names collide their declared names as JSON names.
+fn has_similar_names(message: &DescriptorProto) -> bool {
+    let folded_names: HashSet<_> =
+        message.field.iter().map(|field| field.name().replace('_', "").to_ascii_lowercase()).collect();
+    folded_names.len() < message.field.len()
+}
+
+/// Makes JSON names unique: where several fields have the same JSON name, each uses its declared name instead.
 fn separate_json_names(fields: &mut [FieldDescriptorProto]) {
-    let json_name = |field: &FieldDescriptorProto| field.json_name.clone().unwrap_or_else(|| camel_case(field.name()));
-    let mut uses = HashMap::<_, usize>::new();
+    let mut name_counts = HashMap::<_, usize>::new();
     for field in fields.iter() {
-        *uses.entry(json_name(field)).or_default() += 1;
+        *name_counts.entry(json_name(field)).or_default() += 1;
     }
 
-    for field in fields.iter_mut().filter(|field| uses[&json_name(field)] > 1) {
-        field.json_name = field.name.clone();
+    for field in fields {
+        if name_counts[&json_name(field)] > 1 {
+            field.json_name = field.name.clone();
+        }
     }
 }
 
-/// Whether the first value of every enum is 0, as proto3 demands. The file is mutable only for [`each_message`], and is not changed.
-fn enums_start_with_zero(file: &mut FileDescriptorProto) -> bool {
-    let start_with_zero = |enums: &[EnumDescriptorProto]| {
-        enums.iter().all(|enumeration| enumeration.value.first().is_none_or(|first| first.number() == 0))
-    };
-    let mut all_start_with_zero = start_with_zero(&file.enum_type);
-    each_message(&mut file.message_type, &mut |message| all_start_with_zero &= start_with_zero(&message.enum_type));
-    all_start_with_zero
+fn json_name(field: &FieldDescriptorProto) -> String {
+    field.json_name.clone().unwrap_or_else(|| camel_case(field.name()))
 }
 
-/// Removes the faults that do not keep records from being read, and that other registries do not check.
+/// Whether the first value of every enum is 0, as proto3 demands.
+fn enums_start_with_zero(file: &FileDescriptorProto) -> bool {
+    let has_nonzero_start = file.enum_type.iter().any(starts_with_nonzero)
+        || any_message(&file.message_type, |message| message.enum_type.iter().any(starts_with_nonzero));
+    !has_nonzero_start
+}
+
+fn starts_with_nonzero(enumeration: &EnumDescriptorProto) -> bool {
+    enumeration.value.first().is_some_and(|first| first.number() != 0)
+}
+
+/// Removes or corrects the parts of a file that the pool may refuse, but that are not needed to read records: options, reserved
+/// ranges, and colliding names. Other registries do not check these parts.
 pub(super) fn repair(file: &mut FileDescriptorProto, budget: &Budget) -> Result<(), SchemaError> {
     // Only `map_entry` is kept, which turns a repeated message into a map.
     retain_options(
@@ -66,31 +75,37 @@ pub(super) fn repair(file: &mut FileDescriptorProto, budget: &Budget) -> Result<
         file.syntax = None;
     }
 
-    let mut result = repair_enums(&mut file.enum_type, file.message_type.iter().map(DescriptorProto::name), budget);
-    each_message(&mut file.message_type, &mut |message| {
+    repair_enums(&mut file.enum_type, file.message_type.iter().map(DescriptorProto::name), budget)?;
+    repair_messages(&mut file.message_type, budget)
+}
+
+fn repair_messages(messages: &mut [DescriptorProto], budget: &Budget) -> Result<(), SchemaError> {
+    for message in messages {
         message.reserved_range.clear();
         separate_json_names(&mut message.field);
-        let names =
-            message.field.iter().map(|field| field.name()).chain(message.nested_type.iter().map(DescriptorProto::name));
-        if result.is_ok() {
-            result = repair_enums(&mut message.enum_type, names, budget);
-        }
-    });
-    result
+
+        let field_names = message.field.iter().map(FieldDescriptorProto::name);
+        let message_names = message.nested_type.iter().map(DescriptorProto::name);
+        repair_enums(&mut message.enum_type, field_names.chain(message_names), budget)?;
+        repair_messages(&mut message.nested_type, budget)?;
+    }
+    Ok(())
 }
 
 /// Allows duplicate numbers in enums, and resolves collisions of names. In Protobuf, unlike in Java, an enum's values are names in
 /// the enclosing scope. A value whose name is taken there gets the enum's name as a prefix.
+///
+/// `sibling_names` are the names of the fields and messages in that scope.
 fn repair_enums<'a>(
     enums: &mut [EnumDescriptorProto],
-    siblings: impl Iterator<Item = &'a str>,
+    sibling_names: impl Iterator<Item = &'a str>,
     budget: &Budget,
 ) -> Result<(), SchemaError> {
     if enums.is_empty() {
         return Ok(());
     }
 
-    let mut names: HashSet<_> = siblings.map(str::to_owned).collect();
+    let mut names: HashSet<_> = sibling_names.map(str::to_owned).collect();
     names.extend(enums.iter().map(|enumeration| enumeration.name().to_owned()));
 
     for enumeration in enums {
@@ -119,8 +134,10 @@ pub(super) fn retain_options(file: &mut FileDescriptorProto, keep: impl Fn(&Unin
     macro_rules! retain_in {
         ($definitions:expr) => {
             for options in $definitions.into_iter().filter_map(|definition| definition.options.as_mut()) {
-                kept_all &= options.uninterpreted_option.iter().all(&keep);
-                options.uninterpreted_option.retain(&keep);
+                if !options.uninterpreted_option.iter().all(&keep) {
+                    options.uninterpreted_option.retain(&keep);
+                    kept_all = false;
+                }
             }
         };
     }
@@ -143,10 +160,15 @@ pub(super) fn retain_options(file: &mut FileDescriptorProto, keep: impl Fn(&Unin
     kept_all
 }
 
-/// Whether a message has an option with this part in its name, before options are resolved.
+/// Whether a message has an option with `name` as a part of its dotted name. Sees only options that the pool has not resolved yet.
 pub(super) fn has_option(message: &DescriptorProto, name: &str) -> bool {
     let Some(options) = &message.options else { return false };
     options.uninterpreted_option.iter().flat_map(|option| &option.name).any(|part| part.name_part == name)
+}
+
+/// Whether `predicate` holds for one of these messages, or for a message that is nested in them.
+pub(super) fn any_message(messages: &[DescriptorProto], predicate: fn(&DescriptorProto) -> bool) -> bool {
+    messages.iter().any(|message| predicate(message) || any_message(&message.nested_type, predicate))
 }
 
 /// Visits these messages and all that are nested in them.

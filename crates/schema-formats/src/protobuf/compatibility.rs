@@ -1,5 +1,7 @@
 //! Protobuf's rules for changing messages. Fields are matched by their numbers, messages by their names.
 //!
+//! The *writer* is the schema with which records were written, and the *reader* is the schema that has to read them.
+//!
 //! The comparison works through a queue of pairs of a reader's and a writer's message. It starts with the writer's top-level
 //! messages. Each pair adds its nested messages, and the messages in its fields.
 
@@ -12,8 +14,9 @@ use super::printer::{declared_oneof, type_name};
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError};
 
-/// Work for a field or a nested message (steps), and memory for a pair of messages (bytes), both without their names.
+/// The work for a field or a nested message, apart from hashing its name (steps).
 const MEMBER_STEPS: usize = 15;
+/// The memory for a pair of messages, apart from their names (bytes).
 const PAIR_BYTES: usize = 256;
 
 /// Two messages that are still to be compared.
@@ -31,6 +34,7 @@ impl PendingPair {
     }
 }
 
+/// Lists the places where `reader` cannot read the records of `writer`.
 pub(crate) fn compare(
     reader: &ProtobufSchema,
     writer: &ProtobufSchema,
@@ -48,7 +52,7 @@ pub(crate) fn compare(
     let name_bytes = reader.longest_name + writer.longest_name;
     let steps_per_member = MEMBER_STEPS + name_bytes / BYTES_PER_HASH_STEP;
     let mut problems = Vec::new();
-    let mut seen = HashSet::new();
+    let mut compared_pairs = HashSet::new();
     let mut pending: VecDeque<_> =
         writer.file.messages().map(|message| PendingPair::by_name(reader, message)).collect();
 
@@ -60,12 +64,13 @@ pub(crate) fn compare(
             problems.push(Incompatibility::new(writer_message.full_name(), "the reader lacks this message"));
             continue;
         };
-        let is_new_pair = seen.insert((reader_message.full_name().to_owned(), writer_message.full_name().to_owned()));
+        let is_new_pair =
+            compared_pairs.insert((reader_message.full_name().to_owned(), writer_message.full_name().to_owned()));
         if !is_new_pair {
             continue;
         }
 
-        // Each pair is charged, because a message can be compared with every message that has the same short name.
+        // The budget is charged per pair and not per message: one message may be paired with many that have the same short name.
         let member_count =
             reader_message.fields().len() + writer_message.fields().len() + writer_message.child_messages().len();
         budget.spend(member_count * steps_per_member)?;
@@ -73,13 +78,14 @@ pub(crate) fn compare(
 
         let pending_before = pending.len();
         for child in writer_message.child_messages() {
+            // Map entries and imported messages are compared only through the fields that use them.
             if !child.is_map_entry() && child.parent_file() == writer.file {
                 pending.push_back(PendingPair::by_name(reader, child));
             }
         }
         queue_field_messages(&reader_message, &writer_message, &mut pending);
 
-        // The memory is for this pair's entry in `seen`, and for the pairs that were just queued.
+        // The memory is for this pair's entry in `compared_pairs`, and for the pairs that were just queued.
         let queued_pairs = pending.len() - pending_before;
         budget.reserve((1 + queued_pairs) * PAIR_BYTES + name_bytes)?;
     }
@@ -109,50 +115,69 @@ fn message_of(kind: &Kind) -> Option<MessageDescriptor> {
     }
 }
 
+/// Compares the fields and oneofs of two messages, without descending into other messages.
 fn compare_messages(reader: &MessageDescriptor, writer: &MessageDescriptor) -> Vec<Incompatibility> {
     let mut problems = Vec::new();
-    let mut report = |path: &str, reason: &str| {
-        if problems.len() < MAX_INCOMPATIBILITIES {
-            problems.push(Incompatibility::new(path, reason));
-        }
-    };
-    let is_required = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
+    check_reader_fields(reader, writer, &mut problems);
+    check_missing_fields(reader, writer, &mut problems);
+    check_reader_oneofs(reader, writer, &mut problems);
+    problems
+}
 
+/// Checks each of the reader's fields against the writer's field with the same number.
+fn check_reader_fields(reader: &MessageDescriptor, writer: &MessageDescriptor, problems: &mut Vec<Incompatibility>) {
     for reader_field in reader.fields() {
         let writer_field = writer.get_field(reader_field.number());
         if is_required(&reader_field) && !writer_field.as_ref().is_some_and(is_required) {
-            report(reader_field.full_name(), "the reader requires this field, and the writer does not");
+            report(problems, reader_field.full_name(), "the reader requires this field, and the writer does not");
         }
         if let Some(writer_field) = writer_field
             && let Some(reason) = compare_fields(&reader_field, &writer_field)
         {
-            report(reader_field.full_name(), &reason);
+            report(problems, reader_field.full_name(), &reason);
         }
     }
+}
 
-    let oneofs = oneofs_of_reader(reader, writer);
+/// Checks the fields that only the writer has.
+fn check_missing_fields(reader: &MessageDescriptor, writer: &MessageDescriptor, problems: &mut Vec<Incompatibility>) {
+    let reader_oneofs = oneofs_of_reader(reader, writer);
     for writer_field in writer.fields().filter(|writer_field| reader.get_field(writer_field.number()).is_none()) {
         if is_required(&writer_field) {
-            report(writer_field.full_name(), "the reader lacks this required field");
-        } else if declared_oneof(&writer_field).is_some_and(|oneof| oneofs.contains(oneof.name())) {
-            report(writer_field.full_name(), "the reader's oneof lacks this field, and would look unset");
+            report(problems, writer_field.full_name(), "the reader lacks this required field");
+        } else if declared_oneof(&writer_field).is_some_and(|oneof| reader_oneofs.contains(oneof.name())) {
+            report(problems, writer_field.full_name(), "the reader's oneof lacks this field, and would look unset");
         }
     }
+}
 
+/// Checks that the writer can set at most one field of each of the reader's oneofs.
+fn check_reader_oneofs(reader: &MessageDescriptor, writer: &MessageDescriptor, problems: &mut Vec<Incompatibility>) {
     for oneof in reader.oneofs() {
-        let slots: HashSet<_> = oneof
+        let writer_slots: HashSet<_> = oneof
             .fields()
             .filter_map(|reader_field| writer.get_field(reader_field.number()))
             .map(|writer_field| slot_name(&writer_field))
             .collect();
-        if slots.len() > 1 {
-            report(oneof.full_name(), "the writer may set several fields of the reader's oneof");
+        if writer_slots.len() > 1 {
+            report(problems, oneof.full_name(), "the writer may set several fields of the reader's oneof");
         }
     }
-    problems
 }
 
-/// The names of the reader's oneofs, and the names that the writer has for them.
+/// Adds a problem, unless the list is full.
+fn report(problems: &mut Vec<Incompatibility>, path: &str, reason: &str) {
+    if problems.len() < MAX_INCOMPATIBILITIES {
+        problems.push(Incompatibility::new(path, reason));
+    }
+}
+
+fn is_required(field: &FieldDescriptor) -> bool {
+    field.cardinality() == Cardinality::Required
+}
+
+/// The names of the reader's oneofs. A oneof may have been renamed, so this includes the names of the writer's oneofs that share
+/// a field with one of them.
 fn oneofs_of_reader(reader: &MessageDescriptor, writer: &MessageDescriptor) -> HashSet<String> {
     let mut names: HashSet<_> = reader.oneofs().map(|oneof| oneof.name().to_owned()).collect();
     for reader_field in reader.fields().filter(|reader_field| declared_oneof(reader_field).is_some()) {
@@ -165,7 +190,7 @@ fn oneofs_of_reader(reader: &MessageDescriptor, writer: &MessageDescriptor) -> H
     names
 }
 
-/// The name of a field's oneof, or else its own. Fields for which this differs can be set at the same time.
+/// A *slot* is a oneof, or a field outside any oneof. Fields in different slots can be set at the same time.
 fn slot_name(field: &FieldDescriptor) -> String {
     match declared_oneof(field) {
         Some(oneof) => oneof.name().to_owned(),
@@ -189,10 +214,14 @@ fn compare_fields(reader: &FieldDescriptor, writer: &FieldDescriptor) -> Option<
     // Repeated numbers are packed into one value, so both sides have to agree on `repeated`. For other types they need not, because
     // the reader of a single field takes the last item.
     let is_number = !matches!(reader_kind, Kind::String | Kind::Bytes | Kind::Message(_));
-    (is_number && reader.is_list() != writer.is_list()).then(|| format!("field {number} is repeated on one side only"))
+    if is_number && reader.is_list() != writer.is_list() {
+        return Some(format!("field {number} is repeated on one side only"));
+    }
+    None
 }
 
-/// The same text for all types that can be read as each other.
+/// A key for comparing types: two types have the same key if each can be read as the other. For a map, it combines the keys of
+/// the map's two types.
 fn encoding(kind: &Kind) -> String {
     match kind {
         Kind::Message(entry) if entry.is_map_entry() => {
@@ -202,6 +231,8 @@ fn encoding(kind: &Kind) -> String {
     }
 }
 
+/// The [`encoding`] of a type that is not a map. Interchangeable scalars get the name of one of them. Messages are identified by
+/// their short names.
 fn plain_encoding(kind: &Kind) -> String {
     match kind {
         Kind::Message(message) => format!("message {}", message.name()),

@@ -1,9 +1,14 @@
-//! Estimates the work and memory that the descriptor pool needs to add a file. The pool cannot be interrupted, so the budget
-//! is charged beforehand.
+//! Estimates the work, in *steps*, and the memory that `prost_reflect`'s descriptor pool needs to add a file. The pool cannot be
+//! interrupted, so the budget is charged beforehand.
 //!
-//! The pool copies full names for each definition and each use, collects all errors, and searches ranges, enum values and extensions
-//! one by one. A small factor in front of a size is the number of copies that the estimate allows for. The tests compare the
-//! estimate of memory with what is really allocated.
+//! A *definition* is a named part of a file, such as a message, a field or an enum value. A *use* is a reference to a type by name.
+//! A definition's *path* is the list of numbers that locates it in the file's descriptor. Three habits of the pool are expensive:
+//!
+//! - It copies a full name for each definition and each use.
+//! - It collects all errors, instead of stopping at the first.
+//! - It searches ranges, enum values and extensions linearly.
+//!
+//! The constants are allowances, not exact counts. The tests compare the estimated memory with the real allocations.
 //!
 //! [`Count`] first walks the file and counts its definitions, names and uses of types. [`Count::charge`] then turns these counts
 //! into steps and bytes.
@@ -23,8 +28,11 @@ const DEFINITION_BYTES: usize = 1_000;
 const DEFINITION_PEAK_BYTES: usize = 800;
 /// The memory for an error that the pool collects, apart from its file name and path.
 const ERROR_BYTES: usize = 600;
+/// The work and the temporary memory for resolving one token of an option.
 const OPTION_TOKEN_STEPS: usize = 10;
 const OPTION_TOKEN_BYTES: usize = 256;
+/// Of this many tokens in options, one is assumed to be a name, which is looked up in all enclosing scopes.
+const OPTION_TOKENS_PER_NAME: usize = 4;
 /// Comparisons of numbers or names in one step.
 const SEARCHES_PER_STEP: usize = 16;
 /// The bytes of a name or default that count as one more lookup or search.
@@ -38,16 +46,20 @@ const SMALL_PARTS_PER_DEFINITION: usize = 4;
 /// The copies of each definition's name, and of each used type's name, that the estimate allows the pool to keep.
 const KEPT_NAME_COPIES: usize = 3;
 const KEPT_TYPE_NAME_COPIES: usize = 2;
-/// The further copies that it allows for while a file is added.
+/// The further copies of both kinds of name that exist only while a file is added.
 const TEMPORARY_NAME_COPIES: usize = 6;
 const TEMPORARY_TYPE_NAME_COPIES: usize = 4;
-/// It allows for this many lasting copies of the encoded file, and as many temporary ones.
+/// The copies of the encoded file that the pool may keep. As many again are allowed while the file is added.
 const FILE_COPIES: usize = 4;
+/// The copies of the file name and the path for each error.
+const ERROR_LOCATION_COPIES: usize = 2;
+/// The copies of the longest name for each token of an option.
+const OPTION_NAME_COPIES: usize = 2;
 
-/// Sizes in all files so far, on which the cost of the next one depends.
+/// Totals and maxima over all files in the pool. A file can use the definitions of earlier files, so its cost depends on them.
 #[derive(Default)]
 pub(super) struct Sizes {
-    /// The longest full name, or name of a file.
+    /// The length of the longest full name or file name (bytes).
     pub(super) longest_name: usize,
     /// The longest default of a field (bytes).
     longest_default: usize,
@@ -61,35 +73,39 @@ pub(super) struct Sizes {
     most_oneof_fields: usize,
 }
 
-/// The scope of a definition.
+/// The package or definition that encloses a definition.
 #[derive(Clone, Copy)]
 struct Scope {
+    /// The length of the scope's full name.
     name_bytes: usize,
+    /// The number of parts in that name.
     depth: usize,
 }
 
-/// What one file has, as far as it matters for its cost.
+/// The counts from which the cost of one file is computed.
 struct Count<'a> {
     sizes: &'a mut Sizes,
     budget: &'a Budget,
     definitions: usize,
-    /// Full names and paths of all definitions.
+    /// The total size of the full names and paths of all definitions.
     name_bytes: usize,
     /// How often a type is referred to by its name.
     uses: usize,
     /// The lookups for these uses: one in each enclosing scope.
     lookups: usize,
-    /// Fields with a named type and a default, which is searched among an enum's values.
+    /// The number of fields with a named type and a default. The pool searches each such default among an enum's values.
     defaults: usize,
+    /// The number of extension fields. The pool searches each one's number among the ranges of the extended message.
     extensions: usize,
-    /// Fields and enum values with a reserved number, once for each range that has it.
+    /// The errors that the pool will collect: one for each reserved range that contains the number of a field or enum value.
     errors: usize,
     /// The depth of the most deeply nested definition.
     deepest: usize,
 }
 
 impl Sizes {
-    /// Charges the budget for adding a file. Returns the memory (bytes) that is free again afterwards.
+    /// Charges the budget for adding a file, and includes the file in these sizes. Returns the temporary part of the reserved
+    /// memory (bytes), which the caller releases when the file has been added.
     pub(super) fn charge(&mut self, source: &SourceFile, budget: &Budget) -> Result<usize, SchemaError> {
         let file = &source.descriptor;
         self.longest_name = self.longest_name.max(file.name().len());
@@ -97,6 +113,7 @@ impl Sizes {
         let mut count = Count {
             sizes: self,
             budget,
+            // Each part of the package's name is a definition.
             definitions: scope.depth,
             name_bytes: scope.depth * scope.name_bytes,
             uses: 0,
@@ -124,47 +141,75 @@ impl Sizes {
 impl Count<'_> {
     /// Turns the counts into work and memory. Returns the memory that is needed only while the file is added.
     fn charge(self, source: &SourceFile) -> Result<usize, SchemaError> {
-        let Self { sizes, budget, definitions, name_bytes, uses, lookups, defaults, extensions, errors, deepest } =
-            self;
-        let tokens = source.option_tokens;
-        let longest_name = sizes.longest_name;
         let file_bytes = source.descriptor.encoded_len();
-        let file_name_bytes = source.descriptor.name().len();
 
-        // The work consists of reading definitions, looking up names, and searching lists.
+        self.budget.spend(self.reading_steps(source.option_tokens, file_bytes))?;
+        self.budget.spend(self.lookup_steps(source.option_tokens) + self.search_steps(source.option_tokens))?;
+        self.budget.reserve(self.kept_bytes(file_bytes))?;
+
+        let temporary_bytes = self.temporary_bytes(source, file_bytes);
+        self.budget.reserve(temporary_bytes)?;
+        Ok(temporary_bytes)
+    }
+
+    /// The work of going through the file once.
+    fn reading_steps(&self, option_tokens: usize, file_bytes: usize) -> usize {
+        let text_steps = (self.name_bytes + file_bytes) / BYTES_PER_HASH_STEP;
+        self.definitions * DEFINITION_STEPS + option_tokens * OPTION_TOKEN_STEPS + text_steps
+    }
+
+    /// The work of looking up the names of types and options.
+    fn lookup_steps(&self, option_tokens: usize) -> usize {
+        let option_lookups = option_tokens * self.deepest / OPTION_TOKENS_PER_NAME;
+        let steps_per_lookup = 1 + self.sizes.longest_name / TEXT_BYTES_PER_UNIT;
+        (self.lookups + option_lookups) * steps_per_lookup
+    }
+
+    /// The work of the linear searches. Each one is assumed to go through the longest list of its kind.
+    fn search_steps(&self, option_tokens: usize) -> usize {
+        let sizes = &self.sizes;
+        let default_searches = self.defaults * sizes.most_values;
+        let range_searches = self.extensions * sizes.most_ranges;
         let searches_per_token =
             sizes.extensions + sizes.most_oneof_fields + sizes.longest_default / TEXT_BYTES_PER_UNIT;
-        let searches = defaults * sizes.most_values + extensions * sizes.most_ranges + tokens * searches_per_token;
-        // Every fourth token of an option counts as a name that is looked up in all enclosing scopes.
-        let option_lookups = tokens * deepest / 4;
-        let lookup_steps = (lookups + option_lookups) * (1 + longest_name / TEXT_BYTES_PER_UNIT);
-        let text_steps = (name_bytes + file_bytes) / BYTES_PER_HASH_STEP;
-        budget.spend(definitions * DEFINITION_STEPS + tokens * OPTION_TOKEN_STEPS + text_steps)?;
-        budget.spend(lookup_steps + searches / SEARCHES_PER_STEP)?;
+        let option_searches = option_tokens * searches_per_token;
+        (default_searches + range_searches + option_searches) / SEARCHES_PER_STEP
+    }
 
-        // This memory stays in use.
-        let type_name_bytes = uses * longest_name;
-        let text_bytes =
-            KEPT_NAME_COPIES * name_bytes + FILE_COPIES * file_bytes + KEPT_TYPE_NAME_COPIES * type_name_bytes;
-        budget.reserve(definitions * DEFINITION_BYTES + text_bytes)?;
+    /// An upper bound for the total length of the names of all used types.
+    fn type_name_bytes(&self) -> usize {
+        self.uses * self.sizes.longest_name
+    }
 
-        // This memory is free again afterwards.
-        let possible_errors = errors + extensions * sizes.most_ranges;
-        let path_bytes = PATH_BYTES_PER_LEVEL * deepest;
-        let error_bytes = possible_errors * (ERROR_BYTES + 2 * (file_name_bytes + path_bytes));
-        let definition_bytes = definitions * (DEFINITION_PEAK_BYTES + TEMPORARY_NAME_COPIES * file_name_bytes);
-        let copy_bytes = TEMPORARY_NAME_COPIES * name_bytes
+    /// The memory that stays in use after the file has been added.
+    fn kept_bytes(&self, file_bytes: usize) -> usize {
+        let copy_bytes = KEPT_NAME_COPIES * self.name_bytes
             + FILE_COPIES * file_bytes
-            + TEMPORARY_TYPE_NAME_COPIES * type_name_bytes;
-        let option_bytes = tokens * (OPTION_TOKEN_BYTES + 2 * longest_name + path_bytes);
-        let temporary_bytes = definition_bytes + copy_bytes + error_bytes + option_bytes;
-        budget.reserve(temporary_bytes)?;
-        Ok(temporary_bytes)
+            + KEPT_TYPE_NAME_COPIES * self.type_name_bytes();
+        self.definitions * DEFINITION_BYTES + copy_bytes
+    }
+
+    /// The further memory that is needed only while the file is added.
+    fn temporary_bytes(&self, source: &SourceFile, file_bytes: usize) -> usize {
+        let file_name_bytes = source.descriptor.name().len();
+        let path_bytes = PATH_BYTES_PER_LEVEL * self.deepest;
+
+        let definition_bytes = self.definitions * (DEFINITION_PEAK_BYTES + TEMPORARY_NAME_COPIES * file_name_bytes);
+        let copy_bytes = TEMPORARY_NAME_COPIES * self.name_bytes
+            + FILE_COPIES * file_bytes
+            + TEMPORARY_TYPE_NAME_COPIES * self.type_name_bytes();
+
+        // The messages that extensions extend are not resolved yet, so each extension is assumed to collide with every range.
+        let possible_errors = self.errors + self.extensions * self.sizes.most_ranges;
+        let bytes_per_error = ERROR_BYTES + ERROR_LOCATION_COPIES * (file_name_bytes + path_bytes);
+        let bytes_per_token = OPTION_TOKEN_BYTES + OPTION_NAME_COPIES * self.sizes.longest_name + path_bytes;
+
+        definition_bytes + copy_bytes + possible_errors * bytes_per_error + source.option_tokens * bytes_per_token
     }
 
     /// Counts one definition, and returns the scope inside it.
     fn define(&mut self, scope: Scope, name: &str) -> Scope {
-        let inner = Scope { name_bytes: scope.name_bytes + 1 + name.len(), depth: scope.depth + 1 };
+        let inner = Scope { name_bytes: scope.name_bytes + ".".len() + name.len(), depth: scope.depth + 1 };
         self.definitions += 1;
         self.name_bytes += inner.name_bytes + PATH_BYTES_PER_LEVEL * inner.depth;
         self.deepest = self.deepest.max(inner.depth);
@@ -172,11 +217,13 @@ impl Count<'_> {
         inner
     }
 
+    /// Records `count` uses of types in this scope.
     fn use_types(&mut self, scope: Scope, count: usize) {
         self.uses += count;
         self.lookups += count * scope.depth;
     }
 
+    /// Counts the messages, enums and extensions that a file or a message declares.
     fn members(
         &mut self,
         scope: Scope,
@@ -211,11 +258,12 @@ impl Count<'_> {
 
         let oneof_fields = message.field.iter().filter(|field| field.oneof_index.is_some() && !field.proto3_optional());
         self.sizes.most_oneof_fields = self.sizes.most_oneof_fields.max(oneof_fields.count());
-        let ranges = message.reserved_range.len() + message.extension_range.len();
-        self.sizes.most_ranges = self.sizes.most_ranges.max(ranges);
-        self.small_parts(scope, ranges + message.reserved_name.len());
+        let range_count = message.reserved_range.len() + message.extension_range.len();
+        self.sizes.most_ranges = self.sizes.most_ranges.max(range_count);
+        self.small_parts(scope, range_count + message.reserved_name.len());
 
-        self.budget.spend(message.field.len() * ranges / SEARCHES_PER_STEP)?;
+        // Each field is compared with each range. That is charged now, because the loop below makes such comparisons too.
+        self.budget.spend(message.field.len() * range_count / SEARCHES_PER_STEP)?;
         for field in &message.field {
             self.errors +=
                 message.reserved_range.iter().filter(|range| (range.start..range.end).contains(&field.number)).count();
@@ -240,14 +288,15 @@ impl Count<'_> {
 
     fn enumeration(&mut self, scope: Scope, enumeration: &EnumDescriptorProto) -> Result<(), SchemaError> {
         self.define(scope, enumeration.name());
-        let count = enumeration.value.len();
+        let value_count = enumeration.value.len();
         let ranges = &enumeration.reserved_range;
-        self.sizes.most_values = self.sizes.most_values.max(count);
+        self.sizes.most_values = self.sizes.most_values.max(value_count);
         self.small_parts(scope, ranges.len() + enumeration.reserved_name.len());
 
-        // Each value is inserted into a sorted list, which moves all greater ones.
-        let moved_values = count_out_of_order(enumeration) * count;
-        self.budget.spend(count * ranges.len() / SEARCHES_PER_STEP + moved_values / MOVES_PER_STEP)?;
+        // The pool keeps the values in a sorted list. Inserting a value that is out of order may move all others.
+        let moved_values = count_out_of_order(enumeration) * value_count;
+        let range_searches = value_count * ranges.len();
+        self.budget.spend(range_searches / SEARCHES_PER_STEP + moved_values / MOVES_PER_STEP)?;
 
         for value in &enumeration.value {
             self.define(scope, value.name());
@@ -256,7 +305,7 @@ impl Count<'_> {
         Ok(())
     }
 
-    /// Counts ranges and reserved names, each of which is printed as a line.
+    /// Counts ranges and reserved names as fractions of a definition. Each is also printed as a line, indented by its depth.
     fn small_parts(&mut self, scope: Scope, count: usize) {
         self.definitions += count.div_ceil(SMALL_PARTS_PER_DEFINITION);
         self.name_bytes += count * scope.depth;

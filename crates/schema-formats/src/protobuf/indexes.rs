@@ -1,8 +1,13 @@
-//! The indexes at the start of a record, which name its message: one for each level of nesting.
+//! The indexes at the start of a record, which name its message: one for each level of nesting. `[1, 0]` is the first nested
+//! message of the file's second message.
+//!
+//! A record has the number of indexes, then the indexes, all as zigzag varints, and then the encoded message. The list `[0]` is
+//! abbreviated as an empty list.
 //!
 //! A map field implicitly defines a nested message for its entries. Serializers disagree about whether that message has an index.
 //! So the same indexes can name two different messages, and the record then has two *readings*.
 
+use prost::DecodeError;
 use prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 
@@ -14,11 +19,12 @@ use crate::SchemaError;
 pub(super) enum Numbering {
     /// All but the entries of maps, as in Confluent's serializers for Java and JavaScript.
     Declared,
-    /// All that the descriptor has, as in those for Python and Go.
+    /// All, including the entries of maps, as in Confluent's serializers for Python and Go.
     Descriptor,
 }
 
 impl Numbering {
+    /// The nested messages that have an index, in order.
     fn children(self, parent: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
         parent.child_messages().filter(move |child| self == Self::Descriptor || !child.is_map_entry())
     }
@@ -28,20 +34,34 @@ impl Numbering {
     }
 }
 
+/// One interpretation of a record.
+struct Reading<'a> {
+    /// The message that the indexes name.
+    message: MessageDescriptor,
+    /// The bytes after the indexes.
+    payload: &'a [u8],
+}
+
+impl Reading<'_> {
+    fn decode(self) -> Result<DynamicMessage, DecodeError> {
+        DynamicMessage::decode(self.message, self.payload)
+    }
+}
+
 impl ProtobufSchema {
-    /// The number of indexes and the indexes are zigzag varints. No index means the first message.
+    /// The bytes with which a record of this message starts.
     pub(super) fn encode_indexes(&self, message: &MessageDescriptor) -> Vec<u8> {
-        let nesting = std::iter::successors(Some(message.clone()), MessageDescriptor::parent_message);
-        let mut indexes: Vec<_> = nesting.filter_map(|message| self.index_of(&message)).collect();
+        let message_and_parents = std::iter::successors(Some(message.clone()), MessageDescriptor::parent_message);
+        let mut indexes: Vec<_> = message_and_parents.filter_map(|message| self.index_of(&message)).collect();
         indexes.reverse();
         if indexes == [0] {
             indexes.clear();
         }
 
         let mut bytes = Vec::new();
-        for number in std::iter::once(indexes.len()).chain(indexes) {
-            // For a number that is not negative, the zigzag encoding is a shift by one bit.
-            encode_varint((number as u64) << 1, &mut bytes);
+        put_index(&mut bytes, indexes.len());
+        for index in indexes {
+            put_index(&mut bytes, index);
         }
         bytes
     }
@@ -54,37 +74,48 @@ impl ProtobufSchema {
         }
     }
 
-    /// Decodes a record as the message that it names. Of two readings, the one with fewer unknown fields wins, and in a tie the one
-    /// with the schema's own numbering.
+    /// Decodes a record as the message that its indexes name.
     pub(super) fn decode_message(&self, record: &[u8]) -> Result<DynamicMessage, SchemaError> {
-        let mut readings: Vec<_> = [self.numbering, self.numbering.other()]
-            .into_iter()
-            .filter_map(|numbering| self.named_message(record, numbering))
-            .collect();
-        readings.dedup_by(|(left, _), (right, _)| left == right);
+        let own_reading = self.named_message(record, self.numbering);
+        let other_reading = self.named_message(record, self.numbering.other());
 
-        let is_ambiguous = readings.len() > 1;
-        let decoded = readings.into_iter().map(|(message, bytes)| DynamicMessage::decode(message, bytes));
-        let best = decoded.min_by_key(|decoded| match decoded {
-            Ok(message) if is_ambiguous => unknown_fields(message),
-            // A failed reading comes last. A single reading needs no rank.
-            _ => usize::MAX,
-        });
-        best.ok_or_else(|| SchemaError::new("the record names no message of its schema"))?.map_err(SchemaError::new)
+        let result = match (own_reading, other_reading) {
+            (Some(own), Some(other)) if own.message != other.message => decode_ambiguous(own, other),
+            (Some(reading), _) | (None, Some(reading)) => reading.decode(),
+            (None, None) => return Err(SchemaError::new("the record names no message of its schema")),
+        };
+        result.map_err(SchemaError::new)
     }
 
-    /// The message, and the bytes after the indexes.
-    fn named_message<'a>(&self, mut bytes: &'a [u8], numbering: Numbering) -> Option<(MessageDescriptor, &'a [u8])> {
-        let count = take_index(&mut bytes)?;
-        let outermost = if count == 0 { 0 } else { take_index(&mut bytes)? };
+    /// Follows a record's indexes with this numbering. `None` if they are malformed, or lead to no message or to a map's entry.
+    fn named_message<'a>(&self, mut bytes: &'a [u8], numbering: Numbering) -> Option<Reading<'a>> {
+        let index_count = take_index(&mut bytes)?;
+        let first_index = if index_count == 0 { 0 } else { take_index(&mut bytes)? };
 
-        let mut message = self.file.messages().nth(outermost)?;
-        for _ in 1..count {
-            let child = numbering.children(&message).nth(take_index(&mut bytes)?)?;
+        let mut message = self.file.messages().nth(first_index)?;
+        for _ in 1..index_count {
+            let index = take_index(&mut bytes)?;
+            let child = numbering.children(&message).nth(index)?;
             message = child;
         }
-        if message.is_map_entry() { None } else { Some((message, bytes)) }
+        if message.is_map_entry() { None } else { Some(Reading { message, payload: bytes }) }
     }
+}
+
+/// Decodes both readings. The `alternative` wins if only it can be decoded, or if it has fewer unknown fields.
+fn decode_ambiguous(preferred: Reading<'_>, alternative: Reading<'_>) -> Result<DynamicMessage, DecodeError> {
+    let preferred_result = preferred.decode();
+    let Ok(alternative_message) = alternative.decode() else { return preferred_result };
+
+    match preferred_result {
+        Ok(message) if unknown_fields(&message) <= unknown_fields(&alternative_message) => Ok(message),
+        Ok(_) | Err(_) => Ok(alternative_message),
+    }
+}
+
+/// Appends a zigzag varint. For a number that is not negative, the zigzag encoding is a shift by one bit.
+fn put_index(bytes: &mut Vec<u8>, index: usize) {
+    encode_varint((index as u64) << 1, bytes);
 }
 
 /// Takes a zigzag varint from the front of `bytes`, and drops its sign bit.
@@ -95,6 +126,12 @@ fn take_index(bytes: &mut &[u8]) -> Option<usize> {
 
 /// Counts the fields that the schema lacks, also in nested messages.
 fn unknown_fields(message: &DynamicMessage) -> usize {
-    let values = message.fields().flat_map(|(_, value)| value.as_list().unwrap_or(std::slice::from_ref(value)));
-    message.unknown_fields().count() + values.filter_map(Value::as_message).map(unknown_fields).sum::<usize>()
+    let mut count = message.unknown_fields().count();
+    for (_, value) in message.fields() {
+        let items = value.as_list().unwrap_or(std::slice::from_ref(value));
+        for nested_message in items.iter().filter_map(Value::as_message) {
+            count += unknown_fields(nested_message);
+        }
+    }
+    count
 }

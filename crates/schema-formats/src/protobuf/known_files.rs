@@ -1,6 +1,11 @@
-//! Files that serializers import without registering them, besides `google/protobuf`: Google's common types and Confluent's.
+//! The built-in `.proto` files in `google/type` and `confluent`, which serializers import without registering them.
+//! The files in `google/protobuf` are not here, because `prost_reflect` has them.
+//!
+//! The texts are generated from a short notation, in which fields and enum values get their numbers from their order.
 
-/// The text of such a file.
+use super::source::META_NUMBER;
+
+/// The text of a built-in file, such as `google/type/date.proto`. `None` if there is no such file.
 pub(super) fn text(name: &str) -> Option<String> {
     let (folder, file) = name.strip_suffix(".proto")?.rsplit_once('/')?;
     let definitions = match folder {
@@ -63,11 +68,13 @@ fn google_type(file: &str) -> Option<String> {
     })
 }
 
+/// Confluent's custom options, such as `field_meta`: one for each kind of definition.
 fn confluent_meta() -> String {
-    let places =
+    let kinds =
         [("File", "file"), ("Message", "message"), ("Field", "field"), ("Enum", "enum"), ("EnumValue", "enum_value")];
-    let options =
-        places.map(|(place, name)| format!("extend google.protobuf.{place}Options {{ Meta {name}_meta = 1088; }}"));
+    let options = kinds.map(|(kind, prefix)| {
+        format!("extend google.protobuf.{kind}Options {{ Meta {prefix}_meta = {META_NUMBER}; }}")
+    });
 
     import("descriptor")
         + &message("Meta", "string doc; map<string, string> params; repeated string tags; repeated Rule rules")
@@ -88,6 +95,7 @@ fn message(name: &str, fields: &str) -> String {
     format!("message {name} {{ {} }}", numbered(fields))
 }
 
+/// `values` are separated by spaces, and are numbered from 0 on.
 fn enumeration(name: &str, values: &str) -> String {
     let values: String = values.split(' ').zip(0..).map(|(value, number)| format!("{value} = {number};")).collect();
     format!("enum {name} {{ {values} }}")

@@ -1,4 +1,4 @@
-//! The tokens of a `.proto` file.
+//! Splits a `.proto` file into tokens. The lexer also charges the [`Budget`] for the parser's work and memory, token by token.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -6,14 +6,18 @@ use std::ops::RangeInclusive;
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
-/// What the parser needs for a token: work (steps) and memory (bytes).
+/// The work (steps) and the memory (bytes) that the parser needs for a token, apart from its text.
 const TOKEN_STEPS: usize = 2;
 const TOKEN_BYTES: usize = 224;
+/// The copies of a token's text that the budget allows for.
+const TEXT_COPIES: usize = 2;
 /// Skipping whitespace and comments costs one step for this many bytes.
 const SKIPPED_BYTES_PER_STEP: usize = 8;
 
 const OCTAL: u32 = 8;
 const HEX: u32 = 16;
+/// The UTF-16 code units that are the first half of a pair.
+const HIGH_SURROGATES: RangeInclusive<u16> = 0xd800..=0xdbff;
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Token {
@@ -25,18 +29,20 @@ pub(super) enum Token {
     End,
 }
 
-/// Reads a file token by token. `start` and `end` are the offsets of the current one.
+/// Reads a file token by token.
 pub(super) struct Lexer<'a> {
     file_name: &'a str,
     text: &'a str,
+    /// The current token.
     pub(super) token: Token,
+    /// The byte offsets of the current token in `text`.
     pub(super) start: usize,
     end: usize,
     /// Set while the parser is in the bracketed value of an option. That is in Protobuf's text format, where `#` starts a comment.
     pub(super) in_text_format: bool,
     /// The number of tokens that were charged so far.
     pub(super) count: usize,
-    /// The memory that was reserved for them.
+    /// The memory that was reserved for those tokens.
     pub(super) reserved_bytes: usize,
     budget: &'a Budget,
 }
@@ -48,7 +54,7 @@ impl<'a> Lexer<'a> {
         Self { file_name, text, token, start: 0, end: 0, in_text_format: false, count: 0, reserved_bytes: 0, budget }
     }
 
-    /// The token as it was written.
+    /// The current token as it was written.
     pub(super) fn spelling(&self) -> &'a str {
         &self.text[self.start..self.end]
     }
@@ -69,14 +75,14 @@ impl<'a> Lexer<'a> {
 
     /// Charges the budget for tokens, or for copies of them. `bytes` is their total length.
     pub(super) fn charge(&mut self, tokens: usize, bytes: usize) -> Result<(), SchemaError> {
-        let memory = tokens * TOKEN_BYTES + 2 * bytes;
+        let memory = tokens * TOKEN_BYTES + TEXT_COPIES * bytes;
         self.count += tokens;
         self.reserved_bytes += memory;
         self.budget.spend(tokens * TOKEN_STEPS + bytes / BYTES_PER_HASH_STEP)?;
         self.budget.reserve(memory)
     }
 
-    /// Goes to the next token, and returns the spelling of this one.
+    /// Consumes the current token and returns its spelling. The next token becomes the current one.
     pub(super) fn advance(&mut self) -> Result<&'a str, SchemaError> {
         let spelling = self.spelling();
         self.skip_space()?;
@@ -111,7 +117,8 @@ impl<'a> Lexer<'a> {
             if rest.starts_with("//") || (self.in_text_format && rest.starts_with('#')) {
                 rest = rest.split_once('\n').map_or("", |(_, after)| after);
             } else if let Some(comment) = rest.strip_prefix("/*") {
-                (_, rest) = comment.split_once("*/").ok_or_else(|| self.error("the comment has no end"))?;
+                let (_, after) = comment.split_once("*/").ok_or_else(|| self.error("the comment has no end"))?;
+                rest = after;
             } else {
                 // `end` still belongs to the previous token.
                 let skipped_bytes = self.start - self.end;
@@ -125,11 +132,13 @@ fn is_in_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
+/// The length of the number at the start of `text`. The parser checks later whether the number is valid.
 fn number_length(text: &[u8]) -> usize {
     let is_hex = matches!(text, [b'0', b'x' | b'X', ..]);
     let mut length = 1;
     while let Some(&byte) = text.get(length) {
-        let is_sign_of_exponent = !is_hex && matches!((text[length - 1], byte), (b'e' | b'E', b'+' | b'-'));
+        let is_after_exponent_mark = !is_hex && matches!(text[length - 1], b'e' | b'E');
+        let is_sign_of_exponent = is_after_exponent_mark && matches!(byte, b'+' | b'-');
         let is_in_number = is_in_word(byte) || byte == b'.' || is_sign_of_exponent;
         if !is_in_number {
             break;
@@ -139,7 +148,7 @@ fn number_length(text: &[u8]) -> usize {
     length
 }
 
-/// The string at the start of `text`, and its length there.
+/// Reads the quoted string at the start of `text`. Returns its token, and its length in `text` including the quotes.
 fn unquoted(text: &[u8]) -> Result<(Token, usize), &'static str> {
     let quote = text[0];
     let mut rest = &text[1..];
@@ -171,15 +180,7 @@ fn unescape(rest: &mut &[u8]) -> Option<Unescaped> {
 
     let character = match *rest.split_off_first()? {
         b'x' | b'X' => return Some(Unescaped::Byte(take_digits(rest, HEX, 1..=2)? as u8)),
-        b'u' => {
-            let mut units = vec![take_digits(rest, HEX, 4..=4)? as u16];
-            // A high surrogate of UTF-16 needs a second escape.
-            if (0xd800..0xdc00).contains(&units[0]) {
-                *rest = rest.strip_prefix(b"\\u")?;
-                units.push(take_digits(rest, HEX, 4..=4)? as u16);
-            }
-            char::decode_utf16(units).next()?.ok()?
-        }
+        b'u' => take_utf16_character(rest)?,
         b'U' => char::from_u32(take_digits(rest, HEX, 8..=8)?)?,
         b'a' => '\x07',
         b'b' => '\x08',
@@ -192,6 +193,18 @@ fn unescape(rest: &mut &[u8]) -> Option<Unescaped> {
         _ => return None,
     };
     Some(Unescaped::Character(character))
+}
+
+/// Takes the four digits after `\u`. If they are half of a surrogate pair, also takes the `\u` escape with the other half.
+fn take_utf16_character(rest: &mut &[u8]) -> Option<char> {
+    let first_unit = take_digits(rest, HEX, 4..=4)? as u16;
+    if !HIGH_SURROGATES.contains(&first_unit) {
+        return char::from_u32(first_unit.into());
+    }
+
+    *rest = rest.strip_prefix(b"\\u")?;
+    let second_unit = take_digits(rest, HEX, 4..=4)? as u16;
+    char::decode_utf16([first_unit, second_unit]).next()?.ok()
 }
 
 /// Takes as many digits as `lengths` allows, and returns their value. `None` if there are too few.
@@ -210,8 +223,8 @@ fn take_digits(rest: &mut &[u8], radix: u32, lengths: RangeInclusive<usize>) -> 
 /// A decimal, octal or hexadecimal integer.
 pub(super) fn integer_of(spelling: &str) -> Option<u64> {
     match spelling.as_bytes() {
-        [b'0', b'x' | b'X', ..] => u64::from_str_radix(&spelling[2..], 16).ok(),
-        [b'0', ..] => u64::from_str_radix(spelling, 8).ok(),
+        [b'0', b'x' | b'X', ..] => u64::from_str_radix(&spelling["0x".len()..], HEX).ok(),
+        [b'0', ..] => u64::from_str_radix(spelling, OCTAL).ok(),
         _ => spelling.parse().ok(),
     }
 }

@@ -4,17 +4,18 @@
 //! options. So if it refuses the schema's own file, the *main file*, linking starts over with a lower [`Fidelity`].
 //!
 //! The *meta* options are Confluent's custom options, which [`META_FILE`] defines.
+//! A *defect* is a fault for which `protoc` would refuse a file, although the file is usable. Linking records it and goes on.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use prost_reflect::prost_types::{FieldDescriptorProto, UninterpretedOption};
+use prost_reflect::prost_types::{FieldDescriptorProto, FileDescriptorProto, UninterpretedOption};
 use prost_reflect::{DescriptorPool, FileDescriptor};
 
 use super::cost::Sizes;
 use super::source::{self, Header, META_NUMBER, SourceFile};
 use super::{MAIN_FILE, adaptation, parser};
 use crate::budget::BYTES_PER_HASH_STEP;
-use crate::{Budget, ReferencedText, SchemaError};
+use crate::{BYTE_ORDER_MARK, Budget, ReferencedText, SchemaError};
 
 const META_FILE: &str = "confluent/meta.proto";
 /// The work for one import statement, and for each file that the statement makes visible.
@@ -30,10 +31,11 @@ pub(super) enum Fidelity {
     /// Everything except custom options that have no definition. The meta options need no import.
     Complete,
     WithoutCustomOptions,
-    /// Only what is needed to encode and decode records, see [`adaptation::repair`]. Imports are always added this way.
+    /// Only the parts that are needed to encode and decode records, see [`adaptation::repair`]. Imports are always added this way.
     Repaired,
 }
 
+/// The main file, with its names and options resolved.
 pub(super) struct LinkedFile {
     pub(super) file: FileDescriptor,
     /// The file's syntax and imports, as they were declared.
@@ -57,8 +59,9 @@ pub(super) fn link(
     mut fidelity: Fidelity,
     budget: &Budget,
 ) -> Result<LinkedFile, SchemaError> {
-    let reference_texts =
-        references.iter().map(|reference| (&*reference.name, reference.text.trim_start_matches('\u{feff}')));
+    let reference_texts = references
+        .iter()
+        .map(|reference| (reference.name.as_str(), reference.text.trim_start_matches(BYTE_ORDER_MARK)));
     let texts = reference_texts.chain([(MAIN_FILE, text)]).collect();
 
     let mut defect = None;
@@ -66,14 +69,14 @@ pub(super) fn link(
         // Each attempt has a new linker, because a pool that has refused a file is not usable any more.
         let mut linker = Linker::new(&texts, budget);
         let error = match budget.attempt(|| linker.link_main(fidelity)) {
-            Ok(linked) => return Ok(LinkedFile { defect: linked.defect.or(defect), ..linked }),
+            Ok(file) => return Ok(LinkedFile { defect: file.defect.or(defect), ..file }),
             Err(error @ SchemaError::Invalid(_)) => error,
             Err(budget_error) => return Err(budget_error),
         };
 
         let Some(lower_fidelity) = linker.next_attempt else { return Err(error) };
         fidelity = lower_fidelity;
-        // An error counts as a defect only if dropping custom options does not cure it.
+        // Faulty custom options are tolerated silently. If the file needs a repair, the error becomes its defect.
         defect = if fidelity == Fidelity::Repaired { Some(error) } else { None };
     }
 }
@@ -92,7 +95,9 @@ struct Linker<'a> {
     texts: &'a HashMap<&'a str, &'a str>,
     budget: &'a Budget,
     pool: DescriptorPool,
+    /// The sizes of the files in the pool, for estimating the cost of the next file.
     sizes: Sizes,
+    /// The files that are loaded or being loaded, by name.
     exports: HashMap<String, Exports>,
     /// The error for the first import that was not found. The schema is usable if it needs nothing from that file.
     missing_import: Option<SchemaError>,
@@ -113,38 +118,41 @@ impl<'a> Linker<'a> {
         }
     }
 
+    /// Adds the main file and its imports to the pool. Sets `next_attempt` before each step that may work with a lower fidelity.
     fn link_main(&mut self, fidelity: Fidelity) -> Result<LinkedFile, SchemaError> {
         let mut source = SourceFile::parse(MAIN_FILE, self.texts[MAIN_FILE], self.budget)?;
         let header = Header::of(&source.descriptor);
         self.load_imports(&mut source)?;
 
-        let mut extensions = source.descriptor.extension.clone();
-        let mut declares_map_entries = false;
-        adaptation::each_message(&mut source.descriptor.message_type, &mut |message| {
-            extensions.extend_from_slice(&message.extension);
-            declares_map_entries |= adaptation::has_option(message, "map_entry");
+        let own_extensions = declared_extensions(&mut source.descriptor);
+        let declares_map_entries = adaptation::any_message(&source.descriptor.message_type, |message| {
+            adaptation::has_option(message, "map_entry")
         });
         let lacks_meta_import =
-            if fidelity == Fidelity::Complete { self.import_meta(&mut source, &extensions)? } else { false };
+            if fidelity == Fidelity::Complete { self.import_meta(&mut source, &own_extensions)? } else { false };
 
         // A custom option is defined by an extension. Options without a definition are dropped.
         let extension_names: HashSet<_> = match fidelity {
             Fidelity::Complete => {
                 let imported_names = self.pool.all_extensions().map(|extension| extension.name().to_owned());
-                imported_names.chain(extensions.into_iter().filter_map(|extension| extension.name)).collect()
+                let own_names = own_extensions.into_iter().filter_map(|extension| extension.name);
+                imported_names.chain(own_names).collect()
             }
             Fidelity::WithoutCustomOptions | Fidelity::Repaired => HashSet::new(),
         };
-        let kept_all =
+        let kept_all_options =
             adaptation::retain_options(&mut source.descriptor, |option| is_defined(option, &extension_names));
-        let is_complete = kept_all && fidelity != Fidelity::Repaired;
+        let is_complete = kept_all_options && fidelity != Fidelity::Repaired;
 
-        self.next_attempt = match fidelity {
-            Fidelity::Complete if !extension_names.is_empty() => Some(Fidelity::WithoutCustomOptions),
-            Fidelity::Repaired => None,
-            // Only a text can be repaired, not a serialized descriptor.
-            Fidelity::Complete | Fidelity::WithoutCustomOptions if source.serialized.is_some() => None,
-            Fidelity::Complete | Fidelity::WithoutCustomOptions => Some(Fidelity::Repaired),
+        let may_have_custom_options = !extension_names.is_empty();
+        // Only a text can be repaired, not a serialized descriptor.
+        let can_be_repaired = source.serialized.is_none() && fidelity != Fidelity::Repaired;
+        self.next_attempt = if may_have_custom_options {
+            Some(Fidelity::WithoutCustomOptions)
+        } else if can_be_repaired {
+            Some(Fidelity::Repaired)
+        } else {
+            None
         };
 
         let defect = source.defect.take();
@@ -175,7 +183,7 @@ impl<'a> Linker<'a> {
             None => META_FILE.to_owned(),
         };
 
-        // Loading fails if a reference defines the same names as the meta file. The next attempt then does without it.
+        // Loading the meta file fails if a reference defines the same names. The next attempt then drops the meta options.
         self.next_attempt = Some(Fidelity::WithoutCustomOptions);
         if source.descriptor.dependency.contains(&name) {
             return Ok(false);
@@ -212,6 +220,7 @@ impl<'a> Linker<'a> {
     /// chains of public imports correctly.
     fn load_imports(&mut self, source: &mut SourceFile) -> Result<(), SchemaError> {
         let file = &mut source.descriptor;
+        // The rewritten file needs no public imports, so their list is removed from it.
         let public_indexes: HashSet<_> = std::mem::take(&mut file.public_dependency).into_iter().collect();
         let mut visible_files = BTreeSet::new();
         let mut exports = BTreeSet::from([file.name().to_owned()]);
@@ -222,7 +231,9 @@ impl<'a> Linker<'a> {
             self.budget.spend(IMPORT_STEPS)?;
             let is_duplicate = !seen_imports.insert(name);
             if is_duplicate {
-                source.defect.get_or_insert_with(|| SchemaError::new(format!("{name:?} is imported twice")));
+                if source.defect.is_none() {
+                    source.defect = Some(SchemaError::new(format!("{name:?} is imported twice")));
+                }
                 continue;
             }
 
@@ -230,11 +241,16 @@ impl<'a> Linker<'a> {
             if !exists {
                 let error =
                     SchemaError::new(format!("import {name:?} was not found; add it to the schema's references"));
-                self.missing_import.get_or_insert_with(|| error.clone());
-                source.defect.get_or_insert(error);
+                if self.missing_import.is_none() {
+                    self.missing_import = Some(error.clone());
+                }
+                if source.defect.is_none() {
+                    source.defect = Some(error);
+                }
                 continue;
             }
 
+            // After a successful `load`, the file is always `Loaded`. Its exports become visible here, and a public import passes them on.
             let Exports::Loaded(exported_files) = &self.exports[name] else { continue };
             for exported_file in exported_files {
                 self.budget.spend(VISIBLE_FILE_STEPS + exported_file.len() / BYTES_PER_HASH_STEP)?;
@@ -258,6 +274,7 @@ impl<'a> Linker<'a> {
     fn add(&mut self, mut source: SourceFile, fidelity: Fidelity) -> Result<(), SchemaError> {
         if fidelity == Fidelity::Repaired && source.serialized.is_none() {
             adaptation::repair(&mut source.descriptor, self.budget)?;
+            // The repair has removed the options, so they are not charged.
             source.option_tokens = 0;
         }
         adaptation::allow_similar_names(&mut source.descriptor);
@@ -273,11 +290,12 @@ impl<'a> Linker<'a> {
 
     /// The error for a file that the pool has refused. `path` leads to the refused element of its descriptor.
     fn explain_refusal(&self, name: &str, path: &[i32], reason: String) -> SchemaError {
-        if let Some(missing) = &self.missing_import {
-            return SchemaError::new(format!("{missing} ({reason})"));
+        // A missing import is the most likely cause.
+        if let Some(import_error) = &self.missing_import {
+            return SchemaError::new(format!("{import_error} ({reason})"));
         }
 
-        // In a text, unlike in a serialized descriptor, the error can point to the place.
+        // For a text, unlike for a serialized descriptor, the error can give a line and a column.
         if let Some(text) = self.texts.get(name)
             && source::descriptor_bytes(text).is_none()
         {
@@ -287,7 +305,15 @@ impl<'a> Linker<'a> {
     }
 }
 
-/// Whether each custom part of an option's name is among the `extension_names`.
+/// The extensions that a file declares, at its top level and in its messages.
+fn declared_extensions(file: &mut FileDescriptorProto) -> Vec<FieldDescriptorProto> {
+    let mut extensions = file.extension.clone();
+    adaptation::each_message(&mut file.message_type, &mut |message| extensions.extend_from_slice(&message.extension));
+    extensions
+}
+
+/// Whether all extensions in an option's name are among the `extension_names`. Only short names are compared: the option
+/// `(my.package.rule).limit` needs an extension `rule`.
 fn is_defined(option: &UninterpretedOption, extension_names: &HashSet<String>) -> bool {
     let mut custom_parts = option.name.iter().filter(|part| part.is_extension);
     custom_parts.all(|part| part.name_part.rsplit('.').next().is_some_and(|name| extension_names.contains(name)))

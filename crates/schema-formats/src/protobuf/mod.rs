@@ -1,4 +1,7 @@
 //! Protobuf schemas: proto2 and proto3, as text or as a serialized descriptor.
+//!
+//! The [`parser`] turns a text into a descriptor. The [`linker`] resolves its names and imports, and the [`printer`] writes the
+//! result as normalized text. A serialized descriptor is first printed as text, and then goes the same way.
 
 mod adaptation;
 mod compatibility;
@@ -27,7 +30,10 @@ use source::Header;
 
 /// The name that Confluent's registry gives a schema's own file.
 const MAIN_FILE: &str = "default";
+/// Protobuf's field numbers have 29 bits.
 const MAX_FIELD_NUMBER: i32 = (1 << 29) - 1;
+/// A schema keeps two texts: the given one and the normalized one.
+const KEPT_TEXTS: usize = 2;
 
 pub(crate) struct ProtobufSchema {
     /// The text as it was given, with its comments; for a serialized descriptor the normalized text.
@@ -38,7 +44,9 @@ pub(crate) struct ProtobufSchema {
     /// Why `protoc` would refuse the schema.
     pub(crate) defect: Option<SchemaError>,
     file: FileDescriptor,
+    /// The syntax and the imports as they were declared. In `file`, the linker may have changed them.
     header: Header,
+    /// How the records of this schema most likely number its nested messages.
     numbering: Numbering,
     /// The length of the longest full name or file name (bytes), from which the cost of a comparison is estimated.
     longest_name: usize,
@@ -69,9 +77,11 @@ impl ProtobufSchema {
             return Self::parse_text(text, references, budget);
         }
 
-        // A descriptor can hold what no text can, but only its text gets stored. So it is printed, and the schema is parsed from that.
+        // Only the printed text of a descriptor is stored, and printing may lose details. So the schema is parsed from that text,
+        // which makes it the same now as when it is loaded again.
         let descriptor = print_descriptor(text, references, Fidelity::Complete, budget)?;
 
+        // Earlier releases stored such a descriptor without its custom options, so that form is computed too.
         let mut normalized_without_meta = None;
         if descriptor.lacks_meta_import {
             let plain_descriptor = print_descriptor(text, references, Fidelity::WithoutCustomOptions, budget)?;
@@ -82,22 +92,23 @@ impl ProtobufSchema {
     }
 
     fn parse_text(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
-        budget.reserve(2 * text.len())?;
+        budget.reserve(KEPT_TEXTS * text.len())?;
         let linked = link(text, references, Fidelity::Complete, budget)?;
         // If the linker has dropped or repaired something, the printed text would lack it, so the original text is used.
         let normalized = if linked.is_complete { printer::print(&linked, budget)? } else { text.to_owned() };
 
-        // A text in the printer's own form was usually registered as a descriptor, as the serializer for Python does. So its records
-        // probably number their messages as a descriptor does.
-        let is_printed = linked.is_complete && normalized == text;
+        // A text that equals the printer's output was usually registered as a descriptor, as the serializer for Python does. Such
+        // serializers count the entries of maps when they number nested messages.
+        let is_printer_output = linked.is_complete && normalized == text;
         let numbering =
-            if linked.declares_map_entries || is_printed { Numbering::Descriptor } else { Numbering::Declared };
+            if linked.declares_map_entries || is_printer_output { Numbering::Descriptor } else { Numbering::Declared };
 
         let LinkedFile { file, header, defect, longest_name, .. } = linked;
         let text = text.to_owned();
         Ok(Self { text, normalized, normalized_without_meta: None, defect, file, header, numbering, longest_name })
     }
 
+    /// The schema as a `FileDescriptorProto` in base64, with the declared syntax and imports.
     pub(crate) fn serialized(&self) -> String {
         let mut descriptor = source::dynamic_descriptor(&self.file.encode_to_vec()).expect("the pool has encoded it");
         self.header.write_to(&mut descriptor);
@@ -105,7 +116,7 @@ impl ProtobufSchema {
     }
 }
 
-/// A field's name in JSON, unless it has `json_name`.
+/// Converts `my_field` to `myField`, which is a field's default name in JSON.
 fn camel_case(name: &str) -> String {
     let mut camel = String::new();
     let mut after_underscore = false;

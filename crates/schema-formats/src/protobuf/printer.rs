@@ -1,17 +1,19 @@
-//! Writes a compiled file as normalized text: full type names, and imports, fields and options in order.
+//! Writes a linked file as normalized text: with full type names, and with sorted imports, fields and options.
 //!
-//! Messages keep their order, because records name their message by its index.
+//! Messages keep their order, because records name their message by its index. A map field and a proto2 *group* field each define
+//! a nested message implicitly. That message is printed only as a part of its field.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{FieldDescriptorProto, FileDescriptorProto};
 use prost_reflect::{
-    DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor,
-    OneofDescriptor, ServiceDescriptor, Syntax, Value,
+    DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, FileDescriptor, Kind, MapKey,
+    MessageDescriptor, OneofDescriptor, ServiceDescriptor, Syntax, Value,
 };
 
 use super::linker::LinkedFile;
+use super::source::Header;
 use super::{MAX_FIELD_NUMBER, camel_case};
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::limits::MAX_PROTOBUF_DEPTH;
@@ -24,18 +26,19 @@ const LINE_STEPS: usize = 10;
 const MEMORY_PER_TEXT_BYTE: usize = 3;
 
 pub(super) fn print(linked: &LinkedFile, budget: &Budget) -> Result<String, SchemaError> {
-    let header = &linked.header.0;
+    let Header(header) = &linked.header;
     let syntax = if header.syntax() == "proto3" { Syntax::Proto3 } else { Syntax::Proto2 };
     let mut printer = Printer { out: Ok(String::new()), depth: 0, syntax, groups: HashSet::new(), budget };
     printer.file(&linked.file, header);
     printer.out
 }
 
-/// The oneof of a field, but not the one that stands for `optional` in proto3.
+/// The oneof that the schema declares for a field. Ignores the synthetic oneof that a descriptor has for an `optional` field of proto3.
 pub(super) fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     if field.field_descriptor_proto().proto3_optional() { None } else { field.containing_oneof() }
 }
 
+/// A type as it is written in a field, including `map<K, V>`.
 pub(super) fn type_name(kind: &Kind) -> String {
     match kind {
         Kind::Message(entry) if entry.is_map_entry() => {
@@ -49,18 +52,21 @@ pub(super) fn type_name(kind: &Kind) -> String {
     }
 }
 
+/// The keyword of a scalar type, or the full name of a message or enum.
 fn named_type(kind: &Kind) -> String {
     match kind {
         Kind::Message(message) => format!(".{}", message.full_name()),
         Kind::Enum(values) => format!(".{}", values.full_name()),
+        // The `Debug` form of a scalar is its keyword, such as `int32`.
         scalar => format!("{scalar:?}"),
     }
 }
 
 struct Printer<'a> {
-    /// The text so far, or the error of the budget, after which nothing more is printed.
+    /// The text so far. If the budget runs out, its error replaces the text, and nothing more is printed.
     out: Result<String, SchemaError>,
     budget: &'a Budget,
+    /// The level of indentation.
     depth: usize,
     syntax: Syntax,
     /// The full names of the groups that have been printed.
@@ -71,23 +77,19 @@ impl Printer<'_> {
     fn line(&mut self, line: impl AsRef<str>) {
         let Ok(out) = &mut self.out else { return };
         let bytes = INDENT.len() * self.depth + line.as_ref().len();
-        let spent = self.budget.spend(LINE_STEPS + bytes / BYTES_PER_HASH_STEP);
-        match spent.and_then(|()| self.budget.reserve(MEMORY_PER_TEXT_BYTE * bytes)) {
+        match charge_line(self.budget, bytes) {
             Ok(()) => out.extend([INDENT.repeat(self.depth).as_str(), line.as_ref(), "\n"]),
             Err(error) => self.out = Err(error),
         }
     }
 
-    /// Prints `head { … }`, with the options before the body. A blank line precedes each top-level block.
-    fn block(&mut self, head: String, options: Option<DynamicMessage>, body: impl FnOnce(&mut Self)) {
+    /// Prints `head { … }`. A blank line precedes each top-level block.
+    fn block(&mut self, head: String, body: impl FnOnce(&mut Self)) {
         if self.depth == 0 {
             self.line("");
         }
         self.line(head + " {");
         self.depth += 1;
-        if let Some(options) = &options {
-            self.options(options);
-        }
         body(self);
         self.depth -= 1;
         self.line("}");
@@ -99,6 +101,7 @@ impl Printer<'_> {
         }
     }
 
+    /// `header` has the imports as they were declared. In `file`, the linker has rewritten them.
     fn file(&mut self, file: &FileDescriptor, header: &FileDescriptorProto) {
         self.line(format!("syntax = \"proto{}\";", if self.syntax == Syntax::Proto3 { 3 } else { 2 }));
         if !file.package_name().is_empty() {
@@ -131,11 +134,10 @@ impl Printer<'_> {
     }
 
     fn message(&mut self, message: &MessageDescriptor) {
-        self.block(format!("message {}", message.name()), Some(message.options()), |printer| printer.members(message));
+        self.block(format!("message {}", message.name()), |printer| printer.members(message));
     }
 
     fn reservations(&mut self, message: &MessageDescriptor) {
-        let last_number = |end: u32| end.saturating_sub(1).min(MAX_FIELD_NUMBER as u32);
         for range in message.reserved_ranges() {
             self.line(format!("reserved {} to {};", range.start, last_number(range.end)));
         }
@@ -150,25 +152,32 @@ impl Printer<'_> {
     fn oneof(&mut self, oneof: &OneofDescriptor) {
         let mut fields: Vec<_> = oneof.fields().collect();
         fields.sort_by_key(FieldDescriptor::number);
-        self.block(format!("oneof {}", oneof.name()), Some(oneof.options()), |printer| {
+        self.block(format!("oneof {}", oneof.name()), |printer| {
+            printer.options(&oneof.options());
             for field in &fields {
                 printer.own_field(field);
             }
         });
     }
 
+    /// Prints the body of a message or group.
     fn members(&mut self, message: &MessageDescriptor) {
+        self.options(&message.options());
         self.reservations(message);
 
-        let fields: Vec<_> = message.fields().filter(|field| declared_oneof(field).is_none()).collect();
-        for field in fields.iter().filter(|field| !defines_message(field)) {
+        // Maps and groups are left to `nested_messages`.
+        let fields_outside_oneofs: Vec<_> = message.fields().filter(|field| declared_oneof(field).is_none()).collect();
+        for field in fields_outside_oneofs.iter().filter(|field| !defines_message(field)) {
             self.own_field(field);
         }
-        for oneof in message.oneofs().filter(|oneof| oneof.fields().any(|field| declared_oneof(&field).is_some())) {
-            self.oneof(&oneof);
+        for oneof in message.oneofs() {
+            let is_declared = oneof.fields().any(|field| declared_oneof(&field).is_some());
+            if is_declared {
+                self.oneof(&oneof);
+            }
         }
 
-        self.nested_messages(message, &fields);
+        self.nested_messages(message, &fields_outside_oneofs);
         for enumeration in message.child_enums() {
             self.enumeration(&enumeration);
         }
@@ -203,18 +212,22 @@ impl Printer<'_> {
     /// Prints a field that is not an extension.
     fn own_field(&mut self, field: &FieldDescriptor) {
         let has_label = !field.is_map() && declared_oneof(field).is_none();
-        self.field(field.field_descriptor_proto(), &field.kind(), &field.options(), has_label);
+        let label = if has_label { self.label(field.field_descriptor_proto()) } else { "" };
+        self.field(label, field.field_descriptor_proto(), &field.kind(), &field.options());
     }
 
-    fn field(&mut self, field: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage, has_label: bool) {
-        let label = match field.label() {
-            _ if !has_label => "",
+    /// The text before a field's type, with its trailing space.
+    fn label(&self, field: &FieldDescriptorProto) -> &'static str {
+        match field.label() {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
             Label::Optional if self.syntax == Syntax::Proto2 || field.proto3_optional() => "optional ",
             Label::Optional => "",
-        };
+        }
+    }
 
+    /// Prints a field or an extension: a group as a block with its body, and any other as one line.
+    fn field(&mut self, label: &str, field: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage) {
         let options = field_options(field, kind, options);
         let suffix = format!("= {}{}", field.number(), bracketed(&options));
         if let Kind::Message(group) = kind
@@ -225,7 +238,7 @@ impl Printer<'_> {
             let is_first_use = self.groups.insert(group.full_name().to_owned());
             if is_first_use {
                 let head = format!("{label}group {} {suffix}", group.name());
-                self.block(head, Some(group.options()), |printer| printer.members(group));
+                self.block(head, |printer| printer.members(group));
                 return;
             }
         }
@@ -233,15 +246,15 @@ impl Printer<'_> {
     }
 
     fn extension(&mut self, extension: &ExtensionDescriptor) {
-        let options = None;
-        self.block(format!("extend .{}", extension.containing_message().full_name()), options, |printer| {
-            let has_label = true;
-            printer.field(extension.field_descriptor_proto(), &extension.kind(), &extension.options(), has_label);
+        self.block(format!("extend .{}", extension.containing_message().full_name()), |printer| {
+            let field = extension.field_descriptor_proto();
+            printer.field(printer.label(field), field, &extension.kind(), &extension.options());
         });
     }
 
     fn enumeration(&mut self, enumeration: &EnumDescriptor) {
-        self.block(format!("enum {}", enumeration.name()), Some(enumeration.options()), |printer| {
+        self.block(format!("enum {}", enumeration.name()), |printer| {
+            printer.options(&enumeration.options());
             for range in enumeration.reserved_ranges() {
                 printer.line(format!("reserved {} to {};", range.start(), range.end()));
             }
@@ -259,16 +272,26 @@ impl Printer<'_> {
     }
 
     fn service(&mut self, service: &ServiceDescriptor) {
-        self.block(format!("service {}", service.name()), Some(service.options()), |printer| {
+        self.block(format!("service {}", service.name()), |printer| {
+            printer.options(&service.options());
             for method in service.methods() {
                 let input = method_type(&method.input(), method.is_client_streaming());
                 let output = method_type(&method.output(), method.is_server_streaming());
                 let head = format!("rpc {} {input} returns {output}", method.name());
-                // The block of a method has only options, and no body.
-                printer.block(head, Some(method.options()), |_| {});
+                printer.block(head, |printer| printer.options(&method.options()));
             }
         });
     }
+}
+
+fn charge_line(budget: &Budget, bytes: usize) -> Result<(), SchemaError> {
+    budget.spend(LINE_STEPS + bytes / BYTES_PER_HASH_STEP)?;
+    budget.reserve(MEMORY_PER_TEXT_BYTE * bytes)
+}
+
+/// The last field number of a range whose `end` is exclusive.
+fn last_number(end: u32) -> u32 {
+    end.saturating_sub(1).min(MAX_FIELD_NUMBER as u32)
 }
 
 /// Whether the field also defines a nested message.
@@ -276,13 +299,13 @@ fn defines_message(field: &FieldDescriptor) -> bool {
     field.is_map() || field.is_group()
 }
 
-/// All that goes into the brackets after a field: its options, its default and its JSON name.
+/// The items in the brackets after a field: its options, its default, and its JSON name unless that is the default name.
 fn field_options(field: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage) -> Vec<String> {
     let mut options = assignments(options);
     if let Some(default) = &field.default_value {
         options.push(match kind {
             Kind::String => format!("default = {}", quoted(default)),
-            // Descriptors hold these in escaped form.
+            // A descriptor holds the default of a `bytes` field already escaped.
             Kind::Bytes => format!("default = \"{default}\""),
             _ => format!("default = {default}"),
         });
@@ -311,20 +334,35 @@ fn bracketed(options: &[String]) -> String {
 
 /// `name = value` for each option.
 fn assignments(options: &DynamicMessage) -> Vec<String> {
-    entries(options, ['(', ')']).into_iter().map(|(name, value)| format!("{name} = {value}")).collect()
+    entries(options, EntrySyntax::Option)
 }
 
-/// Names and values of a message, one for each item of a list or map. Names of extensions are between `open` and `close`.
-fn entries(message: &DynamicMessage, [open, close]: [char; 2]) -> Vec<(String, String)> {
+/// How a name and its value are written.
+#[derive(Clone, Copy)]
+enum EntrySyntax {
+    /// As an option: `name = value`, or `(extension) = value`.
+    Option,
+    /// Inside the braces of an option's value: `name: value`, or `[extension]: value`.
+    TextFormat,
+}
+
+/// An entry for each field and extension that is set in the message. A list or a map gives one entry for each item.
+fn entries(message: &DynamicMessage, syntax: EntrySyntax) -> Vec<String> {
     let mut entries = Vec::new();
     for (field, value) in message.fields() {
         for literal in literals(value, &field.kind()) {
-            entries.push((field.name().to_owned(), literal));
+            entries.push(match syntax {
+                EntrySyntax::Option => format!("{} = {literal}", field.name()),
+                EntrySyntax::TextFormat => format!("{}: {literal}", field.name()),
+            });
         }
     }
     for (field, value) in message.extensions() {
         for literal in literals(value, &field.kind()) {
-            entries.push((format!("{open}{}{close}", field.full_name()), literal));
+            entries.push(match syntax {
+                EntrySyntax::Option => format!("({}) = {literal}", field.full_name()),
+                EntrySyntax::TextFormat => format!("[{}]: {literal}", field.full_name()),
+            });
         }
     }
     entries
@@ -332,29 +370,39 @@ fn entries(message: &DynamicMessage, [open, close]: [char; 2]) -> Vec<(String, S
 
 /// The text of an option's value. A list or a map gives one text for each item.
 fn literals(value: &Value, kind: &Kind) -> Vec<String> {
-    let literal = match (value, kind) {
-        (Value::List(items), _) => return items.iter().flat_map(|item| literals(item, kind)).collect(),
-        (Value::Map(map), Kind::Message(entry)) => {
-            let kind = entry.map_entry_value_field().kind();
-            let literal = |value: &Value| literals(value, &kind).concat();
-            let sorted: BTreeSet<_> = map
-                .iter()
-                .map(|(key, value)| format!("{{ key: {}, value: {} }}", literal(&key.clone().into()), literal(value)))
-                .collect();
-            return sorted.into_iter().collect();
-        }
-        (Value::Message(message), _) => {
-            let entries: Vec<_> =
-                entries(message, ['[', ']']).into_iter().map(|(name, value)| format!("{name}: {value}")).collect();
-            format!("{{ {} }}", entries.join(", "))
-        }
+    match (value, kind) {
+        (Value::List(items), _) => items.iter().flat_map(|item| literals(item, kind)).collect(),
+        (Value::Map(map), Kind::Message(entry)) => map_literals(map, &entry.map_entry_value_field().kind()),
+        _ => vec![single_literal(value, kind)],
+    }
+}
+
+/// `{ key: …, value: … }` for each entry of a map, sorted.
+fn map_literals(map: &HashMap<MapKey, Value>, value_kind: &Kind) -> Vec<String> {
+    let mut sorted_entries = BTreeSet::new();
+    for (key, value) in map {
+        let key_text = scalar_literal(&Value::from(key.clone()));
+        let value_text = literals(value, value_kind).concat();
+        sorted_entries.insert(format!("{{ key: {key_text}, value: {value_text} }}"));
+    }
+    sorted_entries.into_iter().collect()
+}
+
+fn single_literal(value: &Value, kind: &Kind) -> String {
+    match (value, kind) {
+        (Value::Message(message), _) => format!("{{ {} }}", entries(message, EntrySyntax::TextFormat).join(", ")),
         (Value::EnumNumber(number), Kind::Enum(values)) => {
             values.get_value(*number).map_or_else(|| number.to_string(), |value| value.name().to_owned())
         }
-        (Value::String(text), _) => quoted(text),
+        _ => scalar_literal(value),
+    }
+}
+
+fn scalar_literal(value: &Value) -> String {
+    match value {
+        Value::String(text) => quoted(text),
         _ => value.to_string(),
-    };
-    vec![literal]
+    }
 }
 
 fn quoted(text: &str) -> String {

@@ -1,5 +1,8 @@
-//! Protobuf records as JSON for people. Unlike Protobuf's own mapping, it has the fields in the order of the schema, also those with
-//! their default value, and integers, decimals, dates and times of day as they are usually written.
+//! Prints Protobuf records as JSON for people. This differs from Protobuf's own JSON mapping:
+//!
+//! - Fields are in the order of the schema, and are shown even if they have their default value.
+//! - 64-bit integers and decimals are plain numbers.
+//! - Dates and times of day are strings, such as `"2024-01-31"` and `"14:00:00"`.
 
 use std::collections::HashMap;
 
@@ -12,7 +15,7 @@ use crate::SchemaError;
 use crate::decimal::{Decimal, MAX_DECIMAL_DIGITS};
 use crate::exact_json::{push, push_comma, push_key, push_string};
 
-/// Names and default values take no bytes in a record, so its text needs a limit of its own (bytes).
+/// The limit for the JSON text (bytes). A small record can give a huge text, because names and defaults take no bytes in it.
 const MAX_TEXT_BYTES: usize = 16 << 20;
 
 impl ProtobufSchema {
@@ -51,9 +54,10 @@ impl Printer<'_> {
 
     fn fields(&mut self, message: &DynamicMessage) -> Result<(), SchemaError> {
         let descriptor = message.descriptor();
+        // An unset field is left out if Protobuf can tell "unset" from the default value. Otherwise its default is shown.
         let mut fields: Vec<_> =
             descriptor.fields().filter(|field| !field.supports_presence() || message.has_field(field)).collect();
-        // The end of a field's path is its position in the schema.
+        // The last number of a field's path in the descriptor is the position at which its message declares it.
         fields.sort_by_key(|field| field.path().last().copied());
 
         for field in fields {
@@ -117,7 +121,7 @@ impl Printer<'_> {
     }
 }
 
-/// Prints NaN and infinity as strings, because JSON has no numbers for them.
+/// Prints a float as a number. NaN and infinity become strings, because JSON has no numbers for them.
 fn push_float<F: Copy + Into<f64> + serde::Serialize>(out: &mut String, number: F) {
     let double: f64 = number.into();
     match serde_json::to_string(&number) {
@@ -137,41 +141,63 @@ fn key_text(key: &MapKey) -> String {
     }
 }
 
-/// The JSON of a type of Google or Confluent that has a notation of its own. `None` also if the value is invalid for its type.
+/// The JSON of a well-known type of Google or Confluent that has a notation of its own. Returns `None` for other types and for
+/// invalid values, which the caller then prints field by field.
 fn common_type(message: &DynamicMessage) -> Option<String> {
-    let field = |name: &str| message.get_field_by_name(name);
-    let field_up_to = |name: &str, max: i32| field(name)?.as_i32().filter(|number| (0..=max).contains(number));
-
     match message.descriptor().full_name() {
-        "confluent.type.Decimal" => {
-            Some(Decimal::from_bytes(field("value")?.as_bytes()?, field("scale")?.as_i32()?.into())?.to_string())
-        }
-        "google.type.Decimal" => {
-            let number = Decimal::parse(field("value")?.as_str()?)?;
-            (number.scale().unsigned_abs() <= MAX_DECIMAL_DIGITS as u64).then(|| number.to_string())
-        }
-        "google.type.Date" => Some(format!(
-            "\"{:04}-{:02}-{:02}\"",
-            field_up_to("year", 9_999)?,
-            field_up_to("month", 12)?,
-            field_up_to("day", 31)?
-        )),
-        "google.type.TimeOfDay" => {
-            let hours = field_up_to("hours", 24)?;
-            let minutes = field_up_to("minutes", 59)?;
-            let seconds = field_up_to("seconds", 60)?;
-            let fraction = format!(".{:09}", field_up_to("nanos", 999_999_999)?);
-            Some(format!(
-                "\"{hours:02}:{minutes:02}:{seconds:02}{}\"",
-                fraction.trim_end_matches('0').trim_end_matches('.')
-            ))
-        }
-        "google.protobuf.Int64Value" => Some(field("value")?.as_i64()?.to_string()),
-        "google.protobuf.UInt64Value" => Some(field("value")?.as_u64()?.to_string()),
+        "confluent.type.Decimal" => confluent_decimal(message),
+        "google.type.Decimal" => google_decimal(message),
+        "google.type.Date" => date(message),
+        "google.type.TimeOfDay" => time_of_day(message),
+        // Protobuf's own mapping would print these two as strings.
+        "google.protobuf.Int64Value" => Some(message.get_field_by_name("value")?.as_i64()?.to_string()),
+        "google.protobuf.UInt64Value" => Some(message.get_field_by_name("value")?.as_u64()?.to_string()),
+        // The caller unpacks an `Any`.
         "google.protobuf.Any" => None,
         name if name.starts_with("google.protobuf.") => serde_json::to_string(message).ok(),
         _ => None,
     }
+}
+
+fn confluent_decimal(message: &DynamicMessage) -> Option<String> {
+    let unscaled_value = message.get_field_by_name("value")?;
+    let scale = message.get_field_by_name("scale")?.as_i32()?;
+    let number = Decimal::from_bytes(unscaled_value.as_bytes()?, scale.into())?;
+    Some(number.to_string())
+}
+
+fn google_decimal(message: &DynamicMessage) -> Option<String> {
+    let text = message.get_field_by_name("value")?;
+    let number = Decimal::parse(text.as_str()?)?;
+    // A short text such as `1e-999999` would be written out with too many digits.
+    if number.scale().unsigned_abs() > MAX_DECIMAL_DIGITS as u64 {
+        return None;
+    }
+    Some(number.to_string())
+}
+
+fn date(message: &DynamicMessage) -> Option<String> {
+    let year = field_up_to(message, "year", 9_999)?;
+    let month = field_up_to(message, "month", 12)?;
+    let day = field_up_to(message, "day", 31)?;
+    Some(format!("\"{year:04}-{month:02}-{day:02}\""))
+}
+
+fn time_of_day(message: &DynamicMessage) -> Option<String> {
+    // The type allows 24:00:00 and leap seconds.
+    let hours = field_up_to(message, "hours", 24)?;
+    let minutes = field_up_to(message, "minutes", 59)?;
+    let seconds = field_up_to(message, "seconds", 60)?;
+    let nanos = field_up_to(message, "nanos", 999_999_999)?;
+
+    let padded_fraction = format!(".{nanos:09}");
+    let fraction = padded_fraction.trim_end_matches('0').trim_end_matches('.');
+    Some(format!("\"{hours:02}:{minutes:02}:{seconds:02}{fraction}\""))
+}
+
+/// The value of an `int32` field, if it is from 0 to `max`.
+fn field_up_to(message: &DynamicMessage, name: &str, max: i32) -> Option<i32> {
+    message.get_field_by_name(name)?.as_i32().filter(|number| (0..=max).contains(number))
 }
 
 #[cfg(test)]

@@ -1,5 +1,10 @@
 //! Reads one Protobuf file from its text, from a serialized descriptor in base64, or from the built-in well-known files.
 //! Nothing is read from the file system.
+//!
+//! The linker then adds the file to a [`DescriptorPool`], the *pool*, which resolves its names and options.
+//!
+//! A serialized file is held in two forms. The typed `FileDescriptorProto` is easy to inspect and change, but decoding into it drops
+//! custom options. The `DynamicMessage` keeps them, so that form goes into the pool.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,7 +17,7 @@ use super::{known_files, parser};
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
-/// The number of Confluent's extensions of options, such as `confluent.field_meta`.
+/// The field number of Confluent's custom options, such as `confluent.field_meta`.
 pub(super) const META_NUMBER: u32 = 1088;
 /// The budget allows for this many copies of a serialized descriptor, besides its decoded form.
 const DESCRIPTOR_COPIES: usize = 4;
@@ -29,9 +34,9 @@ pub(super) struct SourceFile {
     pub(super) serialized: Option<DynamicMessage>,
     /// The number of tokens in all options, from which the cost of resolving them is estimated.
     pub(super) option_tokens: usize,
-    /// Whether it has options of `confluent/meta.proto`.
+    /// Whether the file uses the options of `confluent/meta.proto`.
     pub(super) uses_meta: bool,
-    /// Why `protoc` would refuse a file that is usable.
+    /// The first fault for which `protoc` would refuse the file, although it is usable.
     pub(super) defect: Option<SchemaError>,
     /// The memory that is reserved for this value. The linker releases it when the file is in the pool.
     pub(super) reserved_bytes: usize,
@@ -46,6 +51,7 @@ impl SourceFile {
         }
     }
 
+    /// The built-in file with this name, if there is one.
     pub(super) fn well_known(name: &str, budget: &Budget) -> Result<Option<Self>, SchemaError> {
         if let Some(text) = known_files::text(name) {
             return parser::parse(name, &text, budget).map(Some);
@@ -60,6 +66,7 @@ impl SourceFile {
     }
 
     fn decode(name: &str, bytes: &[u8], budget: &Budget) -> Result<Self, SchemaError> {
+        // Charge an estimate before decoding, because a few bytes can decode to a large message.
         let reserved_bytes = decoded_size(bytes, 0) + DESCRIPTOR_COPIES * bytes.len();
         budget.spend(reserved_bytes / DECODED_BYTES_PER_STEP)?;
         budget.reserve(reserved_bytes)?;
@@ -93,7 +100,9 @@ impl SourceFile {
             for inner in items.iter().filter_map(Value::as_message) {
                 if field.name() == "options" {
                     self.option_tokens += inner.encoded_len().div_ceil(BYTES_PER_OPTION_TOKEN);
-                    self.uses_meta |= inner.unknown_fields().any(|option| option.number() == META_NUMBER);
+                    if inner.unknown_fields().any(|option| option.number() == META_NUMBER) {
+                        self.uses_meta = true;
+                    }
                 }
                 self.inspect_options(inner)?;
             }
@@ -125,6 +134,7 @@ impl Header {
         })
     }
 
+    /// Replaces the syntax and the imports of `file` by those of this header.
     pub(super) fn write_to(&self, file: &mut DynamicMessage) {
         for name in ["syntax", "dependency", "public_dependency", "weak_dependency"] {
             file.clear_field_by_name(name);
@@ -133,28 +143,26 @@ impl Header {
     }
 }
 
-/// Copies the JSON names of all fields of `messages` to their counterparts, which are in the field `list` of `parent`.
-fn copy_json_names(messages: &[DescriptorProto], parent: &mut DynamicMessage, list: &str) {
-    for (message, target) in messages.iter().zip(messages_in(parent, list)) {
-        for (field, target) in message.field.iter().zip(messages_in(target, "field")) {
+/// Copies the JSON names of all fields from the typed form of `messages` to their dynamic form, which is in the repeated field
+/// `list_name` of `parent`.
+fn copy_json_names(messages: &[DescriptorProto], parent: &mut DynamicMessage, list_name: &str) {
+    for (message, dynamic_message) in messages.iter().zip(messages_in(parent, list_name)) {
+        for (field, dynamic_field) in message.field.iter().zip(messages_in(dynamic_message, "field")) {
             if let Some(name) = &field.json_name {
-                target.set_field_by_name("json_name", Value::String(name.clone()));
+                dynamic_field.set_field_by_name("json_name", Value::String(name.clone()));
             }
         }
-        copy_json_names(&message.nested_type, target, "nested_type");
+        copy_json_names(&message.nested_type, dynamic_message, "nested_type");
     }
 }
 
+/// The items of the repeated field `list_name` of `parent`.
 fn messages_in<'a>(
     parent: &'a mut DynamicMessage,
-    list: &str,
+    list_name: &str,
 ) -> impl Iterator<Item = &'a mut DynamicMessage> + use<'a> {
-    parent
-        .get_field_by_name_mut(list)
-        .and_then(Value::as_list_mut)
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_message_mut)
+    let list = parent.get_field_by_name_mut(list_name).and_then(Value::as_list_mut);
+    list.into_iter().flatten().filter_map(Value::as_message_mut)
 }
 
 /// Decodes a descriptor in base64, and returns `None` for any other text.
@@ -168,12 +176,13 @@ pub(super) fn descriptor_bytes(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(text.replace(['\r', '\n'], "")).ok()
 }
 
-/// Unlike `FileDescriptorProto`, a dynamic message keeps custom options.
+/// Decodes a serialized `FileDescriptorProto` as a dynamic message, which keeps its custom options.
 pub(super) fn dynamic_descriptor(bytes: &[u8]) -> Result<DynamicMessage, prost::DecodeError> {
     DynamicMessage::decode(FileDescriptorProto::default().descriptor(), bytes)
 }
 
-/// Estimates the memory of decoding these bytes as a dynamic message. Every length-delimited field counts as a nested message.
+/// Estimates the memory of decoding these bytes as a dynamic message. The wire format does not tell strings from messages, so
+/// every length-delimited field counts as a nested message. `depth` is the number of enclosing messages.
 fn decoded_size(mut bytes: &[u8], depth: usize) -> usize {
     const VALUE_BYTES: usize = 128;
     const MESSAGE_BYTES: usize = 1_024;
@@ -182,25 +191,32 @@ fn decoded_size(mut bytes: &[u8], depth: usize) -> usize {
 
     let mut size = 0;
     while depth <= MAX_DEPTH
-        && let Ok((_, kind)) = decode_key(&mut bytes)
+        && let Some((wire_type, content)) = take_field(&mut bytes)
     {
-        // The bytes of the value that are still to be skipped. Decoding a varint consumes all of it.
-        let length = match kind {
-            WireType::Varint => decode_varint(&mut bytes).ok().map(|_| 0),
-            WireType::LengthDelimited => decode_varint(&mut bytes).ok().and_then(|length| usize::try_from(length).ok()),
-            WireType::SixtyFourBit => Some(8),
-            WireType::ThirtyTwoBit => Some(4),
-            WireType::StartGroup | WireType::EndGroup => Some(0),
-        };
-        let Some(value) = length.and_then(|length| bytes.split_off(..length)) else { break };
-
-        size += match kind {
-            WireType::LengthDelimited => MESSAGE_BYTES + decoded_size(value, depth + 1),
+        size += match wire_type {
+            WireType::LengthDelimited => MESSAGE_BYTES + decoded_size(content, depth + 1),
             WireType::StartGroup => MESSAGE_BYTES,
             _ => VALUE_BYTES,
         };
     }
 
-    // The remaining bytes are not a message. They may be packed numbers, so two of them count as one value.
+    // Any remaining bytes are not a message. They may be packed numbers, so every two bytes count as one value.
     size + bytes.len() * VALUE_BYTES / 2
+}
+
+/// Takes one field of the wire format from the front of `bytes`. Returns its wire type and its content, which is left empty for a
+/// varint. Returns `None` if no valid field follows.
+fn take_field<'a>(bytes: &mut &'a [u8]) -> Option<(WireType, &'a [u8])> {
+    let (_number, wire_type) = decode_key(bytes).ok()?;
+    let content_length = match wire_type {
+        WireType::Varint => {
+            let _value = decode_varint(bytes).ok()?;
+            0
+        }
+        WireType::LengthDelimited => usize::try_from(decode_varint(bytes).ok()?).ok()?,
+        WireType::SixtyFourBit => 8,
+        WireType::ThirtyTwoBit => 4,
+        WireType::StartGroup | WireType::EndGroup => 0,
+    };
+    Some((wire_type, bytes.split_off(..content_length)?))
 }

@@ -2,6 +2,8 @@
 //!
 //! A map or a group is written as one field, but also defines a message: the map's *entry*, or the group's body. That message is
 //! added beside the field, so the functions for fields also take the list of messages of the enclosing scope.
+//!
+//! The parent module has the basic steps, such as `take`, `append` and `block`, and explains the *path* of a definition.
 
 use std::collections::HashSet;
 
@@ -11,14 +13,14 @@ use prost_reflect::prost_types::{
     DescriptorProto, ExtensionRangeOptions, FieldDescriptorProto, MessageOptions, OneofDescriptorProto,
 };
 
-use super::{PATH_STEP_LENGTH, Parsed, Parser, Token, tag};
+use super::{NumberRange, PATH_STEP_LENGTH, Parsed, Parser, Token, tag};
 use crate::protobuf::adaptation::has_option;
 use crate::protobuf::{MAX_FIELD_NUMBER, camel_case};
 
-/// A copy of options counts as one more token for this many bytes of their text.
+/// When options are copied, this many bytes of their text are charged as one more token.
 const COPIED_BYTES_PER_TOKEN: usize = 32;
 
-/// A list in a descriptor.
+/// A list in a descriptor, to which parsed definitions are appended.
 pub(super) struct Tagged<'l, T> {
     /// The list's field number in `descriptor.proto`.
     pub(super) tag: i32,
@@ -31,6 +33,15 @@ enum Place {
     Message,
     Oneof,
     Extend,
+}
+
+enum FieldKind {
+    Plain,
+    Map {
+        /// The fields `key` and `value` of the map's entry.
+        entry_fields: Vec<FieldDescriptorProto>,
+    },
+    Group,
 }
 
 const SCALARS: [(&str, Type); 15] = [
@@ -50,7 +61,8 @@ const SCALARS: [(&str, Type); 15] = [
     ("sfixed32", Type::Sfixed32),
     ("sfixed64", Type::Sfixed64),
 ];
-/// Only a message set can have extensions above `MAX_FIELD_NUMBER`.
+const MIN_FIELD_NUMBER: i32 = 1;
+/// A *message set*, which has the option `message_set_wire_format`, can have extensions above `MAX_FIELD_NUMBER`, up to this number.
 const MAX_MESSAGE_SET_NUMBER: i32 = i32::MAX - 1;
 
 impl Parser<'_> {
@@ -64,7 +76,8 @@ impl Parser<'_> {
         self.block(|parser| parser.member(&mut message))?;
         self.add_optional_oneofs(&mut message)?;
 
-        // Ranges were parsed with the limit of a message set, because the option may come after them. Their ends are exclusive.
+        // Only now is it known whether this is a message set, so ranges were parsed with the higher limit. In an ordinary message,
+        // cut them to the ordinary limit. The end of a range is exclusive.
         if !has_option(&message, "message_set_wire_format") {
             let reserved_ends = message.reserved_range.iter_mut().map(|range| &mut range.end);
             let extension_ends = message.extension_range.iter_mut().map(|range| &mut range.end);
@@ -75,6 +88,7 @@ impl Parser<'_> {
         Ok(message)
     }
 
+    /// Parses one statement in the body of a message.
     fn member(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
         let nested_messages = Tagged { tag: tag::NESTED_MESSAGE, list: &mut message.nested_type };
         match self.lexer.spelling() {
@@ -86,8 +100,9 @@ impl Parser<'_> {
             "oneof" => self.oneof(message)?,
             "option" => message.options.get_or_insert_default().uninterpreted_option.push(self.option_statement()?),
             "reserved" => {
-                for (start, last) in self.reserved(&mut message.reserved_name, 1, MAX_MESSAGE_SET_NUMBER)? {
-                    message.reserved_range.push(ReservedRange { start: Some(start), end: Some(last + 1) });
+                let ranges = self.reserved(&mut message.reserved_name, MIN_FIELD_NUMBER, MAX_MESSAGE_SET_NUMBER)?;
+                for NumberRange { first, last } in ranges {
+                    message.reserved_range.push(ReservedRange { start: Some(first), end: Some(last + 1) });
                 }
             }
             "extensions" => self.extension_ranges(&mut message.extension_range)?,
@@ -98,22 +113,23 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Parses `extensions 100 to 199, 300 [options];`.
     fn extension_ranges(&mut self, list: &mut Vec<ExtensionRange>) -> Parsed<()> {
-        self.lexer.advance()?;
-        let ranges = self.separated(|parser| parser.range(1, MAX_MESSAGE_SET_NUMBER))?;
+        self.expect("extensions")?;
+        let ranges = self.separated(|parser| parser.range(MIN_FIELD_NUMBER, MAX_MESSAGE_SET_NUMBER))?;
 
         let tokens_before = self.lexer.count;
         let start = self.lexer.start;
         let uninterpreted_option = self.option_list()?;
         let options =
             if uninterpreted_option.is_empty() { None } else { Some(ExtensionRangeOptions { uninterpreted_option }) };
-        let tokens = self.lexer.count - tokens_before;
-        let bytes = self.lexer.start - start;
+        let option_tokens = self.lexer.count - tokens_before;
+        let option_bytes = self.lexer.start - start;
 
         // Each range gets a copy of the options, and is charged for it.
-        for (first, last) in ranges {
-            self.lexer.charge(tokens, bytes)?;
-            self.option_tokens += tokens + bytes / COPIED_BYTES_PER_TOKEN;
+        for NumberRange { first, last } in ranges {
+            self.lexer.charge(option_tokens, option_bytes)?;
+            self.option_tokens += option_tokens + option_bytes / COPIED_BYTES_PER_TOKEN;
             list.push(ExtensionRange { start: Some(first), end: Some(last + 1), options: options.clone() });
         }
         self.expect(";")
@@ -147,15 +163,16 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// In proto3, each `optional` field gets a oneof of its own, with a name that is free.
+    /// In proto3, a descriptor represents each `optional` field as a oneof with only that field. As in `protoc`, the oneof is named
+    /// `_field`, with as many `X` in front as make the name unique.
     fn add_optional_oneofs(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
         if !message.field.iter().any(FieldDescriptorProto::proto3_optional) {
             return Ok(());
         }
 
-        let names =
-            message.field.iter().map(|field| field.name()).chain(message.oneof_decl.iter().map(|oneof| oneof.name()));
-        let mut names: HashSet<_> = names.map(str::to_owned).collect();
+        let field_names = message.field.iter().map(FieldDescriptorProto::name);
+        let oneof_names = message.oneof_decl.iter().map(OneofDescriptorProto::name);
+        let mut names: HashSet<_> = field_names.chain(oneof_names).map(str::to_owned).collect();
         for field in message.field.iter_mut().filter(|field| field.proto3_optional()) {
             let mut name = format!("_{}", field.name().strip_prefix('_').unwrap_or(field.name()));
             while names.contains(&name) {
@@ -169,12 +186,13 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Parses `extend Message { … }`, and appends its fields to `extensions`.
     pub(super) fn extend(
         &mut self,
         extensions: Tagged<'_, FieldDescriptorProto>,
         messages: Tagged<'_, DescriptorProto>,
     ) -> Parsed<()> {
-        self.lexer.advance()?;
+        self.expect("extend")?;
         let extendee = self.type_name()?;
         self.block(|parser| {
             // Each field gets a copy of the extended message's name, which takes memory but is no further token.
@@ -190,43 +208,63 @@ impl Parser<'_> {
     fn field(&mut self, place: Place, messages: Tagged<'_, DescriptorProto>) -> Parsed<FieldDescriptorProto> {
         let start = self.lexer.start;
         let mut label = self.label()?;
-        let is_group = self.take("group")?;
-        let mut field = if is_group { FieldDescriptorProto::default() } else { self.field_type()? };
-        let entry = if field.type_name() == "map" && self.take("<")? { Some(self.map_entry()?) } else { None };
+        let (mut field, kind) = self.field_type_and_kind()?;
 
-        if let Some(reason) = self.misplaced(place, label, is_group, entry.is_some()) {
+        if let Some(reason) = self.misplaced(place, label, &kind) {
             return Err(self.lexer.error_at(start, reason));
         }
         if matches!(place, Place::Oneof) && label.is_some() {
             self.tolerate(start, "a field in a oneof cannot be optional, required or repeated");
-            label = label.filter(|label| *label == Label::Repeated);
+            // Only `repeated` is kept, because it changes how records are read.
+            if label != Some(Label::Repeated) {
+                label = None;
+            }
         }
 
         let name = self.word()?;
         self.expect("=")?;
         field.name = Some(name.to_owned());
-        field.number = Some(self.integer(1, MAX_FIELD_NUMBER)?);
-        field.set_label(if entry.is_some() { Label::Repeated } else { label.unwrap_or(Label::Optional) });
+        field.number = Some(self.integer(MIN_FIELD_NUMBER, MAX_FIELD_NUMBER)?);
+        field.set_label(match kind {
+            FieldKind::Map { .. } => Label::Repeated,
+            FieldKind::Plain | FieldKind::Group => label.unwrap_or(Label::Optional),
+        });
         if self.is_proto3 && label == Some(Label::Optional) {
             field.proto3_optional = Some(true);
         }
         self.field_options(&mut field)?;
 
-        if is_group {
-            if !name.starts_with(|first: char| first.is_ascii_uppercase()) {
-                return Err(self.lexer.error_at(start, "the name of a group must start with a capital letter"));
+        match kind {
+            FieldKind::Plain => self.expect(";")?,
+            FieldKind::Map { entry_fields } => {
+                let entry = entry_message(name, entry_fields);
+                field.type_name = entry.name.clone();
+                field.set_type(Type::Message);
+                self.append_map_entry(entry, start, messages);
+                self.expect(";")?;
             }
-            self.group(&mut field, name, messages)?;
-            return Ok(field);
+            FieldKind::Group => {
+                if !name.starts_with(|first: char| first.is_ascii_uppercase()) {
+                    return Err(self.lexer.error_at(start, "the name of a group must start with a capital letter"));
+                }
+                self.group(&mut field, name, messages)?;
+            }
         }
-        if let Some(entry) = entry {
-            // The underscore makes the first letter a capital: `my_map` gets `MyMapEntry`.
-            field.type_name = Some(camel_case(&format!("_{name}")) + "Entry");
-            field.set_type(Type::Message);
-            self.append_map_entry(DescriptorProto { name: field.type_name.clone(), ..entry }, start, messages);
-        }
-        self.expect(";")?;
         Ok(field)
+    }
+
+    /// Parses the part between a field's label and its name: `group`, `map<K, V>` or a type. The caller completes the field.
+    fn field_type_and_kind(&mut self) -> Parsed<(FieldDescriptorProto, FieldKind)> {
+        if self.take("group")? {
+            return Ok((FieldDescriptorProto::default(), FieldKind::Group));
+        }
+
+        let field = self.field_type()?;
+        // Without `<`, `map` is an ordinary type name.
+        if field.type_name() == "map" && self.lexer.spelling() == "<" {
+            return Ok((field, FieldKind::Map { entry_fields: self.map_entry()? }));
+        }
+        Ok((field, FieldKind::Plain))
     }
 
     /// Parses the body of a group as a message, which becomes the field's type.
@@ -240,14 +278,16 @@ impl Parser<'_> {
         field.type_name = Some(name.to_owned());
         field.set_type(Type::Group);
 
-        // The group's message is a sibling of its field, so the field's step is taken off the path while the body is parsed.
+        // The current path ends at the field. The group's message is beside the field and not inside it, so that last step is
+        // removed from the path while the body is parsed.
         let field_step = self.path.split_off(self.path.len() - PATH_STEP_LENGTH);
         self.append(messages.tag, messages.list, |parser| parser.message_body(field.type_name.clone()))?;
         self.path.extend(field_step);
         Ok(())
     }
 
-    /// The entry has no text of its own, so its errors are reported at `start`, where the map begins.
+    /// Adds a map's entry to `messages`, as [`Self::append`] does for parsed definitions. The entry has no text of its own. So if the
+    /// parser is locating an error in the entry, it reports `start`, where the map field begins.
     fn append_map_entry(&mut self, entry: DescriptorProto, start: usize, messages: Tagged<'_, DescriptorProto>) {
         let parent_path = &self.path[..self.path.len() - PATH_STEP_LENGTH];
         let entry_step = [messages.tag, messages.list.len() as i32];
@@ -270,19 +310,30 @@ impl Parser<'_> {
     }
 
     /// Why such a field cannot be in this place. `None` if it can.
-    fn misplaced(&self, place: Place, label: Option<Label>, is_group: bool, is_map: bool) -> Option<&'static str> {
-        Some(match (place, label) {
-            (Place::Message, None) if is_map => return None,
-            _ if is_map => "a map cannot have a label, be in a oneof, or be an extension",
-            _ if is_group && self.is_proto3 => "proto3 has no groups; use a nested message",
-            (Place::Oneof, _) => return None,
-            (Place::Extend, Some(Label::Required)) => "an extension cannot be required",
-            (_, Some(Label::Required)) if self.is_proto3 => "proto3 has no required fields",
-            (Place::Message | Place::Extend, None) if !self.is_proto3 => {
-                "in proto2 a field must be optional, required or repeated; for proto3, start the file with syntax = \"proto3\";"
-            }
-            _ => return None,
-        })
+    fn misplaced(&self, place: Place, label: Option<Label>, kind: &FieldKind) -> Option<&'static str> {
+        match kind {
+            FieldKind::Map { .. } if place == Place::Message && label.is_none() => None,
+            FieldKind::Map { .. } => Some("a map cannot have a label, be in a oneof, or be an extension"),
+            FieldKind::Group if self.is_proto3 => Some("proto3 has no groups; use a nested message"),
+            FieldKind::Group | FieldKind::Plain => self.label_problem(place, label),
+        }
+    }
+
+    /// Why a field cannot have this label, or cannot lack one. `None` if it can.
+    fn label_problem(&self, place: Place, label: Option<Label>) -> Option<&'static str> {
+        // A field in a oneof needs no label, and `field` tolerates one.
+        if place == Place::Oneof {
+            return None;
+        }
+
+        match label {
+            Some(Label::Required) if place == Place::Extend => Some("an extension cannot be required"),
+            Some(Label::Required) if self.is_proto3 => Some("proto3 has no required fields"),
+            None if !self.is_proto3 => Some(
+                "in proto2 a field must be optional, required or repeated; for proto3, start the file with syntax = \"proto3\";",
+            ),
+            Some(_) | None => None,
+        }
     }
 
     /// Parses a type, and returns a field that has nothing else yet.
@@ -301,28 +352,41 @@ impl Parser<'_> {
         Ok(field)
     }
 
-    /// Parses what follows `map<`.
-    fn map_entry(&mut self) -> Parsed<DescriptorProto> {
+    /// Parses the `<K, V>` of a map, and returns the two fields of its entry.
+    fn map_entry(&mut self) -> Parsed<Vec<FieldDescriptorProto>> {
+        self.expect("<")?;
         let start = self.lexer.start;
         let key = self.field_type()?;
-        if key.r#type.is_none() || matches!(key.r#type(), Type::Float | Type::Double | Type::Bytes) {
+        let is_named_type = key.r#type.is_none();
+        if is_named_type || matches!(key.r#type(), Type::Float | Type::Double | Type::Bytes) {
             return Err(self.lexer.error_at(start, "the keys of a map must be integers, bool or string"));
         }
         self.expect(",")?;
         let value = self.field_type()?;
         self.expect(">")?;
 
-        let named = |field, name: &str, number| FieldDescriptorProto {
-            name: Some(name.to_owned()),
-            json_name: Some(name.to_owned()),
-            number: Some(number),
-            label: Some(Label::Optional.into()),
-            ..field
-        };
-        Ok(DescriptorProto {
-            field: vec![named(key, "key", 1), named(value, "value", 2)],
-            options: Some(MessageOptions { map_entry: Some(true), ..Default::default() }),
-            ..Default::default()
-        })
+        Ok(vec![entry_field(key, "key", 1), entry_field(value, "value", 2)])
+    }
+}
+
+/// Completes the key or the value of a map's entry. `field` has only its type so far.
+fn entry_field(field: FieldDescriptorProto, name: &str, number: i32) -> FieldDescriptorProto {
+    FieldDescriptorProto {
+        name: Some(name.to_owned()),
+        json_name: Some(name.to_owned()),
+        number: Some(number),
+        label: Some(Label::Optional.into()),
+        ..field
+    }
+}
+
+/// The message for the entries of the map field `map_name`.
+fn entry_message(map_name: &str, fields: Vec<FieldDescriptorProto>) -> DescriptorProto {
+    DescriptorProto {
+        // The underscore makes the first letter a capital: `my_map` gets `MyMapEntry`.
+        name: Some(camel_case(&format!("_{map_name}")) + "Entry"),
+        field: fields,
+        options: Some(MessageOptions { map_entry: Some(true), ..Default::default() }),
+        ..Default::default()
     }
 }

@@ -45,8 +45,7 @@ mod tag {
 const PATH_STEP_LENGTH: usize = 2;
 
 pub(super) fn parse(name: &str, text: &str, budget: &Budget) -> Parsed<SourceFile> {
-    let no_sought_path = &[];
-    let mut parser = Parser::new(name, text, no_sought_path, budget);
+    let mut parser = Parser::new(name, text, budget);
     let descriptor = FileDescriptorProto { name: Some(name.to_owned()), ..parser.file()? };
     let Parser { lexer, option_tokens, uses_meta, defect, .. } = parser;
     let reserved_bytes = lexer.reserved_bytes;
@@ -55,7 +54,7 @@ pub(super) fn parse(name: &str, text: &str, budget: &Budget) -> Parsed<SourceFil
 
 /// An error with the line and column of the definition that has this path in the file's descriptor.
 pub(super) fn error_at_path(name: &str, text: &str, path: &[i32], reason: &str, budget: &Budget) -> SchemaError {
-    let mut parser = Parser::new(name, text, path, budget);
+    let mut parser = Parser { sought: path, ..Parser::new(name, text, budget) };
     budget.temporarily(|| {
         if let Err(error) = parser.file() {
             return error;
@@ -73,14 +72,20 @@ struct MethodType {
     is_stream: bool,
 }
 
+/// A range of field numbers or enum values, with both ends included.
+struct NumberRange {
+    first: i32,
+    last: i32,
+}
+
 struct Parser<'a> {
     lexer: Lexer<'a>,
     is_proto3: bool,
     /// The path of the current definition.
     path: Vec<i32>,
-    /// The path whose position [`error_at_path`] looks for.
+    /// The path whose position [`error_at_path`] looks for. In an ordinary parse it is empty, and matches no definition.
     sought: &'a [i32],
-    /// Where the innermost definition on the path `sought` starts.
+    /// The byte offset of the innermost definition so far that lies on the path `sought`.
     found: Option<usize>,
     /// The number of open blocks.
     depth: usize,
@@ -91,12 +96,12 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn new(name: &'a str, text: &'a str, sought: &'a [i32], budget: &'a Budget) -> Self {
+    fn new(name: &'a str, text: &'a str, budget: &'a Budget) -> Self {
         Self {
             lexer: Lexer::new(name, text, budget),
             is_proto3: false,
             path: Vec::new(),
-            sought,
+            sought: &[],
             found: None,
             depth: 0,
             option_tokens: 0,
@@ -106,6 +111,7 @@ impl<'a> Parser<'a> {
     }
 
     fn file(&mut self) -> Parsed<FileDescriptorProto> {
+        // Read the first token.
         self.lexer.advance()?;
         let mut file = FileDescriptorProto { syntax: self.syntax()?, ..Default::default() };
         while self.lexer.token != Token::End {
@@ -113,13 +119,14 @@ impl<'a> Parser<'a> {
                 ";" => self.expect(";")?,
                 "package" if file.package.is_some() => return Err(self.lexer.error("the file has a second package")),
                 "package" => {
-                    self.lexer.advance()?;
+                    self.expect("package")?;
                     file.package = Some(self.dotted_name()?);
                     self.expect(";")?;
                 }
                 "import" => self.import(&mut file)?,
                 "option" => {
                     let options = &mut file.options.get_or_insert_default().uninterpreted_option;
+                    // The list of options is inside the file's `options` message, which adds a tag without an index to the path.
                     self.path.push(tag::FILE_OPTIONS);
                     self.append(tag::UNINTERPRETED_OPTION, options, Self::option_statement)?;
                     self.path.pop();
@@ -139,7 +146,8 @@ impl<'a> Parser<'a> {
         Ok(file)
     }
 
-    /// `None` for proto2, as in the descriptors of `protoc`.
+    /// Parses the `syntax` statement, if there is one, and sets `is_proto3`. Returns the value for the descriptor's `syntax` field,
+    /// which `protoc` leaves unset for proto2.
     fn syntax(&mut self) -> Parsed<Option<String>> {
         if !self.take("syntax")? {
             return Ok(None);
@@ -153,9 +161,8 @@ impl<'a> Parser<'a> {
             "proto3" => true,
             "editions" => return Err(self.lexer.error_at(start, NO_EDITIONS)),
             _ => {
-                return Err(self
-                    .lexer
-                    .error_at(start, format!("unknown syntax {syntax:?}; expected proto2 or proto3")));
+                let reason = format!("unknown syntax {syntax:?}; expected proto2 or proto3");
+                return Err(self.lexer.error_at(start, reason));
             }
         };
 
@@ -164,7 +171,7 @@ impl<'a> Parser<'a> {
     }
 
     fn import(&mut self, file: &mut FileDescriptorProto) -> Parsed<()> {
-        self.lexer.advance()?;
+        self.expect("import")?;
         let index = file.dependency.len() as i32;
         if self.take("public")? {
             file.public_dependency.push(index);
@@ -183,8 +190,10 @@ impl<'a> Parser<'a> {
                 Ok(())
             }
             "reserved" => {
-                for (start, end) in parser.reserved(&mut enumeration.reserved_name, i32::MIN, i32::MAX)? {
-                    enumeration.reserved_range.push(EnumReservedRange { start: Some(start), end: Some(end) });
+                for NumberRange { first, last } in
+                    parser.reserved(&mut enumeration.reserved_name, i32::MIN, i32::MAX)?
+                {
+                    enumeration.reserved_range.push(EnumReservedRange { start: Some(first), end: Some(last) });
                 }
                 Ok(())
             }
@@ -231,6 +240,7 @@ impl<'a> Parser<'a> {
         method.client_streaming = input.is_stream.then_some(true);
         method.server_streaming = output.is_stream.then_some(true);
 
+        // A method ends with a semicolon, or with a block of options.
         if !self.take(";")? {
             self.block(|parser| {
                 method.options.get_or_insert_default().uninterpreted_option.push(parser.option_statement()?);
@@ -248,13 +258,13 @@ impl<'a> Parser<'a> {
         Ok(MethodType { name, is_stream })
     }
 
-    /// Adds the names of a `reserved` statement to `names`, and returns its ranges.
-    fn reserved(&mut self, names: &mut Vec<String>, min: i32, max: i32) -> Parsed<Vec<(i32, i32)>> {
+    /// Parses a `reserved` statement. Adds its names to `names`, and returns its ranges, whose numbers must be from `min` to `max`.
+    fn reserved(&mut self, names: &mut Vec<String>, min: i32, max: i32) -> Parsed<Vec<NumberRange>> {
         let start = self.lexer.start;
         let names_before = names.len();
         let mut ranges = Vec::new();
 
-        self.lexer.advance()?;
+        self.expect("reserved")?;
         self.separated(|parser| {
             match parser.lexer.token {
                 Token::Quoted(_) => names.push(parser.text()?),
@@ -263,29 +273,33 @@ impl<'a> Parser<'a> {
             Ok(())
         })?;
 
-        if names.len() > names_before && !ranges.is_empty() {
+        let has_names = names.len() > names_before;
+        if has_names && !ranges.is_empty() {
             self.tolerate(start, "reserved names and numbers need separate statements");
         }
         self.expect(";")?;
         Ok(ranges)
     }
 
-    /// Parses `1`, `1 to 5` or `1 to max`, and returns the first and the last number.
-    fn range(&mut self, min: i32, max: i32) -> Parsed<(i32, i32)> {
-        let start = self.integer(min, max)?;
+    /// Parses `1`, `1 to 5` or `1 to max`.
+    fn range(&mut self, min: i32, max: i32) -> Parsed<NumberRange> {
+        let first = self.integer(min, max)?;
         if !self.take("to")? {
-            return Ok((start, start));
+            return Ok(NumberRange { first, last: first });
         }
         let last = if self.take("max")? { max } else { self.integer(min, max)? };
-        Ok((start, last))
+        Ok(NumberRange { first, last })
     }
 
-    /// Notes a defect and goes on: `protoc` refuses such a file, but Confluent's registry stores it.
+    /// Records a *defect*, a fault that `protoc` refuses but Confluent's registry accepts, and goes on. Only the first one is kept.
     fn tolerate(&mut self, offset: usize, reason: &str) {
-        self.defect.get_or_insert_with(|| self.lexer.error_at(offset, reason));
+        if self.defect.is_none() {
+            self.defect = Some(self.lexer.error_at(offset, reason));
+        }
     }
 
-    /// Parses the next item of a list that has the number `tag` in its descriptor.
+    /// Parses a definition and appends it to `list`, which is the field `tag` of its descriptor. Meanwhile, `path` leads to the new
+    /// definition. If the sought path leads to it or into it, its position is noted in `found`.
     fn append<T>(&mut self, tag: i32, list: &mut Vec<T>, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<()> {
         self.path.extend([tag, list.len() as i32]);
         if self.sought.starts_with(&self.path) {
@@ -302,7 +316,8 @@ impl<'a> Parser<'a> {
         self.check_depth(self.depth)?;
         self.expect("{")?;
         while !self.take("}")? {
-            if !self.take(";")? {
+            let is_empty_statement = self.take(";")?;
+            if !is_empty_statement {
                 statement(self)?;
             }
         }
@@ -332,8 +347,11 @@ impl<'a> Parser<'a> {
         Ok(Some(self.word()?.to_owned()))
     }
 
+    /// Parses `a.b.C`, or `.a.b.C` for a fully qualified name.
     fn type_name(&mut self) -> Parsed<String> {
-        Ok(if self.take(".")? { format!(".{}", self.dotted_name()?) } else { self.dotted_name()? })
+        let is_fully_qualified = self.take(".")?;
+        let name = self.dotted_name()?;
+        Ok(if is_fully_qualified { format!(".{name}") } else { name })
     }
 
     fn dotted_name(&mut self) -> Parsed<String> {
@@ -341,6 +359,7 @@ impl<'a> Parser<'a> {
         self.rest_of_name(first)
     }
 
+    /// Parses the parts of a dotted name that follow `first`, and returns the whole name.
     fn rest_of_name(&mut self, first: &str) -> Parsed<String> {
         let mut name = first.to_owned();
         let mut dots = 0;
@@ -368,14 +387,19 @@ impl<'a> Parser<'a> {
 
     /// Parses a string. Adjacent strings are joined.
     fn bytes(&mut self) -> Parsed<Vec<u8>> {
-        let mut joined = None::<Vec<u8>>;
+        if !matches!(self.lexer.token, Token::Quoted(_)) {
+            return Err(self.unexpected("a string"));
+        }
+
+        let mut bytes = Vec::new();
         while let Token::Quoted(part) = &mut self.lexer.token {
-            joined.get_or_insert_default().append(part);
+            bytes.append(part);
             self.lexer.advance()?;
         }
-        joined.ok_or_else(|| self.unexpected("a string"))
+        Ok(bytes)
     }
 
+    /// Parses a string that has to be UTF-8.
     fn text(&mut self) -> Parsed<String> {
         let start = self.lexer.start;
         String::from_utf8(self.bytes()?).map_err(|_| self.lexer.error_at(start, "the string is not valid UTF-8"))

@@ -16,7 +16,7 @@ impl Parser<'_> {
         Ok(option)
     }
 
-    /// Options in brackets, if there are any.
+    /// Parses `[a = 1, b = 2]`. Returns an empty list if the current token is not `[`.
     pub(super) fn option_list(&mut self) -> Parsed<Vec<UninterpretedOption>> {
         if !self.take("[")? {
             return Ok(Vec::new());
@@ -26,7 +26,8 @@ impl Parser<'_> {
         Ok(options)
     }
 
-    /// `default` and `json_name` look like options, but are parts of the field.
+    /// Parses a field's options into `field`. `default` and `json_name` are written like options, but have their own places in the
+    /// field's descriptor.
     pub(super) fn field_options(&mut self, field: &mut FieldDescriptorProto) -> Parsed<()> {
         let start = self.lexer.start;
         for option in self.option_list()? {
@@ -56,7 +57,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The text that a descriptor has for a default. The pool checks its range.
+    /// Converts a default to the text form that descriptors use. The descriptor pool checks later that a number fits the field's type.
     fn default_value(&self, field: &FieldDescriptorProto, value: UninterpretedOption) -> Result<String, &'static str> {
         if self.is_proto3 || field.label() == Label::Repeated {
             return Err("only optional and required fields of proto2 can have a default");
@@ -78,6 +79,7 @@ impl Parser<'_> {
         text.ok_or("the default does not have the field's type")
     }
 
+    /// Parses `name = value`, and adds its tokens to `option_tokens`, from which the cost of linking is estimated.
     fn option(&mut self) -> Parsed<UninterpretedOption> {
         let tokens_before = self.lexer.count;
         let mut name = vec![self.option_name_part()?];
@@ -92,16 +94,20 @@ impl Parser<'_> {
         Ok(option)
     }
 
+    /// Parses a plain word, or the name of an extension in parentheses. Sets `uses_meta` for an option such as `confluent.field_meta`.
     fn option_name_part(&mut self) -> Parsed<NamePart> {
         if !self.take("(")? {
             return Ok(NamePart { name_part: self.word()?.to_owned(), is_extension: false });
         }
         let name_part = self.type_name()?;
         self.expect(")")?;
-        self.uses_meta |= name_part.trim_start_matches('.').starts_with("confluent.") && name_part.ends_with("_meta");
+        if name_part.trim_start_matches('.').starts_with("confluent.") && name_part.ends_with("_meta") {
+            self.uses_meta = true;
+        }
         Ok(NamePart { name_part, is_extension: true })
     }
 
+    /// Parses a value, and returns it as an option that has no name yet.
     fn option_value(&mut self) -> Parsed<UninterpretedOption> {
         let mut value = UninterpretedOption::default();
         match (&self.lexer.token, self.lexer.spelling()) {
@@ -129,9 +135,10 @@ impl Parser<'_> {
         match integer_of(spelling) {
             Some(integer) if !is_negative => value.positive_int_value = Some(integer),
             Some(integer) if integer <= i64::MIN.unsigned_abs() => {
-                // The negation wraps only for `i64::MIN`, for which that gives the right value.
+                // The magnitude of `i64::MIN` does not fit `i64`. The cast makes it `i64::MIN`, and the wrapping negation keeps that.
                 value.negative_int_value = Some((integer as i64).wrapping_neg())
             }
+            // A float, or an integer that does not fit 64 bits.
             _ => {
                 let float =
                     if self.lexer.token == Token::Number { spelling.parse().ok() } else { special_float(spelling) };
@@ -144,17 +151,23 @@ impl Parser<'_> {
         Ok(value)
     }
 
-    /// Returns what is between two brackets, without comments. It checks the depth, which the text format's parser does not.
+    /// Parses a value in Protobuf's text format, from the bracket `open` to its matching `close`. Returns the tokens between the two,
+    /// joined by spaces. The nesting is limited here, because the descriptor pool parses that text later without a limit.
     fn text_format(&mut self, open: &str, close: &str) -> Parsed<String> {
         let mut text = String::new();
-        // `unclosed_count` counts only inner brackets like `open`, to find the end. `depth` counts brackets of all kinds.
+        // The inner `open` brackets that are not closed yet. A `close` ends the value only if there is none.
         let mut unclosed_count = 0;
+        // The nesting of inner brackets of all kinds.
         let mut depth = 0usize;
         self.lexer.in_text_format = true;
-        self.lexer.advance()?;
+        self.expect(open)?;
 
-        while unclosed_count > 0 || self.lexer.spelling() != close {
+        loop {
             let spelling = self.lexer.spelling();
+            if spelling == close && unclosed_count == 0 {
+                break;
+            }
+
             if spelling == open {
                 unclosed_count += 1;
             } else if spelling == close {
@@ -176,7 +189,7 @@ impl Parser<'_> {
         }
 
         self.lexer.in_text_format = false;
-        self.lexer.advance()?;
+        self.expect(close)?;
         // Remove the space after the last token.
         text.pop();
         Ok(text)
@@ -200,8 +213,9 @@ fn special_float(word: &str) -> Option<f64> {
 }
 
 fn set_once(place: &mut Option<String>, value: String) -> Result<(), &'static str> {
-    match place.replace(value) {
-        Some(_) => Err("the field has this option twice"),
-        None => Ok(()),
+    if place.is_some() {
+        return Err("the field has this option twice");
     }
+    *place = Some(value);
+    Ok(())
 }
