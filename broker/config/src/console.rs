@@ -40,13 +40,21 @@ impl ConsoleSettings {
             Host::Ipv4(address) => address.is_loopback(),
             Host::Ipv6(address) => address.is_loopback(),
         };
-        let is_private = url.scheme() == "https" || (url.scheme() == "http" && is_loopback);
+        let is_secure = url.scheme() == "https" || (url.scheme() == "http" && is_loopback);
+        if !is_secure {
+            return None;
+        }
+
         let has_login = !url.username().is_empty() || url.password().is_some();
         let has_parameters = url.query().is_some() || url.fragment().is_some();
-        // The path becomes part of links and cookies as it is.
-        let is_plain = url.path().bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte));
+        if has_login || has_parameters {
+            return None;
+        }
 
-        if !is_private || has_login || has_parameters || !is_plain || url.path().contains("//") {
+        // The path becomes part of links and cookies without escaping.
+        let path = url.path();
+        let has_safe_characters = path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte));
+        if !has_safe_characters || path.contains("//") {
             return None;
         }
         Some(url)

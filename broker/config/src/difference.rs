@@ -36,7 +36,7 @@ const PER_BROKER: [&str; 24] = [
     "console",
     "limits",
 ];
-/// In all sections, addresses and paths are those of one broker.
+/// Suffixes of the settings for addresses and file paths, which differ between brokers in any section.
 const PER_BROKER_ENDINGS: [&str; 3] = [".bind", ".advertised", "_file"];
 /// Text in these sections may contain a secret, also as part of a URL.
 const CONFIDENTIAL: [&str; 3] = ["mirror_credentials", "oauthbearer", "issuers"];
@@ -46,11 +46,11 @@ pub fn changed_settings(one: &Config, other: &Config) -> Vec<String> {
     differing_names(&flatten_config(one), &flatten_config(other))
 }
 
-/// The cluster-wide settings that do not have their defaults, and all retention times. Lists and confidential text are
-/// replaced by checksums.
+/// The settings that brokers compare with each other: the cluster-wide ones that do not have their defaults, and all retention
+/// times. Lists and confidential text are replaced by checksums.
 pub fn cluster_wide_settings(config: &Config) -> BTreeMap<String, String> {
     let mut config = config.clone();
-    // A topic default that repeats the built-in value is no difference.
+    // A topic default that repeats the built-in value has no effect, so it is treated as not set.
     config
         .topic_defaults
         .retain(|name, value| topic_config::find(name).is_none_or(|definition| definition.default != value));
@@ -88,8 +88,8 @@ fn reported_text(name: &str, value: Option<&Value>) -> String {
         Some(Value::String(text)) if !is_listed(name, &CONFIDENTIAL) => text.clone(),
         Some(list_or_secret) => {
             let digest = Sha256::digest(list_or_secret.to_string());
-            let start = digest.first_chunk().expect("a digest has 32 bytes");
-            format!("{CHECKSUM_PREFIX}{:016x}", u64::from_be_bytes(*start))
+            let first_8_bytes = digest.first_chunk().expect("a digest has 32 bytes");
+            format!("{CHECKSUM_PREFIX}{:016x}", u64::from_be_bytes(*first_8_bytes))
         }
     }
 }
@@ -108,7 +108,10 @@ fn flatten_with_lists(config: &Config) -> BTreeMap<String, Value> {
     for list in ["listeners", "issuers"] {
         let Some(Value::Array(sections)) = settings.remove(list) else { continue };
         for (index, section) in sections.into_iter().enumerate() {
-            let label = section["name"].as_str().map_or_else(|| index.to_string(), str::to_owned);
+            let label = match section["name"].as_str() {
+                Some(name) => name.to_owned(),
+                None => index.to_string(),
+            };
             flatten(&format!("{list}.{label}"), section, &mut settings);
         }
     }
@@ -121,8 +124,8 @@ fn flatten(name: &str, value: Value, settings: &mut BTreeMap<String, Value>) {
         Value::Null => {}
         Value::Object(section) => {
             for (key, value) in section {
-                let inner = if name.is_empty() { key } else { format!("{name}.{key}") };
-                flatten(&inner, value, settings);
+                let full_name = if name.is_empty() { key } else { format!("{name}.{key}") };
+                flatten(&full_name, value, settings);
             }
         }
         value => {

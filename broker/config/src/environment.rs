@@ -7,7 +7,7 @@ use std::ffi::OsString;
 
 use toml::{Table, Value};
 
-use super::load::{ExpectedEntry, SettingOrigins, TOPIC_DEFAULTS, expected_entry, join, suggest_key};
+use super::load::{ExpectedEntry, SettingOrigins, TOPIC_DEFAULTS, expected_entry, join, section_of_list, suggest_key};
 
 /// Prefix of variables that override settings: `LOCKGATE_LIMITS__CONNECTIONS` is `limits.connections`.
 pub(super) const ENV_PREFIX: &str = "LOCKGATE_";
@@ -33,7 +33,7 @@ pub(super) fn apply_environment(
 
     for (name, value) in variables {
         let path: Vec<String> = name[ENV_PREFIX.len()..].split("__").map(str::to_ascii_lowercase).collect();
-        // The command line's variables have the same prefix, so an unknown name without a section is no error.
+        // The command line tool has variables with the same prefix, so an unknown name without a section is not an error.
         let is_unknown_without_section = path.len() == 1 && !schema.contains_key(&path[0]);
         if is_unknown_without_section || name == COMMAND_LINE_CLUSTER {
             continue;
@@ -131,7 +131,7 @@ fn parse_value(sample: &Value, text: &str) -> Result<Value, &'static str> {
     match sample {
         Value::Integer(_) => text.trim().parse().map(Value::Integer).map_err(|_| "must be an integer"),
         Value::Boolean(_) => text.trim().parse().map(Value::Boolean).map_err(|_| "must be true or false"),
-        Value::Array(list) if !list.first().is_some_and(Value::is_table) => parse_list(text),
+        Value::Array(_) if section_of_list(sample).is_none() => parse_list(text),
         Value::Array(_) | Value::Table(_) => Err("is a section and needs one variable for each of its keys"),
         _ => Ok(Value::String(text.to_owned())),
     }

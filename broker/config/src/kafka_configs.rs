@@ -20,57 +20,79 @@ pub struct FixedConfig {
     pub doc: &'static str,
 }
 
-type ReadSetting = fn(&Config) -> String;
-
-/// Builds an entry of [`FIXED`] that shows one setting as it is: `setting!("kafka.name": Type = section.field, "doc")`.
-/// It appends the setting's name to the documentation, where [`setting_of`] finds it.
-macro_rules! setting {
-    ($name:literal: $kind:ident = $first:ident $(.$rest:ident)*, $doc:literal) => {{
-        let doc = concat!($doc, " (setting `", stringify!($first), $(".", stringify!($rest),)* "`).");
-        ($name, ConfigType::$kind, |config| config.$first$(.$rest)*.to_string(), doc)
-    }};
+/// Defines a fixed config.
+struct Definition {
+    name: &'static str,
+    kind: ConfigType,
+    /// Computes the value from the broker's settings.
+    read: fn(&Config) -> String,
+    /// If the value comes from a setting, the text ends with that setting's name, where [`setting_of`] finds it.
+    doc: &'static str,
 }
 
-/// Each entry has a name, a type, the function that reads the value from the config, and its documentation.
-const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
-    (
-        "advertised.listeners",
-        ConfigType::List,
-        |config| listeners(config, |listener| listener.advertised.clone().unwrap_or_else(|| listener.bind.to_string())),
-        "Advertised address of each listener (setting `listeners.advertised`).",
-    ),
+/// Builds an entry of [`FIXED`] that shows one setting as it is: `setting!("kafka.name": Type = section.field, "doc")`.
+/// It appends the setting's name to the documentation.
+macro_rules! setting {
+    ($name:literal: $kind:ident = $first:ident $(.$rest:ident)*, $doc:literal) => {
+        Definition {
+            name: $name,
+            kind: ConfigType::$kind,
+            read: |config| config.$first$(.$rest)*.to_string(),
+            doc: concat!($doc, " (setting `", stringify!($first), $(".", stringify!($rest),)* "`)."),
+        }
+    };
+}
+
+/// All fixed configs, sorted by name.
+const FIXED: &[Definition] = &[
+    Definition {
+        name: "advertised.listeners",
+        kind: ConfigType::List,
+        read: |config| listeners(config, advertised_address),
+        doc: "Advertised address of each listener (setting `listeners.advertised`).",
+    },
     setting!("auto.create.topics.enable": Boolean = auto_create_topics,
         "Whether metadata and produce requests create unknown topics"),
-    (
-        "connections.max.idle.ms",
-        ConfigType::Long,
-        |config| config.limits.idle_seconds.saturating_mul(1000).to_string(),
-        "A connection without a request for this long is closed (setting `limits.idle_seconds`).",
-    ),
+    Definition {
+        name: "connections.max.idle.ms",
+        kind: ConfigType::Long,
+        read: |config| config.limits.idle_seconds.saturating_mul(1000).to_string(),
+        doc: "A connection without a request for this long is closed (setting `limits.idle_seconds`).",
+    },
     setting!("connections.max.reauth.ms": Long = connections_max_reauth_ms,
         "Clients with SASL have to authenticate again after this long"),
-    ("default.replication.factor", ConfigType::Int, |_| "1".to_owned(), "Default replication factor of new topics."),
-    ("delete.topic.enable", ConfigType::Boolean, |_| "true".to_owned(), "Topics can be deleted."),
+    Definition {
+        name: "default.replication.factor",
+        kind: ConfigType::Int,
+        read: |_| "1".to_owned(),
+        doc: "Default replication factor of new topics.",
+    },
+    Definition {
+        name: "delete.topic.enable",
+        kind: ConfigType::Boolean,
+        read: |_| "true".to_owned(),
+        doc: "Topics can be deleted.",
+    },
     setting!("errors.deadletterqueue.auto.create.topics.enable": Boolean = share_groups.auto_create_dead_letter_topics,
         "Whether dead letter topics are created when needed"),
     setting!("errors.deadletterqueue.topic.name.prefix": String = share_groups.dead_letter_topic_prefix,
         "Prefix of dead letter topics"),
-    (
-        "group.consumer.assignors",
-        ConfigType::List,
-        |config| config.groups.consumer_assignors.join(","),
-        "Server-side assignors (setting `groups.consumer_assignors`).",
-    ),
+    Definition {
+        name: "group.consumer.assignors",
+        kind: ConfigType::List,
+        read: |config| config.groups.consumer_assignors.join(","),
+        doc: "Server-side assignors (setting `groups.consumer_assignors`).",
+    },
     setting!("group.consumer.heartbeat.interval.ms": Int = groups.consumer_heartbeat_interval_ms,
         "Heartbeat interval with the consumer protocol"),
     setting!("group.consumer.max.size": Int = groups.consumer_max_size,
         "Members of a group with the consumer protocol"),
-    (
-        "group.consumer.migration.policy",
-        ConfigType::String,
-        |config| format!("{:?}", config.groups.consumer_migration_policy).to_lowercase(),
-        "How groups may change their protocol (setting `groups.consumer_migration_policy`).",
-    ),
+    Definition {
+        name: "group.consumer.migration.policy",
+        kind: ConfigType::String,
+        read: |config| format!("{:?}", config.groups.consumer_migration_policy).to_lowercase(),
+        doc: "How groups may change their protocol (setting `groups.consumer_migration_policy`).",
+    },
     setting!("group.consumer.regex.refresh.interval.ms": Int = groups.consumer_regex_refresh_interval_ms,
         "How often subscriptions by pattern are resolved"),
     setting!("group.consumer.session.timeout.ms": Int = groups.consumer_session_timeout_ms,
@@ -82,7 +104,12 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
     setting!("group.max.size": Int = groups.max_size, "Members of a group with the classic protocol"),
     setting!("group.min.session.timeout.ms": Int = groups.min_session_timeout_ms,
         "Minimum session timeout of members"),
-    ("group.share.assignors", ConfigType::List, |_| "simple".to_owned(), "The assignor of share groups."),
+    Definition {
+        name: "group.share.assignors",
+        kind: ConfigType::List,
+        read: |_| "simple".to_owned(),
+        doc: "The assignor of share groups.",
+    },
     setting!("group.share.delivery.count.limit": Int = share_groups.delivery_count_limit,
         "Deliveries of a record in share groups"),
     setting!("group.share.heartbeat.interval.ms": Int = share_groups.heartbeat_interval_ms,
@@ -115,69 +142,74 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
         "Duration of record locks in share groups"),
     setting!("group.share.session.timeout.ms": Int = share_groups.session_timeout_ms,
         "Session timeout in share groups"),
-    (
-        "inter.broker.protocol.version",
-        ConfigType::String,
-        |_| "4.0-IV3".to_owned(),
-        "The release in the feature `metadata.version`, for tools that look for it here.",
-    ),
-    (
-        "listener.security.protocol.map",
-        ConfigType::String,
-        |config| {
+    Definition {
+        name: "inter.broker.protocol.version",
+        kind: ConfigType::String,
+        read: |_| "4.0-IV3".to_owned(),
+        doc: "The release in the feature `metadata.version`, for tools that look for it here.",
+    },
+    Definition {
+        name: "listener.security.protocol.map",
+        kind: ConfigType::String,
+        read: |config| {
             joined(config.listeners.iter().map(|listener| format!("{}:{}", listener.name, protocol(listener.protocol))))
         },
-        "Security protocol of each listener (setting `listeners.protocol`).",
-    ),
-    (
-        "listeners",
-        ConfigType::List,
-        |config| listeners(config, |listener| listener.bind.to_string()),
-        "Addresses that the broker listens on (setting `listeners.bind`).",
-    ),
+        doc: "Security protocol of each listener (setting `listeners.protocol`).",
+    },
+    Definition {
+        name: "listeners",
+        kind: ConfigType::List,
+        read: |config| listeners(config, |listener| listener.bind.to_string()),
+        doc: "Addresses that the broker listens on (setting `listeners.bind`).",
+    },
     setting!("log.cleaner.backoff.ms": Long = maintenance_interval_ms,
         "How often partitions are checked for compaction"),
-    ("log.dirs", ConfigType::String, |config| config.data.display().to_string(), "Data folder (setting `data`)."),
+    Definition {
+        name: "log.dirs",
+        kind: ConfigType::String,
+        read: |config| config.data.display().to_string(),
+        doc: "Data folder (setting `data`).",
+    },
     setting!("log.retention.check.interval.ms": Long = maintenance_interval_ms,
         "How often partitions are checked for retention"),
-    (
-        "max.connection.creation.rate",
-        ConfigType::Int,
-        |config| match config.limits.connection_creation_rate {
+    Definition {
+        name: "max.connection.creation.rate",
+        kind: ConfigType::Int,
+        read: |config| match config.limits.connection_creation_rate {
             // Kafka's value for no limit.
             0 => i32::MAX.to_string(),
             rate => rate.to_string(),
         },
-        "New connections per second (setting `limits.connection_creation_rate`).",
-    ),
+        doc: "New connections per second (setting `limits.connection_creation_rate`).",
+    },
     setting!("max.connections": Int = limits.connections, "Connections in total"),
     setting!("max.connections.per.ip": Int = limits.connections_per_address, "Connections from one address"),
     setting!("node.id": Int = node_id, "Id of this broker"),
     setting!("num.partitions": Int = default_partitions, "Default number of partitions of new topics"),
-    (
-        "offset.metadata.max.bytes",
-        ConfigType::Int,
-        |_| MAX_OFFSET_METADATA_BYTES.to_string(),
-        "Longest metadata of a committed offset.",
-    ),
+    Definition {
+        name: "offset.metadata.max.bytes",
+        kind: ConfigType::Int,
+        read: |_| MAX_OFFSET_METADATA_BYTES.to_string(),
+        doc: "Longest metadata of a committed offset.",
+    },
     setting!("offsets.retention.check.interval.ms": Long = groups.offsets_retention_check_interval_ms,
         "How often offsets are checked for expiry"),
     setting!("offsets.retention.minutes": Int = groups.offsets_retention_minutes,
         "Time after which committed offsets expire"),
     setting!("queued.max.request.bytes": Long = limits.in_flight_bytes, "Requests held in memory at once"),
-    (
-        "sasl.enabled.mechanisms",
-        ConfigType::List,
-        mechanisms,
-        "SASL mechanisms of all listeners (setting `listeners.mechanisms`).",
-    ),
+    Definition {
+        name: "sasl.enabled.mechanisms",
+        kind: ConfigType::List,
+        read: mechanisms,
+        doc: "SASL mechanisms of all listeners (setting `listeners.mechanisms`).",
+    },
     setting!("socket.request.max.bytes": Int = limits.request_bytes, "Largest request after authentication"),
-    (
-        "super.users",
-        ConfigType::String,
-        |config| config.super_users.join(";"),
-        "Principals that need no ACL (setting `super_users`).",
-    ),
+    Definition {
+        name: "super.users",
+        kind: ConfigType::String,
+        read: |config| config.super_users.join(";"),
+        doc: "Principals that need no ACL (setting `super_users`).",
+    },
     setting!("transaction.max.timeout.ms": Int = transactions.max_timeout_ms,
         "Maximum transaction timeout of producers"),
     setting!("transactional.id.expiration.ms": Int = transactions.id_expiration_ms,
@@ -187,7 +219,7 @@ const FIXED: &[(&str, ConfigType, ReadSetting, &str)] = &[
 /// All fixed configs of a broker, sorted by name.
 pub fn fixed(config: &Config) -> impl Iterator<Item = FixedConfig> {
     let defaults = Config::default();
-    FIXED.iter().map(move |(name, kind, read, doc)| FixedConfig {
+    FIXED.iter().map(move |Definition { name, kind, read, doc }| FixedConfig {
         name,
         kind: *kind,
         value: read(config),
@@ -198,20 +230,22 @@ pub fn fixed(config: &Config) -> impl Iterator<Item = FixedConfig> {
 
 /// Whether there is a fixed config with this name.
 pub fn is_fixed(name: &str) -> bool {
-    FIXED.iter().any(|(config_name, ..)| *config_name == name)
+    FIXED.iter().any(|definition| definition.name == name)
 }
 
 /// The setting of the config file that a fixed config reports, as its documentation names it.
 pub fn setting_of(name: &str) -> Option<&'static str> {
-    let (.., doc) = FIXED.iter().find(|(config_name, ..)| *config_name == name)?;
-    let (_, after_marker) = doc.split_once("(setting `")?;
+    let definition = FIXED.iter().find(|definition| definition.name == name)?;
+    let (_, after_marker) = definition.doc.split_once("(setting `")?;
     after_marker.strip_suffix("`).")
 }
 
 /// Recognizes Kafka's `server.properties`: returns the first of Kafka's keys in the text, or `None` if it is no such file.
 pub(crate) fn key_of_properties(text: &str) -> Option<&str> {
+    /// Typical keys of that file that are neither fixed configs nor defaults of topic configs.
     const OTHER_KEYS: [&str; 5] =
         ["broker.id", "controller.quorum.voters", "log.dir", "process.roles", "zookeeper.connect"];
+
     let has_toml_section = text.lines().any(|line| line.trim_start().starts_with('['));
     if has_toml_section {
         return None;
@@ -234,6 +268,11 @@ fn joined(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(",")
 }
 
+fn advertised_address(listener: &ListenerSettings) -> String {
+    listener.advertised.clone().unwrap_or_else(|| listener.bind.to_string())
+}
+
+/// All listeners in Kafka's form `name://address`, separated by commas.
 fn listeners(config: &Config, address: fn(&ListenerSettings) -> String) -> String {
     joined(config.listeners.iter().map(|listener| format!("{}://{}", listener.name, address(listener))))
 }
@@ -247,6 +286,7 @@ fn protocol(protocol: SecurityProtocol) -> &'static str {
     }
 }
 
+/// The SASL mechanisms that any listener offers, separated by commas.
 fn mechanisms(config: &Config) -> String {
     let all = [
         (SaslMechanism::ScramSha512, "SCRAM-SHA-512"),
@@ -278,6 +318,6 @@ mod tests {
         assert_eq!(find("group.min.session.timeout.ms").value, "6000");
         assert_eq!(find("group.consumer.migration.policy").value, "bidirectional");
         assert!(is_fixed("super.users") && !is_fixed("log.retention.ms"));
-        assert!(FIXED.is_sorted_by_key(|(name, ..)| *name));
+        assert!(FIXED.is_sorted_by_key(|definition| definition.name));
     }
 }

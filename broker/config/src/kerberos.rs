@@ -66,8 +66,8 @@ fn is_principal_part(text: &str) -> bool {
     !text.is_empty() && !text.contains(['/', '@'])
 }
 
-/// A sentence for each host that clients connect to and that has no key. They are only warnings, since clients may turn a host
-/// into another name by DNS.
+/// Returns a warning for each host that clients connect to and for which the keytab has no key. This is not an error, because
+/// clients may resolve the host to another name by DNS, and ask for a ticket for that name.
 pub fn keytab_warnings(config: &Config, keytab: &Keytab) -> Vec<String> {
     let service = &config.kerberos.service_name;
     let mut warnings = Vec::new();
@@ -90,13 +90,18 @@ pub fn keytab_warnings(config: &Config, keytab: &Keytab) -> Vec<String> {
 
 /// The hosts at which clients reach the listeners with Kerberos, as far as the config names them.
 fn client_hosts(config: &Config) -> BTreeSet<String> {
-    let host = |address: &str| host_and_port(address).ok().map(|(host, _)| host.to_owned());
     let mut hosts = BTreeSet::new();
     for listener in kerberos_listeners(config) {
         match listener.advertised.as_deref() {
+            // The address is not known before the broker starts.
             Some(AUTO) => {}
-            // Broker ids are not known yet, so only the domain of a wildcard is checked.
-            Some(address) => hosts.extend(host(address.strip_prefix("*.").unwrap_or(address))),
+            Some(address) => {
+                // Broker ids are not known yet, so only the domain of a wildcard is checked.
+                let without_wildcard = address.strip_prefix("*.").unwrap_or(address);
+                if let Some(host) = host_of(without_wildcard) {
+                    hosts.insert(host);
+                }
+            }
             None => {
                 hosts.insert(listener.bind.ip().to_string());
             }
@@ -105,9 +110,15 @@ fn client_hosts(config: &Config) -> BTreeSet<String> {
 
     let has_listener_without_wildcard = kerberos_listeners(config).any(|listener| listener.domain().is_none());
     if has_listener_without_wildcard {
-        hosts.extend(config.cluster.bootstrap_servers.iter().filter_map(|address| host(address)));
+        hosts.extend(config.cluster.bootstrap_servers.iter().filter_map(|address| host_of(address)));
     }
     hosts
+}
+
+/// The host in `host:port`, or `None` if the address is not valid.
+fn host_of(address: &str) -> Option<String> {
+    let (host, _port) = host_and_port(address).ok()?;
+    Some(host.to_owned())
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ pub struct Config {
     /// Data folder with partitions, certificates and credentials; also the cluster URL `file://<data>`. Brokers in a
     /// cluster do not use it.
     pub data: PathBuf,
-    // It is not in `cluster`, because earlier releases refuse unknown variables of a section.
+    // This setting is not in `[cluster]`, because earlier releases refuse unknown environment variables of a section.
     /// [Folder in memory](durability.md#journal-folder) in which a broker of a cluster keeps journal records across
     /// restarts of its process. Empty for none. The package's unit and the Helm chart set `LOCKGATE_JOURNAL_FOLDER`.
     pub journal_folder: Option<PathBuf>,
@@ -65,7 +65,7 @@ pub struct Config {
     /// Label of the deployed package and settings, which `lockgate cluster status` shows and
     /// [waits for](upgrades.md#wait-for-a-rollout). The Terraform modules set it.
     pub revision: Option<String>,
-    // It is not in `cluster`, for the same reason as `journal_folder`.
+    // This setting is not in `[cluster]`, for the same reason as `journal_folder`.
     /// Whether an upgraded cluster [keeps the way back](upgrades.md#keep-the-way-back) until
     /// `lockgate cluster finalize`. Set it as `LOCKGATE_HOLD_FEATURES`, which release 0.3.0 ignores.
     pub hold_features: bool,
@@ -207,10 +207,11 @@ impl Config {
     pub fn listener_sections(&self) -> impl Iterator<Item = (String, ListenerSettings)> {
         let listeners =
             self.listeners.iter().enumerate().map(|(index, listener)| (format!("listeners.{index}"), listener.clone()));
-        listeners.chain(self.schema_registry.listener().map(|listener| ("schema_registry".to_owned(), listener)))
+        let registry = self.schema_registry.listener().map(|listener| ("schema_registry".to_owned(), listener));
+        listeners.chain(registry)
     }
 
-    /// The certificate, key and token files that are set, with their keys.
+    /// The certificate, key and token files that are configured, each after the full name of its setting.
     pub fn files(&self) -> impl Iterator<Item = (String, PathBuf)> {
         let mut files = Vec::new();
         for (section, listener) in self.listener_sections() {

@@ -99,7 +99,8 @@ impl Default for ListenerSettings {
 }
 
 impl ListenerSettings {
-    /// With `*.DOMAIN:port` as `advertised`, all brokers share one address, and each has the name `b<id>.DOMAIN`.
+    /// Returns `DOMAIN` if `advertised` is `*.DOMAIN:port`. All brokers then share one address, and each has the name
+    /// `b<id>.DOMAIN`.
     pub fn domain(&self) -> Option<&str> {
         let (domain, _port) = self.advertised.as_deref()?.strip_prefix("*.")?.rsplit_once(':')?;
         Some(domain)
@@ -110,10 +111,10 @@ impl ListenerSettings {
         self.protocol.sasl() && self.mechanisms.contains(&mechanism)
     }
 
-    /// Removes PLAIN from a listener without TLS, since PLAIN sends passwords as they are. This applies only with `has_defaults`,
-    /// which means that the config does not list the mechanisms itself.
-    pub(crate) fn restrict_default_mechanisms(&mut self, has_defaults: bool) {
-        if has_defaults && !self.protocol.tls() {
+    /// Removes PLAIN from a listener without TLS, since PLAIN sends passwords unencrypted. Call it only if the config does not
+    /// list the mechanisms itself.
+    pub(crate) fn restrict_default_mechanisms(&mut self) {
+        if !self.protocol.tls() {
             self.mechanisms.retain(|mechanism| *mechanism != SaslMechanism::Plain);
         }
     }

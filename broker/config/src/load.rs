@@ -184,7 +184,7 @@ pub(super) fn all_settings() -> Table {
 
 /// The full key of `key` in the section whose full key is `prefix`.
 pub(super) fn join(prefix: &str, key: &str) -> String {
-    if prefix.is_empty() { key.to_owned() } else { format!("{prefix}.{key}") }
+    if prefix == TOP_LEVEL { key.to_owned() } else { format!("{prefix}.{key}") }
 }
 
 /// Compares the structure of the file with the schema.
@@ -194,7 +194,7 @@ struct KeyChecker<'a> {
 }
 
 impl KeyChecker<'_> {
-    /// Reports the keys of a section that the schema lacks, and values where a section belongs or the other way round.
+    /// Reports the keys of a section that the schema lacks. Also reports a value in place of a section, and the reverse.
     fn report_unknown_keys(&mut self, section_key: &str, section: &Table, schema: &Table) {
         for (key, value) in section {
             let full_key = join(section_key, key);
@@ -299,7 +299,7 @@ fn into_config(table: Table, origins: &SettingOrigins) -> Result<Config, ConfigE
         return Err(ConfigError { problems });
     }
 
-    // Note which listeners omit `mechanisms`. The conversion fills in the defaults, so it no longer shows afterwards.
+    // Note now which listeners omit `mechanisms`, because the conversion fills in the default list.
     let omits_mechanisms: Vec<bool> = match table.get("listeners").and_then(Value::as_array) {
         Some(listeners) => listeners.iter().map(|listener| listener.get("mechanisms").is_none()).collect(),
         None => Vec::new(),
@@ -308,7 +308,9 @@ fn into_config(table: Table, origins: &SettingOrigins) -> Result<Config, ConfigE
     let mut config: Config =
         table.try_into().map_err(|error: toml::de::Error| ConfigError::from(error.message().to_owned()))?;
     for (listener, has_default_mechanisms) in config.listeners.iter_mut().zip(omits_mechanisms) {
-        listener.restrict_default_mechanisms(has_default_mechanisms);
+        if has_default_mechanisms {
+            listener.restrict_default_mechanisms();
+        }
     }
     Ok(config)
 }

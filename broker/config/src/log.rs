@@ -39,7 +39,7 @@ impl Default for LogSettings {
     }
 }
 
-/// The keys of the settings for the bucket that are invalid, each with the end of a sentence.
+/// Checks the settings for logs in the bucket. Returns the key of each invalid one, with a text that says what is wrong.
 pub(super) fn bucket_problems(config: &Config) -> impl Iterator<Item = (&'static str, String)> {
     let log = &config.log;
     let mut problems = Vec::new();

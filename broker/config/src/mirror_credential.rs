@@ -107,6 +107,25 @@ impl Default for MirrorCredential {
     }
 }
 
+/// Collects the problems of one credential.
+struct CredentialProblems {
+    /// `mirror_credentials.NAME`.
+    section: String,
+    /// The full key of each invalid setting, with a text that says what is wrong.
+    entries: Vec<(String, String)>,
+}
+
+impl CredentialProblems {
+    fn report(&mut self, key: &str, complaint: &str) {
+        self.entries.push((format!("{}.{key}", self.section), complaint.to_owned()));
+    }
+
+    /// Reports a setting that is set although its prerequisite is missing.
+    fn report_unused(&mut self, key: &str, prerequisite: &str) {
+        self.report(key, &format!("has no effect without {prerequisite}"));
+    }
+}
+
 impl MirrorCredential {
     /// A credential with a sample value in each optional setting, from which the loader learns the keys and their types.
     pub(super) fn with_all_settings() -> Self {
@@ -148,127 +167,130 @@ impl MirrorCredential {
         .map(|(key, file)| (format!("mirror_credentials.{name}.{key}"), file.clone()))
     }
 
-    /// The full keys of the invalid settings of the credential `name`, each with the rest of a sentence about it.
+    /// Checks the credential `name`. Returns the full key of each invalid setting, with a text that says what is wrong.
     pub(super) fn problems(&self, name: &str) -> Vec<(String, String)> {
         let section = format!("mirror_credentials.{name}");
-        let mut problems = Vec::new();
-        if name.is_empty() || !name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_')) {
-            problems.push((section.clone(), "must have a name of a-z, 0-9, '-' and '_'".to_owned()));
+        let mut entries = Vec::new();
+        let has_valid_characters = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
+        if name.is_empty() || !has_valid_characters {
+            entries.push((section.clone(), "must have a name of a-z, 0-9, '-' and '_'".to_owned()));
         }
 
-        let mut report = |key: &str, sentence: &str| problems.push((format!("{section}.{key}"), sentence.to_owned()));
-        self.check_connection(&mut report);
-        self.check_login(&mut report);
-        self.check_unused(&mut report);
-        self.check_token_request(&mut report);
-        problems
+        let mut problems = CredentialProblems { section, entries };
+        self.check_connection(&mut problems);
+        self.check_login(&mut problems);
+        self.check_unused(&mut problems);
+        self.check_token_request(&mut problems);
+        problems.entries
     }
 
-    fn check_connection(&self, report: &mut impl FnMut(&str, &str)) {
+    fn check_connection(&self, problems: &mut CredentialProblems) {
         let servers = &self.bootstrap_servers;
         if servers.is_empty() || servers.iter().any(|server| host_and_port(server).is_err()) {
-            report("bootstrap_servers", "must be a list of at least one host:port");
+            problems.report("bootstrap_servers", "must be a list of at least one host:port");
         }
 
         match (&self.certificate_file, &self.key_file) {
-            (Some(_), None) => report("key_file", "is missing; certificate_file needs its private key"),
-            (None, Some(_)) => report("certificate_file", "is missing; key_file needs its certificate"),
+            (Some(_), None) => problems.report("key_file", "is missing; certificate_file needs its private key"),
+            (None, Some(_)) => problems.report("certificate_file", "is missing; key_file needs its certificate"),
             (Some(_), Some(_)) | (None, None) => {}
         }
 
         let has_tls_files = self.certificate_file.is_some() || self.ca_file.is_some();
         if has_tls_files && !self.tls {
-            report("tls", "must be true for ca_file and certificate_file");
+            problems.report("tls", "must be true for ca_file and certificate_file");
         }
     }
 
     /// Checks that the mechanism has the settings that it needs.
-    fn check_login(&self, report: &mut impl FnMut(&str, &str)) {
+    fn check_login(&self, problems: &mut CredentialProblems) {
         let token_sources = self.token_sources();
         if self.mechanism == Some(MirrorMechanism::OauthBearer) && token_sources.is_empty() {
-            report(
+            problems.report(
                 "token_endpoint",
                 "is missing; OAUTHBEARER needs it, or token_file, token_command or cloud_identity",
             );
         }
         if let [first, second, ..] = token_sources[..] {
-            report(second, &format!("cannot be combined with {first}"));
+            problems.report(second, &format!("cannot be combined with {first}"));
         }
 
         if self.needs_password() && self.username.is_none() {
-            report("username", "is missing; the mechanism needs it");
+            problems.report("username", "is missing; the mechanism needs it");
         }
         if self.needs_password() && self.password_file.is_none() {
-            report("password_file", "is missing; the mechanism needs it");
+            problems.report("password_file", "is missing; the mechanism needs it");
         }
 
         if let Some(cloud) = self.cloud_identity.as_deref() {
             if self.audience.is_none() {
-                report("audience", "is missing; cloud_identity needs it");
+                problems.report("audience", "is missing; cloud_identity needs it");
             }
             if !matches!(cloud, "aws" | "azure" | "gcp") {
-                report("cloud_identity", "must be aws, azure or gcp");
+                problems.report("cloud_identity", "must be aws, azure or gcp");
             }
         }
     }
 
     /// Reports the settings that have no effect with the chosen mechanism.
-    fn check_unused(&self, report: &mut impl FnMut(&str, &str)) {
-        let has_tokens = self.mechanism == Some(MirrorMechanism::OauthBearer);
+    fn check_unused(&self, problems: &mut CredentialProblems) {
+        if self.mechanism != Some(MirrorMechanism::OauthBearer) {
+            if let Some(key) = self.token_sources().first() {
+                problems.report_unused(key, "OAUTHBEARER");
+            }
+            if !self.extensions.is_empty() {
+                problems.report_unused("extensions", "OAUTHBEARER");
+            }
+        }
+
         let is_kerberos = self.mechanism == Some(MirrorMechanism::Gssapi);
-        let has_endpoint = self.token_endpoint.is_some();
-        let has_cloud = self.cloud_identity.is_some();
-        let needs_password = self.needs_password();
+        let uses_username = self.needs_password() || is_kerberos;
+        if self.username.is_some() && !uses_username {
+            problems.report_unused("username", "PLAIN, SCRAM, GSSAPI or token_endpoint");
+        }
+        if self.password_file.is_some() && !self.needs_password() {
+            problems.report_unused("password_file", "PLAIN, SCRAM or token_endpoint");
+        }
+
+        if self.token_endpoint_ca_file.is_some() && self.token_endpoint.is_none() {
+            problems.report_unused("token_endpoint_ca_file", "token_endpoint");
+        }
+        if self.scope.is_some() && self.token_endpoint.is_none() {
+            problems.report_unused("scope", "token_endpoint");
+        }
+        if self.audience.is_some() && self.cloud_identity.is_none() {
+            problems.report_unused("audience", "cloud_identity");
+        }
+
         let is_aws =
             self.cloud_identity.as_deref() == Some("aws") || self.mechanism == Some(MirrorMechanism::AwsMskIam);
-
-        if !has_tokens && let Some(source) = self.token_sources().first() {
-            report(source, "has no effect without OAUTHBEARER");
+        if self.aws_region.is_some() && !is_aws {
+            problems.report_unused("aws_region", "AWS_MSK_IAM or the cloud identity aws");
+        }
+        if self.aws_role_arn.is_some() && !is_aws {
+            problems.report_unused("aws_role_arn", "AWS_MSK_IAM or the cloud identity aws");
         }
 
-        let mut report_if_set = |key: &str, is_set: bool, prerequisite: &str| {
-            if is_set {
-                report(key, &format!("has no effect without {prerequisite}"));
-            }
-        };
-        if !has_tokens {
-            report_if_set("extensions", !self.extensions.is_empty(), "OAUTHBEARER");
+        if self.keytab_file.is_some() && !is_kerberos {
+            problems.report_unused("keytab_file", "GSSAPI");
         }
-        if !needs_password && !is_kerberos {
-            report_if_set("username", self.username.is_some(), "PLAIN, SCRAM, GSSAPI or token_endpoint");
-        }
-        if !needs_password {
-            report_if_set("password_file", self.password_file.is_some(), "PLAIN, SCRAM or token_endpoint");
-        }
-        if !has_endpoint {
-            report_if_set("token_endpoint_ca_file", self.token_endpoint_ca_file.is_some(), "token_endpoint");
-            report_if_set("scope", self.scope.is_some(), "token_endpoint");
-        }
-        if !has_cloud {
-            report_if_set("audience", self.audience.is_some(), "cloud_identity");
-        }
-        if !is_aws {
-            report_if_set("aws_region", self.aws_region.is_some(), "AWS_MSK_IAM or the cloud identity aws");
-            report_if_set("aws_role_arn", self.aws_role_arn.is_some(), "AWS_MSK_IAM or the cloud identity aws");
-        }
-        if !is_kerberos {
-            report_if_set("keytab_file", self.keytab_file.is_some(), "GSSAPI");
-            report_if_set("service_name", self.service_name.is_some(), "GSSAPI");
+        if self.service_name.is_some() && !is_kerberos {
+            problems.report_unused("service_name", "GSSAPI");
         }
     }
 
-    fn check_token_request(&self, report: &mut impl FnMut(&str, &str)) {
+    fn check_token_request(&self, problems: &mut CredentialProblems) {
         if let Some(url) = &self.token_endpoint {
             let is_safe = token::is_url(url) && token::url_problem(url).is_none();
             if !is_safe {
                 let sentence =
                     "must be an https:// URL without a user name or password; only loopback may have http://";
-                report("token_endpoint", sentence);
+                problems.report("token_endpoint", sentence);
             }
         }
 
         if !self.extensions.iter().all(|pair| pair.contains('=')) {
-            report("extensions", "must be a list of name=value");
+            problems.report("extensions", "must be a list of name=value");
         }
     }
 

@@ -8,12 +8,13 @@ use toml::{Table, Value};
 use super::load::{all_settings, section_of_list};
 use super::{Config, IssuerSettings, MirrorCredential};
 
-/// What the page calls the sections whose names the user chooses.
+/// The key of the settings before the first section.
+const TOP_LEVEL: &str = "";
+/// The key that stands for all sections whose names the user chooses.
 const NAMED_SECTION: &str = "mirror_credentials.NAME";
 
 /// A section of the config file, with the struct that holds its settings.
 struct Section {
-    /// Empty for the settings before the first section.
     key: &'static str,
     title: &'static str,
     struct_name: &'static str,
@@ -27,7 +28,7 @@ struct Setting {
 }
 
 const SECTIONS: &[Section] = &[
-    Section { key: "", title: "General", struct_name: "Config", source: include_str!("lib.rs") },
+    Section { key: TOP_LEVEL, title: "General", struct_name: "Config", source: include_str!("lib.rs") },
     Section {
         key: "cluster",
         title: "A cluster on object storage: `[cluster]`",
@@ -160,12 +161,13 @@ impl Section {
             }
         }
 
-        // The other sections are fields of `Config`, too.
-        if self.key.is_empty() {
+        // `Config` also has a field for each section. Those fields are left out, since each section has its own table.
+        if self.key == TOP_LEVEL {
             let schema = all_settings();
             settings.retain(|setting| {
                 let value = &schema[setting.key];
-                !value.is_table() && section_of_list(value).is_none()
+                let is_section = value.is_table() || section_of_list(value).is_some();
+                !is_section
             });
         }
         settings
@@ -174,7 +176,7 @@ impl Section {
     fn defaults(&self) -> Table {
         let config = Value::try_from(Config::default()).expect("settings can be serialized as TOML");
         let defaults = match self.key {
-            "" => Table::try_from(config),
+            TOP_LEVEL => Table::try_from(config),
             "listeners" => Table::try_from(&config["listeners"][0]),
             "issuers" => Table::try_from(IssuerSettings::default()),
             NAMED_SECTION => Table::try_from(MirrorCredential::default()),
@@ -201,12 +203,16 @@ fn markdown() -> String {
     page.push_str(TOPIC_INTRODUCTION);
     page.push_str("| config | broker-wide | default | meaning |\n| --- | --- | --- | --- |\n");
     for config in TOPIC_CONFIGS {
-        let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
-        let broker = code(config.broker_name);
-        let default = code(config.default);
-        let _ = writeln!(page, "| `{}` | {broker} | {default} | {} |", config.name, config.doc);
+        let broker_name = code_cell(config.broker_name);
+        let default = code_cell(config.default);
+        let _ = writeln!(page, "| `{}` | {broker_name} | {default} | {} |", config.name, config.doc);
     }
     page
+}
+
+/// Formats the text of a table cell as code. An empty cell stays empty.
+fn code_cell(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!("`{text}`") }
 }
 
 #[cfg(test)]

@@ -53,18 +53,21 @@ impl Default for SchemaRegistrySettings {
 impl SchemaRegistrySettings {
     /// The settings of the registry's listener. `None` if the registry is off.
     pub fn listener(&self) -> Option<ListenerSettings> {
-        let own = self.clone();
-        self.enabled.then(|| ListenerSettings {
+        if !self.enabled {
+            return None;
+        }
+
+        Some(ListenerSettings {
             name: "schema_registry".to_owned(),
-            bind: own.bind,
-            protocol: own.protocol,
-            mechanisms: own.mechanisms,
-            client_certificates: own.client_certificates,
-            client_ca_file: own.client_ca_file,
-            client_crl_file: own.client_crl_file,
-            principal_mapping_rules: own.principal_mapping_rules,
-            certificate_file: own.certificate_file,
-            key_file: own.key_file,
+            bind: self.bind,
+            protocol: self.protocol,
+            mechanisms: self.mechanisms.clone(),
+            client_certificates: self.client_certificates,
+            client_ca_file: self.client_ca_file.clone(),
+            client_crl_file: self.client_crl_file.clone(),
+            principal_mapping_rules: self.principal_mapping_rules.clone(),
+            certificate_file: self.certificate_file.clone(),
+            key_file: self.key_file.clone(),
             ..ListenerSettings::default()
         })
     }

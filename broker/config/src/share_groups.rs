@@ -1,4 +1,7 @@
 //! Checks of the section `[share_groups]`.
+//!
+//! Some configs of a share group have three settings here: `KEY` is the default for all groups, and `min_KEY` and `max_KEY`
+//! bound the value that a single group may have instead.
 
 use std::ops::RangeInclusive;
 
@@ -7,24 +10,37 @@ use lockgate_catalog::share_config::ShareGroupSettings;
 use super::validate::ConfigProblems;
 
 const POSITIVE: RangeInclusive<u32> = 1..=i32::MAX as u32;
+/// The highest valid value of `share_groups.max_size`.
 const MAX_SIZE: usize = 1_000;
 
-/// Kafka's ranges of a setting, its `min_` and its `max_`, in the order of [`ShareGroupSettings::bounded`].
-const RANGES: [(&str, [RangeInclusive<u32>; 3]); 5] = [
-    ("session_timeout_ms", [POSITIVE; 3]),
-    ("heartbeat_interval_ms", [POSITIVE; 3]),
-    ("record_lock_duration_ms", [1_000..=3_600_000, 1_000..=30_000, 30_000..=3_600_000]),
-    ("delivery_count_limit", [2..=10, 2..=5, 5..=25]),
-    ("partition_max_record_locks", [100..=10_000, 100..=2_000, 2_000..=10_000]),
+/// The values that Kafka accepts for the settings `KEY`, `min_KEY` and `max_KEY`.
+struct ValidRanges {
+    key: &'static str,
+    default: RangeInclusive<u32>,
+    min: RangeInclusive<u32>,
+    max: RangeInclusive<u32>,
+}
+
+/// The entries are in the order of [`ShareGroupSettings::bounded`].
+const RANGES: [ValidRanges; 5] = [
+    ValidRanges { key: "session_timeout_ms", default: POSITIVE, min: POSITIVE, max: POSITIVE },
+    ValidRanges { key: "heartbeat_interval_ms", default: POSITIVE, min: POSITIVE, max: POSITIVE },
+    ValidRanges {
+        key: "record_lock_duration_ms",
+        default: 1_000..=3_600_000,
+        min: 1_000..=30_000,
+        max: 30_000..=3_600_000,
+    },
+    ValidRanges { key: "delivery_count_limit", default: 2..=10, min: 2..=5, max: 5..=25 },
+    ValidRanges { key: "partition_max_record_locks", default: 100..=10_000, min: 100..=2_000, max: 2_000..=10_000 },
 ];
 
 pub(super) fn check(settings: &ShareGroupSettings, problems: &mut ConfigProblems) {
-    for ((key, ranges), bounded) in RANGES.iter().zip(settings.bounded()) {
-        let values = [("", bounded.default), ("min_", bounded.min), ("max_", bounded.max)];
-        for ((prefix, value), range) in values.into_iter().zip(ranges) {
-            let sentence = format!("must be from {} to {}", range.start(), range.end());
-            problems.require(range.contains(&value), &format!("share_groups.{prefix}{key}"), sentence);
-        }
+    for (ranges, bounded) in RANGES.iter().zip(settings.bounded()) {
+        let key = ranges.key;
+        check_range(key, bounded.default, &ranges.default, problems);
+        check_range(&format!("min_{key}"), bounded.min, &ranges.min, problems);
+        check_range(&format!("max_{key}"), bounded.max, &ranges.max, problems);
 
         let min = bounded.min;
         let max = bounded.max;
@@ -38,10 +54,15 @@ pub(super) fn check(settings: &ShareGroupSettings, problems: &mut ConfigProblems
         "must be below share_groups.session_timeout_ms, or sessions time out between heartbeats",
     );
 
-    let fits = (1..=MAX_SIZE).contains(&settings.max_size);
-    problems.require(fits, "share_groups.max_size", format!("must be from 1 to {MAX_SIZE}"));
-    let has_room = settings.max_sessions >= settings.max_size;
-    problems.require(has_room, "share_groups.max_sessions", "must be at least share_groups.max_size");
+    let is_size_valid = (1..=MAX_SIZE).contains(&settings.max_size);
+    problems.require(is_size_valid, "share_groups.max_size", format!("must be from 1 to {MAX_SIZE}"));
+    let has_session_per_member = settings.max_sessions >= settings.max_size;
+    problems.require(has_session_per_member, "share_groups.max_sessions", "must be at least share_groups.max_size");
+}
+
+fn check_range(key: &str, value: u32, range: &RangeInclusive<u32>, problems: &mut ConfigProblems) {
+    let sentence = format!("must be from {} to {}", range.start(), range.end());
+    problems.require(range.contains(&value), &format!("share_groups.{key}"), sentence);
 }
 
 #[cfg(test)]

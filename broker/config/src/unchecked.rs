@@ -17,15 +17,20 @@ pub fn unchecked_setting(
     let variable = format!("{ENV_PREFIX}{}", key.replace('.', "__"));
     match env.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(&variable)) {
         Some((_, value)) => value.into_string().ok(),
-        None => setting_in(&text::read(path?).ok()?, key),
+        None => {
+            let file_text = text::read(path?).ok()?;
+            setting_in(&file_text, key)
+        }
     }
 }
 
-fn setting_in(file: &str, key: &str) -> Option<String> {
-    let (table, _errors) = DeTable::parse_recoverable(file);
+fn setting_in(file_text: &str, key: &str) -> Option<String> {
+    let (table, _errors) = DeTable::parse_recoverable(file_text);
     let mut parts = key.split('.');
-    let first = table.get_ref().get(parts.next()?)?;
-    let value = parts.try_fold(first, |section, part| section.get_ref().get(part))?;
+    let mut value = table.get_ref().get(parts.next()?)?;
+    for part in parts {
+        value = value.get_ref().get(part)?;
+    }
     value.get_ref().as_str().map(str::to_owned)
 }
 

@@ -14,10 +14,14 @@ use super::limits::{MAX_DELETION_GRACE_MS, MAX_REVISION_BYTES, MAX_SUBNET_ZONES,
 use super::load::SettingOrigins;
 use super::{AUTO, ClientCertificates, ClusterSettings, Config, ListenerSettings, SaslMechanism};
 
-/// All problems, as sentences that begin with the place and the key.
+/// A cluster keeps at most 100 restore points, of which the schedule may use this many.
+const MAX_SCHEDULED_RESTORE_POINTS: u64 = 80;
+
+/// Returns one sentence for each problem. It begins with the file or variable that has the setting, and the setting's key.
 pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<String> {
     let mut problems = ConfigProblems { origin, sentences: Vec::new() };
     check_paths(config, &mut problems);
+    // The messages of the other checks could reveal a private key that was written in place of a path.
     if !problems.sentences.is_empty() {
         return problems.sentences;
     }
@@ -71,7 +75,7 @@ impl ConfigProblems<'_> {
     }
 }
 
-/// Refuses PEM text in place of a file's path, before other checks print the path and thereby a private key.
+/// Refuses PEM text in place of a file's path.
 fn check_paths(config: &Config, problems: &mut ConfigProblems) {
     for (key, path) in config.files() {
         let is_pem = path.to_string_lossy().contains("-----BEGIN");
@@ -90,20 +94,16 @@ fn check_general(config: &Config, problems: &mut ConfigProblems) {
     problems.require(config.machine.len() <= limits::HOST_NAME, "machine", sentence);
 
     for name in &config.certificate_names {
-        // `host_and_port` validates host names but needs a port, so an arbitrary one is appended.
-        let is_name =
-            name.parse::<IpAddr>().is_ok() || host_and_port(&format!("{}:1", name.trim_start_matches("*."))).is_ok();
         problems.require(
-            is_name,
+            is_valid_certificate_name(name),
             "certificate_names",
             format!("contains {name:?}, which is not a valid host name or address"),
         );
     }
 
-    let partitions = 1..=limits::PARTITIONS_PER_TOPIC;
     let max = limits::PARTITIONS_PER_TOPIC;
     problems.require(
-        partitions.contains(&config.default_partitions),
+        (1..=max).contains(&config.default_partitions),
         "default_partitions",
         format!("must be from 1 to {max}"),
     );
@@ -132,6 +132,18 @@ fn check_general(config: &Config, problems: &mut ConfigProblems) {
     }
 }
 
+/// Whether the name is an IP address, a host name, or a wildcard such as `*.example.com`.
+fn is_valid_certificate_name(name: &str) -> bool {
+    if name.parse::<IpAddr>().is_ok() {
+        return true;
+    }
+
+    // `host_and_port` validates host names but needs a port, so an arbitrary one is appended.
+    let host = name.trim_start_matches("*.");
+    host_and_port(&format!("{host}:1")).is_ok()
+}
+
+/// Checks a listener's name, SASL mechanisms and certificate settings.
 fn check_security(section: &str, listener: &ListenerSettings, problems: &mut ConfigProblems) {
     let key = |name: &str| format!("{section}.{name}");
     let has_valid_name = !listener.name.is_empty()
@@ -179,11 +191,14 @@ fn check_zone_subnets(config: &Config, problems: &mut ConfigProblems) {
     let subnets = &config.cluster.zone_subnets;
     let key = "cluster.zone_subnets";
     if subnets.len() > MAX_ZONE_SUBNETS {
-        return problems.report(key, format!("has {} entries; the limit is {MAX_ZONE_SUBNETS}", subnets.len()));
+        problems.report(key, format!("has {} entries; the limit is {MAX_ZONE_SUBNETS}", subnets.len()));
+        return;
     }
 
-    let zones = subnets.iter().map(|subnet| &subnet.zone).collect::<HashSet<_>>().len();
-    problems.require(zones <= MAX_SUBNET_ZONES, key, format!("has {zones} zones; the limit is {MAX_SUBNET_ZONES}"));
+    let zones: HashSet<_> = subnets.iter().map(|subnet| &subnet.zone).collect();
+    if zones.len() > MAX_SUBNET_ZONES {
+        problems.report(key, format!("has {} zones; the limit is {MAX_SUBNET_ZONES}", zones.len()));
+    }
 
     for (index, subnet) in subnets.iter().enumerate() {
         if let Some(other) = subnets[..index].iter().find(|other| other.conflicts_with(subnet)) {
@@ -208,15 +223,9 @@ fn check_cluster(config: &Config, problems: &mut ConfigProblems) {
 /// Checks the address at which other brokers connect.
 fn check_cluster_address(config: &Config, url: &str, problems: &mut ConfigProblems) {
     let cluster = &config.cluster;
-    match &cluster.advertised {
-        None if cluster.bind.ip().is_loopback() && !url.starts_with("file:") => problems.report(
-            "cluster.advertised",
-            format!(
-                "is missing; brokers on other machines cannot connect to {}, so set `bind`, too",
-                cluster.bind.ip()
-            ),
-        ),
-        Some(advertised) if advertised == AUTO => {
+    let in_cloud = !url.starts_with("file:");
+    match cluster.advertised.as_deref() {
+        Some(AUTO) => {
             problems.require(cluster.bind.port() != 0, "cluster.bind", "needs a port, since `advertised` is \"auto\"");
         }
         Some(advertised) => {
@@ -224,6 +233,13 @@ fn check_cluster_address(config: &Config, url: &str, problems: &mut ConfigProble
                 problems.report("cluster.advertised", problem);
             }
         }
+        None if in_cloud && cluster.bind.ip().is_loopback() => problems.report(
+            "cluster.advertised",
+            format!(
+                "is missing; brokers on other machines cannot connect to {}, so set `bind`, too",
+                cluster.bind.ip()
+            ),
+        ),
         None => problems.require(
             !cluster.bind.ip().is_unspecified(),
             "cluster.advertised",
@@ -243,18 +259,12 @@ fn check_cluster_placement(cluster: &ClusterSettings, url: &str, problems: &mut 
     problems.require((1..=max).contains(&cluster.shards), "cluster.shards", format!("must be from 1 to {max}"));
     problems.require(cluster.zone.len() <= limits::HOST_NAME, "cluster.zone", "is too long for a name");
 
-    let in_cloud = !url.starts_with("file:");
-    problems.require(
-        in_cloud || cluster.zone != AUTO,
-        "cluster.zone",
-        "can be \"auto\" only with a cluster in a cloud's bucket",
-    );
-    let on_aws = url.starts_with("s3:");
-    problems.require(
-        on_aws || cluster.auto_scaling_group.is_none(),
-        "cluster.auto_scaling_group",
-        "needs a cluster on s3://",
-    );
+    if cluster.zone == AUTO && url.starts_with("file:") {
+        problems.report("cluster.zone", "can be \"auto\" only with a cluster in a cloud's bucket");
+    }
+    if cluster.auto_scaling_group.is_some() && !url.starts_with("s3:") {
+        problems.report("cluster.auto_scaling_group", "needs a cluster on s3://");
+    }
 
     for server in &cluster.bootstrap_servers {
         let sentence = format!("contains {server:?}, which does not have the form host:port");
@@ -282,8 +292,12 @@ fn check_cluster_times(cluster: &ClusterSettings, problems: &mut ConfigProblems)
     let interval = cluster.backup_interval_ms;
     let retention = cluster.backup_retention_ms;
     problems.require(interval == 0 || interval >= 1_000, "cluster.backup_interval_ms", "must be 0, or at least 1000");
-    let has_schedule = interval != 0;
-    let keeps_valid_point_count = !has_schedule || (1..=80).contains(&(retention / interval));
+
+    let keeps_valid_point_count = match retention.checked_div(interval) {
+        Some(point_count) => (1..=MAX_SCHEDULED_RESTORE_POINTS).contains(&point_count),
+        // An interval of 0 turns the schedule off.
+        None => true,
+    };
     problems.require(
         limits::RESTORE_POINT_RETENTION_MS.contains(&retention) && keeps_valid_point_count,
         "cluster.backup_retention_ms",
@@ -292,7 +306,7 @@ fn check_cluster_times(cluster: &ClusterSettings, problems: &mut ConfigProblems)
 }
 
 fn check_cluster_tuning(cluster: &ClusterSettings, problems: &mut ConfigProblems) {
-    let replay_range = 1 << 10..=64 << 20;
+    let replay_range = (1 << 10)..=(64 << 20);
     problems.require(
         replay_range.contains(&cluster.replay_bytes),
         "cluster.replay_bytes",
@@ -305,10 +319,11 @@ fn check_cluster_tuning(cluster: &ClusterSettings, problems: &mut ConfigProblems
     problems.require(cluster.garbage_age_ms >= 1_000, "cluster.garbage_age_ms", "must be at least 1000");
 }
 
+/// Checks a listener's addresses, and that it shares neither its name nor its port with an earlier listener.
 fn check_addresses(
     index: usize,
     listener: &ListenerSettings,
-    earlier: &[ListenerSettings],
+    earlier_listeners: &[ListenerSettings],
     problems: &mut ConfigProblems,
 ) {
     let key = |name: &str| format!("listeners.{index}.{name}");
@@ -331,8 +346,12 @@ fn check_addresses(
         let has_valid_labels = domain
             .split('.')
             .all(|label| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'));
-        let is_name = domain.contains('.') && has_valid_labels && domain.parse::<IpAddr>().is_err();
-        problems.require(is_name, &key("advertised"), "must have a domain such as kafka.example.com after `*.`");
+        let is_valid_domain = domain.contains('.') && has_valid_labels && domain.parse::<IpAddr>().is_err();
+        problems.require(
+            is_valid_domain,
+            &key("advertised"),
+            "must have a domain such as kafka.example.com after `*.`",
+        );
         let sentence = "with `*.` needs a protocol with TLS, whose server name tells the brokers apart";
         problems.require(listener.protocol.tls(), &key("advertised"), sentence);
     }
@@ -345,7 +364,7 @@ fn check_addresses(
         );
     }
 
-    for (other_index, other) in earlier.iter().enumerate() {
+    for (other_index, other) in earlier_listeners.iter().enumerate() {
         let sentence = format!("is also the name of listener {other_index}");
         problems.require(listener.name != other.name, &key("name"), sentence);
         let sentence = format!("{} conflicts with listener `{}` on {}", listener.bind, other.name, other.bind);
@@ -451,25 +470,25 @@ fn check_schema_registry(config: &Config, problems: &mut ConfigProblems) {
 }
 
 fn check_limits(config: &Config, problems: &mut ConfigProblems) {
-    let limits = &config.limits;
-    problems.require(limits.connections > 0, "limits.connections", "must be at least 1");
-    problems.require(limits.connections_per_address > 0, "limits.connections_per_address", "must be at least 1");
+    let settings = &config.limits;
+    problems.require(settings.connections > 0, "limits.connections", "must be at least 1");
+    problems.require(settings.connections_per_address > 0, "limits.connections_per_address", "must be at least 1");
 
     let min = limits::FRAME_BEFORE_AUTHENTICATION;
     let max = limits::REQUEST_BYTES_CEILING;
     problems.require(
-        (min..=max).contains(&limits.request_bytes),
+        (min..=max).contains(&settings.request_bytes),
         "limits.request_bytes",
         format!("must be from {min} to {max}"),
     );
     problems.require(
-        limits.in_flight_bytes >= limits.request_bytes,
+        settings.in_flight_bytes >= settings.request_bytes,
         "limits.in_flight_bytes",
         "must be at least limits.request_bytes, or the largest request never fits",
     );
 
-    problems.require(limits.idle_seconds > 0, "limits.idle_seconds", "must be at least 1");
-    problems.require(limits.stop_seconds > 0, "limits.stop_seconds", "must be at least 1");
+    problems.require(settings.idle_seconds > 0, "limits.idle_seconds", "must be at least 1");
+    problems.require(settings.stop_seconds > 0, "limits.stop_seconds", "must be at least 1");
     problems.require(config.maintenance_interval_ms > 0, "maintenance_interval_ms", "must be at least 1");
 
     let transactions = &config.transactions;
@@ -515,8 +534,8 @@ fn check_consumer_groups(config: &Config, problems: &mut ConfigProblems) {
 fn check_topic_defaults(config: &Config, problems: &mut ConfigProblems) {
     for (name, value) in &config.topic_defaults {
         let key = format!("topic_defaults.{name}");
-        let nearest = TOPIC_CONFIGS.iter().min_by_key(|definition| strsim::osa_distance(definition.name, name));
         if topic_config::find(name).is_none() {
+            let nearest = TOPIC_CONFIGS.iter().min_by_key(|definition| strsim::osa_distance(definition.name, name));
             let hint = nearest.map(|definition| format!("; did you mean `{}`?", definition.name)).unwrap_or_default();
             problems.report(&key, format!("is not a topic config{hint}"));
         } else if name == topic_config::acknowledge::NAME {
@@ -526,6 +545,7 @@ fn check_topic_defaults(config: &Config, problems: &mut ConfigProblems) {
         }
     }
 
+    // Check the combination of the defaults, as it applies to a topic without configs of its own.
     let no_configs = Default::default();
     let defaults = TopicDefaults { file: &config.topic_defaults, dynamic: &no_configs };
     if let Err(message) = topic_config::validate_together(&no_configs, &defaults) {

@@ -44,8 +44,8 @@ impl ZoneSubnet {
     /// The zone of the smallest subnet that contains the address.
     pub fn zone_of(subnets: &[Self], address: IpAddr) -> Option<&Arc<str>> {
         let address = address.to_canonical();
-        let containing = subnets.iter().filter(|subnet| subnet.contains(address));
-        containing.max_by_key(|entry| entry.subnet.prefix).map(|subnet| &subnet.zone)
+        let matching_entries = subnets.iter().filter(|entry| entry.contains(address));
+        matching_entries.max_by_key(|entry| entry.subnet.prefix).map(|entry| &entry.zone)
     }
 
     fn contains(&self, address: IpAddr) -> bool {
@@ -74,7 +74,9 @@ fn mask(prefix: u32) -> u128 {
 
 impl Subnet {
     pub fn contains(&self, address: IpAddr) -> bool {
-        address.is_ipv4() == self.network.is_ipv4() && bits(address) & mask(self.prefix) == bits(self.network)
+        let has_same_ip_version = address.is_ipv4() == self.network.is_ipv4();
+        let network_bits = bits(address) & mask(self.prefix);
+        has_same_ip_version && network_bits == bits(self.network)
     }
 }
 
@@ -89,9 +91,14 @@ impl FromStr for Subnet {
             return Err(ZoneSubnetError::Mapped);
         }
 
-        let longest = if network.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix.parse().ok().filter(|prefix| *prefix <= longest).ok_or(ZoneSubnetError::Prefix(longest))?;
-        if bits(network) & !mask(prefix) != 0 {
+        let max_prefix = if network.is_ipv4() { 32 } else { 128 };
+        let prefix = match prefix.parse::<u32>() {
+            Ok(prefix) if prefix <= max_prefix => prefix,
+            _ => return Err(ZoneSubnetError::Prefix(max_prefix)),
+        };
+
+        let host_bits = bits(network) & !mask(prefix);
+        if host_bits != 0 {
             return Err(ZoneSubnetError::HostBits);
         }
         Ok(Self { network, prefix })

@@ -1,4 +1,4 @@
-//! ACLs for subjects. Those of a topic also apply to the subjects `TOPIC-key` and `TOPIC-value`.
+//! ACLs for subjects. The ACLs of a topic also apply to the subjects `TOPIC-key` and `TOPIC-value`.
 
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
@@ -15,14 +15,16 @@ fn operation(action: Action) -> Operation {
     }
 }
 
-/// The resources whose ACLs apply to a subject. The first is the subject itself, or the cluster for the empty subject, which stands
-/// for the whole registry.
+/// The resource that represents a subject in ACLs. The empty subject stands for the whole registry, which is the cluster.
+fn own_resource(subject: &str) -> (ResourceType, &str) {
+    if subject.is_empty() { (ResourceType::Cluster, CLUSTER_NAME) } else { (ResourceType::Subject, subject) }
+}
+
+/// All resources whose ACLs apply to a subject.
 fn resources(subject: &str) -> Vec<(ResourceType, &str)> {
-    let own_resource =
-        if subject.is_empty() { (ResourceType::Cluster, CLUSTER_NAME) } else { (ResourceType::Subject, subject) };
     match topic_of_subject(subject) {
-        Some(topic) => vec![own_resource, (ResourceType::Topic, topic)],
-        None => vec![own_resource],
+        Some(topic) => vec![own_resource(subject), (ResourceType::Topic, topic)],
+        None => vec![own_resource(subject)],
     }
 }
 
@@ -41,7 +43,7 @@ impl Permissions for SubjectAccess<'_> {
     fn deny(&self, action: Action, subject: &str) -> String {
         let operation = operation(action);
         let resources = resources(subject);
-        let (own_type, own_name) = resources[0];
+        let (own_type, own_name) = own_resource(subject);
         self.0.log_denied(operation, own_type, own_name);
 
         let names: Vec<_> = resources.iter().map(|(kind, name)| format!("{kind:?} '{name}'")).collect();

@@ -10,18 +10,21 @@
 //! 4. Release the lock, and record the highest schema id in the catalog. This step is retried on its own.
 //!
 //! A decision first runs as *small* [`Work`], with a low budget. If it exceeds that, it is repeated as *large* work.
+//!
+//! Each write ends with an [`OwnerMark`]. If the topic does not end with one, another registry has written to it, and changes are
+//! refused until a *take-over*: a request that only appends such a mark.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockgate_auth::Session;
+use lockgate_auth::{Access, Session};
 use lockgate_services::Services;
 use lockgate_services::schemas::{SCHEMAS_TOPIC, SchemaLogRequest};
 use tokio::sync::MutexGuard;
 use tokio::time::{sleep, timeout};
 
 use crate::model::{ApiError, CheckedSchema, Context, OwnerMark, RegistryRecord, Request, Response, Work, code};
-use crate::{Position, SchemaRegistry, SubjectAccess, ids, log, mirrored};
+use crate::{Position, Replica, SchemaRegistry, SubjectAccess, ids, log, mirrored};
 
 /// How long a request may take: longer than a failover of the topic's leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -29,7 +32,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns the body of the response, unless the time is over or the broker stops first.
+/// Returns the body of the response. Fails if the request is refused or times out, or if the broker stops first.
 pub(crate) async fn run(
     registry: &SchemaRegistry,
     services: &Services,
@@ -59,6 +62,37 @@ pub(crate) async fn run(
 /// The lock on changes, if a request holds it.
 type Turn<'a> = Option<MutexGuard<'a, ()>>;
 
+/// The inputs of a decision. The job owns them, because it runs on a worker's thread.
+struct DecisionJob {
+    replica: Arc<Replica>,
+    request: Arc<Request>,
+    checked: Option<Arc<CheckedSchema>>,
+    access: Access,
+    cluster_id: Arc<str>,
+}
+
+struct Decision {
+    response: Response,
+    /// The position of the state from which the response was computed.
+    position: Position,
+}
+
+impl DecisionJob {
+    fn run(self, work: &Work) -> Result<Decision, ApiError> {
+        let context = Context {
+            permissions: &SubjectAccess(&self.access),
+            cluster_id: &self.cluster_id,
+            max_id: self.access.image().schema_ids.max_id,
+            work,
+            checked: self.checked.as_deref(),
+        };
+        self.replica.read(|state, position| {
+            let response = state.answer(&self.request, &context)?;
+            Ok(Decision { response, position })
+        })
+    }
+}
+
 /// One request on its way to a response.
 struct Exchange<'a> {
     registry: &'a SchemaRegistry,
@@ -76,6 +110,7 @@ struct Exchange<'a> {
 impl Exchange<'_> {
     async fn answer(&mut self) -> Result<String, ApiError> {
         let registry = self.registry;
+        // Once taken, the lock is kept for the retries, so that other changes at this broker cannot overtake this one again.
         let mut change_lock = None;
         loop {
             if let Err(retry_reason) = self.catch_up().await {
@@ -86,7 +121,7 @@ impl Exchange<'_> {
                 continue;
             }
 
-            let (response, position) = self.decide(&mut change_lock).await?;
+            let Decision { response, position } = self.decide(&mut change_lock).await?;
             // A take-over has no records of its own, but has to append the owner mark that makes the topic Lockgate's.
             let takes_over = self.request.is_take_over() && !position.is_own();
             if response.records.is_empty() && !takes_over {
@@ -97,8 +132,8 @@ impl Exchange<'_> {
             if change_lock.is_none() {
                 change_lock = Some(registry.changing.lock().await);
             }
-            // Another change was stored after the decision, so the request is decided again.
             if registry.replica.position() != position {
+                // Another change was stored after the decision, so the request is decided again.
                 continue;
             }
 
@@ -106,11 +141,16 @@ impl Exchange<'_> {
             if is_stored {
                 self.services.audit().log_change(self.session, self.request.method(), self.request.target());
                 drop(change_lock);
-                while let Err(retry_reason) = ids::store(self.services, registry.replica.position()).await {
-                    self.pause(retry_reason).await;
-                }
+                self.record_max_id().await;
                 return Ok(response.body);
             }
+        }
+    }
+
+    /// Records the highest schema id in the catalog, and retries until that succeeds.
+    async fn record_max_id(&mut self) {
+        while let Err(retry_reason) = ids::store(self.services, self.registry.replica.position()).await {
+            self.pause(retry_reason).await;
         }
     }
 
@@ -119,7 +159,11 @@ impl Exchange<'_> {
     async fn catch_up(&self) -> Result<(), String> {
         let replica = &self.registry.replica;
         let result = if self.request.has_lasting_answer() && replica.is_loaded() {
-            timeout(LEADER_TIMEOUT, replica.catch_up(self.services)).await.map_err(|_| self.retry_reason.clone())?
+            match timeout(LEADER_TIMEOUT, replica.catch_up(self.services)).await {
+                Ok(result) => result,
+                // The timeout reveals no cause, so the previous reason is kept.
+                Err(_elapsed) => return Err(self.retry_reason.clone()),
+            }
         } else {
             replica.catch_up(self.services).await
         };
@@ -151,56 +195,55 @@ impl Exchange<'_> {
             return None;
         }
 
-        let (response, _) = self.decide(change_lock).await.ok()?;
-        response.records.is_empty().then_some(response.body)
+        // Errors and changes need the current state.
+        let Decision { response, .. } = self.decide(change_lock).await.ok()?;
+        if response.records.is_empty() { Some(response.body) } else { None }
     }
 
-    /// Decides on the request, first as small work. Before large work it releases the lock on changes, so that others can go on.
-    async fn decide(&mut self, change_lock: &mut Turn<'_>) -> Result<(Response, Position), ApiError> {
+    /// Decides on the request, first as small work and if necessary as large work.
+    async fn decide(&mut self, change_lock: &mut Turn<'_>) -> Result<Decision, ApiError> {
         let workers = &self.registry.replica.workers;
-        if let Some(decision) = workers.run_small(self.decision()).await? {
+        let job = self.decision();
+        if let Some(decision) = workers.run_small(move |work| job.run(work)).await? {
             return decision;
         }
 
+        // Large work can take long, so the lock on changes is released for other requests.
         *change_lock = None;
+
+        // If the request times out during this wait, `is_large` stays set and selects the message in `timeout_error`.
         self.is_large = true;
-        let outcome = workers.run_large(&self.session.principal, self.decision()).await;
+        let job = self.decision();
+        let outcome = workers.run_large(&self.session.principal, move |work| job.run(work)).await;
         self.is_large = false;
+
         let (decision, _permit) = outcome?;
         decision
     }
 
-    /// The job for a worker. It returns the response, and the position of the state from which that was computed.
-    fn decision(&self) -> impl FnOnce(&Work) -> Result<(Response, Position), ApiError> + Send + use<> {
-        let replica = self.registry.replica.clone();
-        let request = self.request.clone();
-        let checked = self.checked.clone();
-        let access = self.services.access(self.session);
-        let cluster_id = self.services.cluster.id.clone();
-
-        move |work| {
-            let context = Context {
-                permissions: &SubjectAccess(&access),
-                cluster_id: &cluster_id,
-                max_id: access.image().schema_ids.max_id,
-                work,
-                checked: checked.as_deref(),
-            };
-            replica.read(|state, position| Ok((state.answer(&request, &context)?, position)))
+    /// Collects the inputs for one decision.
+    fn decision(&self) -> DecisionJob {
+        DecisionJob {
+            replica: self.registry.replica.clone(),
+            request: self.request.clone(),
+            checked: self.checked.clone(),
+            access: self.services.access(self.session),
+            cluster_id: self.services.cluster.id.clone(),
         }
     }
 
     /// Appends the records at `position`. Returns false if the request has to be decided again.
     async fn store(&mut self, records: &[RegistryRecord], position: Position) -> Result<bool, ApiError> {
         let Some(topic) = position.topic else {
+            // This is the first change. It is decided again once the topic exists.
             if let Err(retry_reason) = log::create_topic(self.services).await {
                 self.pause(retry_reason).await;
             }
             return Ok(false);
         };
 
-        let is_promoted = mirrored::check_writable(&self.services.cluster.catalog.image(), position)?;
-        let may_write = position.is_own() || is_promoted || self.request.is_take_over();
+        let is_promoted_mirror = mirrored::check_writable(&self.services.cluster.catalog.image(), position)?;
+        let may_write = position.is_own() || is_promoted_mirror || self.request.is_take_over();
         if !may_write {
             let advice = "Stop that registry and any mirroring of the topic, then run `lockgate schema take-over`.";
             return Err(ApiError::not_permitted(format!(
@@ -209,12 +252,12 @@ impl Exchange<'_> {
         }
 
         let mark = RegistryRecord::Owner(OwnerMark { lockgate_topic_id: topic, max_id: position.max_id });
-        let encoded = records.iter().chain([&mark]).map(RegistryRecord::encode);
-        let records = encoded.map(|(key, value)| (key.into(), value.map(Into::into))).collect();
+        let encoded_records = records.iter().chain([&mark]).map(RegistryRecord::encode);
+        let records = encoded_records.map(|(key, value)| (key.into(), value.map(Into::into))).collect();
         let request = SchemaLogRequest { topic, offset: position.next_offset, records };
 
-        // After a failure the records may be stored or not. Repeating the request finds out, and its offset keeps it from storing
-        // them twice.
+        // After a failure it is unknown whether the records were stored, so the request is repeated. That cannot store them
+        // twice, because the leader appends them only at the request's offset.
         loop {
             let topic_exists = log::check_topic(self.services, &request)?;
             if !topic_exists {

@@ -15,15 +15,16 @@ use lockgate_common::names::REGISTRY_MEDIA_TYPE as MEDIA_TYPE;
 use lockgate_monitoring::http::{HttpResponse, response_of_type, serve_requests};
 use lockgate_services::Services;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Semaphore;
+use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 
-use crate::SchemaRegistry;
 use crate::model::ApiError;
+use crate::{Reply, SchemaRegistry};
 
 /// Largest body of a request. The largest schema fits with all its quotes escaped.
 pub(super) const MAX_BODY_BYTES: usize = 5 << 20;
 /// The largest size of all bodies in memory, over all connections (bytes).
 const BODY_BYTES: usize = 64 << 20;
+/// Has one permit for each of these bytes.
 static BODY_BUDGET: Semaphore = Semaphore::const_new(BODY_BYTES);
 /// Further memory that only principals with few bytes in flight may use. So they need not wait if another principal's slow requests
 /// have taken all of `BODY_BUDGET`.
@@ -37,7 +38,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const ACCEPTED_TYPES: [&str; 4] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
 
-/// `peer` has the principal of the client's certificate, or the anonymous one.
+/// Serves the requests of one connection. `peer` has the principal of the client's certificate, or the anonymous one.
 pub async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     peer: Session,
@@ -50,26 +51,32 @@ pub async fn serve(
         let services = services.clone();
         let peer = peer.clone();
         async move {
-            let answer = answer(&registry, &services, peer, request).await;
-            response(answer.unwrap_or_else(|error| super::finish(&services.metrics, Err(error))))
+            let reply = match answer(&registry, &services, peer, request).await {
+                Ok(reply) => reply,
+                Err(error) => super::finish(&services.metrics, Err(error)),
+            };
+            response(reply)
         }
     };
     serve_requests(stream, respond, IDLE_TIMEOUT, HTTP_HEADER_BYTES + TOKEN_BYTES, stop).await;
 }
 
-/// Returns the status and the body of the registry's response. An error means that the request has not reached the registry.
+/// Authenticates a request, reads its body, and passes it to the registry. Fails if the request is refused before that last step.
 async fn answer(
     registry: &SchemaRegistry,
     services: &Services,
     peer: Session,
     request: Request<Incoming>,
-) -> Result<(u16, String), ApiError> {
+) -> Result<Reply, ApiError> {
     let (head, body) = request.into_parts();
     let session = Arc::new(authenticate(services, peer, head.headers.get(AUTHORIZATION)).await?);
 
-    if matches!(head.method.as_str(), "POST" | "PUT") && !head.headers.get(CONTENT_TYPE).is_some_and(is_accepted_type) {
+    let expects_body = matches!(head.method.as_str(), "POST" | "PUT");
+    if expects_body && !head.headers.get(CONTENT_TYPE).is_some_and(is_accepted_type) {
         return Err(ApiError::new(415, format!("Send the header Content-Type: {MEDIA_TYPE}")));
     }
+
+    // A body of unknown length counts as one of the maximum size.
     let length = body.size_hint().exact().unwrap_or(MAX_BODY_BYTES as u64);
     if length > MAX_BODY_BYTES as u64 {
         return Err(body_too_large());
@@ -77,13 +84,7 @@ async fn answer(
 
     // Count the body towards its principal, and reserve memory for it. Both last until the response is ready.
     let holding = HELD_BODIES.take(Some(session.principal.as_str()), length);
-    let max_bytes_for_reserve = SharedLimit(BODY_BYTES as u64).little();
-    let may_use_reserve = holding.held().is_none_or(|principal_bytes| principal_bytes <= max_bytes_for_reserve);
-    let _permit = if may_use_reserve && let Ok(permit) = BODY_RESERVE.try_acquire_many(length as u32) {
-        Ok(permit)
-    } else {
-        BODY_BUDGET.acquire_many(length as u32).await
-    };
+    let _permit = acquire_body_memory(length as u32, holding.held()).await;
 
     let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect())
         .await
@@ -95,10 +96,23 @@ async fn answer(
     Ok(super::respond(registry, services, &session, request).await)
 }
 
+/// Waits until there is memory for a body. `principal_bytes` is the size of all bodies that its principal has in flight.
+async fn acquire_body_memory(
+    body_bytes: u32,
+    principal_bytes: Option<u64>,
+) -> Result<SemaphorePermit<'static>, AcquireError> {
+    let max_bytes_for_reserve = SharedLimit(BODY_BYTES as u64).little();
+    let may_use_reserve = principal_bytes.is_none_or(|bytes| bytes <= max_bytes_for_reserve);
+    if may_use_reserve && let Ok(permit) = BODY_RESERVE.try_acquire_many(body_bytes) {
+        return Ok(permit);
+    }
+    BODY_BUDGET.acquire_many(body_bytes).await
+}
+
 fn is_accepted_type(content_type: &HeaderValue) -> bool {
     let Ok(text) = content_type.to_str() else { return false };
     let media_type = text.split(';').next().unwrap_or_default().trim();
-    ACCEPTED_TYPES.iter().any(|known| known.eq_ignore_ascii_case(media_type))
+    ACCEPTED_TYPES.iter().any(|accepted_type| accepted_type.eq_ignore_ascii_case(media_type))
 }
 
 async fn authenticate(services: &Services, peer: Session, header: Option<&HeaderValue>) -> Result<Session, ApiError> {
@@ -121,7 +135,7 @@ pub(super) fn body_too_large() -> ApiError {
     ApiError::new(413, format!("The request has more than {MAX_BODY_BYTES} bytes."))
 }
 
-fn response((status, body): (u16, String)) -> HttpResponse {
+fn response(Reply { status, body }: Reply) -> HttpResponse {
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = response_of_type(status, MEDIA_TYPE, body);
 

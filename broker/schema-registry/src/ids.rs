@@ -3,12 +3,11 @@
 
 use std::convert::Infallible;
 
-use lockgate_catalog::topic_config::log_config;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, SchemaIds, Topic};
 use lockgate_services::Services;
 use lockgate_services::schemas::{CLEANUP_POLICY, COMPACT, SchemaLogError};
 
-use crate::Position;
+use crate::{Position, log};
 
 /// Brings the catalog up to date with a replica.
 pub(crate) async fn store(services: &Services, position: Position) -> Result<(), SchemaLogError> {
@@ -16,7 +15,12 @@ pub(crate) async fn store(services: &Services, position: Position) -> Result<(),
     if changes(services, &catalog.image(), position).is_empty() {
         return Ok(());
     }
-    let change = catalog.change(|image| Ok::<_, Infallible>((changes(services, image, position), ())));
+
+    // The records are computed again, because the catalog may have changed since the check above.
+    let change = catalog.change(|image| {
+        let records = changes(services, image, position);
+        Ok::<_, Infallible>((records, ()))
+    });
     change.await.map_err(|ChangeError::Catalog(error)| error.into())
 }
 
@@ -33,17 +37,23 @@ fn changes(services: &Services, image: &CatalogImage, position: Position) -> Vec
         records.push(ids.record());
     }
 
-    // If the topic is compacted only by the brokers' default, it gets that policy as its own, because the default may change.
-    let is_internal = false;
+    // The brokers' default policy may change, so a topic that relies on it gets compaction as a config of its own.
     if let Some(topic) = own_topic
-        && !topic.configs.contains_key(CLEANUP_POLICY)
-        && !log_config(&topic.configs, &services.topic_defaults(image), is_internal).cleanup.delete
+        && is_kept_only_by_default(topic, services, image)
     {
         let mut topic = Topic::clone(topic);
         topic.configs.insert(CLEANUP_POLICY.to_owned(), COMPACT.to_owned());
         records.push(CatalogRecord::Topic(topic));
     }
     records
+}
+
+/// Whether the topic has no cleanup policy of its own, and the brokers' default policy deletes no records.
+fn is_kept_only_by_default(topic: &Topic, services: &Services, image: &CatalogImage) -> bool {
+    if topic.configs.contains_key(CLEANUP_POLICY) {
+        return false;
+    }
+    !log::topic_log_config(topic, services, image).cleanup.delete
 }
 
 /// Whether the topic has this cluster's schemas: it is not being mirrored, and either the registry has written to it, or it is the

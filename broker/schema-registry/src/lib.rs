@@ -1,7 +1,7 @@
 //! The schema registry in a broker. [`model`] decides on requests; this connects it to clients, ACLs and the log.
 //!
 //! Each broker has a replica of `_schemas`, which catches up with the topic's leader before a request. A change is appended only
-//! if the topic still ends where the replica does. So two brokers cannot give one id to two schemas, and none of them is special.
+//! if the topic still ends where the replica does. So any broker may accept changes, and yet no id is given to two schemas.
 
 mod access;
 mod exchange;
@@ -71,7 +71,7 @@ impl SchemaService for SchemaRegistry {
                 Request::new(&String::from_utf8_lossy(method), &String::from_utf8_lossy(target), body.to_vec())
             };
 
-            let (status, body) = respond(self, services, session, request).await;
+            let Reply { status, body } = respond(self, services, session, request).await;
             [&status.to_be_bytes(), body.as_bytes()].concat().into()
         })
     }
@@ -101,13 +101,19 @@ impl SchemaService for SchemaRegistry {
     }
 }
 
-/// The status and the body of the response to a request of the REST API.
+/// The HTTP status and the body of a response of the REST API.
+struct Reply {
+    status: u16,
+    body: String,
+}
+
+/// Answers a request of the REST API. `request` is an error if the request could not be read.
 async fn respond(
     registry: &SchemaRegistry,
     services: &Services,
     session: &Arc<Session>,
     request: Result<Request, ApiError>,
-) -> (u16, String) {
+) -> Reply {
     let answer = match request {
         Ok(request) => exchange::run(registry, services, session, request).await,
         Err(error) => Err(error),
@@ -116,12 +122,12 @@ async fn respond(
 }
 
 /// Turns an answer into an HTTP status and a body, and counts the request in the metrics.
-fn finish(metrics: &Metrics, answer: Result<String, ApiError>) -> (u16, String) {
-    let (status, body) = match answer {
-        Ok(body) if body.is_empty() => (204, body),
-        Ok(body) => (200, body),
-        Err(error) => (error.status(), serde_json::json!(error).to_string()),
+fn finish(metrics: &Metrics, answer: Result<String, ApiError>) -> Reply {
+    let reply = match answer {
+        Ok(body) if body.is_empty() => Reply { status: 204, body },
+        Ok(body) => Reply { status: 200, body },
+        Err(error) => Reply { status: error.status(), body: serde_json::json!(error).to_string() },
     };
-    metrics.count_registry_request(status);
-    (status, body)
+    metrics.count_registry_request(reply.status);
+    reply
 }

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lockgate_auth::Session;
 use lockgate_catalog::topic_config::log_config;
+use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_log::records::NewRecord;
 use lockgate_log::store::Offset;
-use lockgate_log::{IsolationLevel, LogError, Partition, read_slice};
+use lockgate_log::{IsolationLevel, LogConfig, LogError, Partition, read_slice};
 use lockgate_services::Services;
 use lockgate_services::cluster::LeaderLocation;
 use lockgate_services::schemas::{
@@ -23,6 +24,10 @@ use uuid::Uuid;
 
 use crate::model::ApiError;
 
+/// The topic's only partition.
+const PARTITION: i32 = 0;
+/// Kafka's value for "use the broker's default".
+const DEFAULT_REPLICATION_FACTOR: i16 = -1;
 /// The size of one read. It is small, because each thread that reads keeps such a buffer for a while.
 const READ_BYTES: usize = 128 << 10;
 /// Largest batch. The largest schema fits with all its quotes escaped, and a batch fits into a request between brokers.
@@ -34,6 +39,7 @@ const YIELD_PAUSE: Duration = Duration::from_millis(20);
 /// Brokers count as competing for this long after a conflict.
 const COMPETITION_TIME: Duration = Duration::from_secs(1);
 
+/// Access to the topic. The fields are used only while this broker is the leader.
 #[derive(Default)]
 pub(crate) struct SchemaLog {
     last_conflict: Mutex<Option<Instant>>,
@@ -61,7 +67,8 @@ impl SchemaLog {
             .topic_by_id(request.topic)
             .cloned()
             .ok_or(SchemaLogError::Unavailable("it was deleted"))?;
-        match (services.cluster.leader_location(&topic, 0), &services.cluster.peers) {
+        match (services.cluster.leader_location(&topic, PARTITION), &services.cluster.peers) {
+            // A single broker has no peers, and leads all partitions.
             (LeaderLocation::ThisBroker, _) | (_, None) => Ok(self.answer(services, request).await?),
             (LeaderLocation::Peer(address), Some(peers)) => Ok(peers.exchange_schemas(address, request).await?),
             (LeaderLocation::Unavailable, _) => Err(SchemaLogError::Unavailable("it has no leader")),
@@ -77,7 +84,7 @@ impl SchemaLog {
         let topic =
             services.cluster.catalog.image().topic(SCHEMAS_TOPIC).filter(|topic| topic.id == request.topic).cloned();
         let topic = topic.ok_or(LogError::UnknownPartition)?;
-        let partition = services.cluster.partition(&topic, 0)?;
+        let partition = services.cluster.partition(&topic, PARTITION)?;
 
         let is_appended = if request.records.is_empty() {
             false
@@ -87,25 +94,32 @@ impl SchemaLog {
 
         let bounds = partition.bounds();
         let start_offset = request.offset.min(bounds.high_watermark).max(bounds.log_start);
-        let at_least_one = true;
-        let fetched = partition.fetch(start_offset, READ_BYTES, at_least_one, IsolationLevel::ReadUncommitted).await?;
-        let high_watermark = fetched.bounds.high_watermark;
-        let next_offset = if fetched.slice.is_empty() { high_watermark } else { fetched.slice.next_offset };
-        let batches = read_slice(fetched.slice).await?;
+        // `true` asks for at least one batch, even if it is larger than `READ_BYTES`.
+        let fetch = partition.fetch(start_offset, READ_BYTES, true, IsolationLevel::ReadUncommitted).await?;
+        let high_watermark = fetch.bounds.high_watermark;
+        let next_offset = if fetch.slice.is_empty() { high_watermark } else { fetch.slice.next_offset };
+        let batches = read_slice(fetch.slice).await?;
 
         let persisted_end = *self.persisted.lock();
-        if persisted_end.topic != topic.id || persisted_end.offset < next_offset {
+        let is_in_bucket = persisted_end.topic == topic.id && persisted_end.offset >= next_offset;
+        if !is_in_bucket {
             // Records are returned only once they are in the bucket. If they were lost with the journal, their schema ids would
             // be given to other schemas.
             partition.persist().await?;
             *self.persisted.lock() = PersistedEnd { topic: topic.id, offset: high_watermark };
         }
 
-        if is_appended && self.last_conflict.lock().is_some_and(|at| at.elapsed() < COMPETITION_TIME) {
+        if is_appended && self.has_recent_conflict() {
             tokio::time::sleep(YIELD_PAUSE).await;
         }
-        services.cluster.confirm_lease(&topic, 0).await?;
+
+        // The high watermark is the topic's true end only if this broker is still the leader.
+        services.cluster.confirm_lease(&topic, PARTITION).await?;
         Ok(SchemaLogResponse { batches, next_offset, high_watermark })
+    }
+
+    fn has_recent_conflict(&self) -> bool {
+        self.last_conflict.lock().is_some_and(|conflict_at| conflict_at.elapsed() < COMPETITION_TIME)
     }
 
     /// Appends the records if the log ends at the request's offset, and returns whether it did. In both cases it waits until the
@@ -122,8 +136,8 @@ impl SchemaLog {
             .cloned()
             .map(|(key, value)| NewRecord { key: Some(key), value, timestamp })
             .collect();
-        if let Some(mut appended) = partition.append_records_at(request.offset, &records)? {
-            appended.wait_until_durable().await?;
+        if let Some(mut append) = partition.append_records_at(request.offset, &records)? {
+            append.wait_until_durable().await?;
             return Ok(true);
         }
 
@@ -134,16 +148,22 @@ impl SchemaLog {
         let outcome = durability.wait_for(|progress| progress.end >= log_end || progress.failed.is_some()).await;
         match outcome {
             Ok(progress) if progress.end >= log_end => Ok(false),
+            // The partition has failed or was closed.
             _ => Err(LogError::NotLeader),
         }
     }
 }
 
-/// The topic is created with the first change, so that until then MirrorMaker or another registry can create it.
+/// Creates the topic. That happens only at the first change, so that until then MirrorMaker or another registry can create it.
 pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> {
     let configs = [(CLEANUP_POLICY, COMPACT.to_owned()), ("max.message.bytes", MAX_BATCH_BYTES.to_string())];
     let configs = configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-    let topic = NewTopic { name: SCHEMAS_TOPIC.to_owned(), partitions: 1, replication_factor: -1, configs };
+    let topic = NewTopic {
+        name: SCHEMAS_TOPIC.to_owned(),
+        partitions: 1,
+        replication_factor: DEFAULT_REPLICATION_FACTOR,
+        configs,
+    };
 
     let session = Session::internal("Broker:schema-registry", "broker");
     let validate_only = false;
@@ -153,12 +173,17 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
     Ok(())
 }
 
-/// Whether the request's topic still exists. Fails if it would lose or refuse the records.
+/// The topic's config with the brokers' defaults.
+pub(super) fn topic_log_config(topic: &Topic, services: &Services, image: &CatalogImage) -> LogConfig {
+    // `false`: as in Kafka, `_schemas` is not an internal topic.
+    log_config(&topic.configs, &services.topic_defaults(image), false)
+}
+
+/// Returns whether the request's topic still exists. Fails if the topic's config would lose or refuse the records.
 pub(super) fn check_topic(services: &Services, request: &SchemaLogRequest) -> Result<bool, ApiError> {
     let image = services.cluster.catalog.image();
     let Some(topic) = image.topic_by_id(request.topic) else { return Ok(false) };
-    let is_internal = false;
-    let config = log_config(&topic.configs, &services.topic_defaults(&image), is_internal);
+    let config = topic_log_config(topic, services, &image);
 
     if topic.partitions != 1 || config.cleanup.delete {
         return Err(ApiError::not_permitted(format!(

@@ -13,8 +13,11 @@ pub(crate) fn check_writable(image: &CatalogImage, position: Position) -> Result
     let topic = position.topic.and_then(|id| image.topic_by_id(id));
     let Some(origin) = topic.and_then(|topic| topic.mirror.as_deref()) else { return Ok(false) };
     match &origin.state {
-        // A replica that is behind passes too. That is safe: its append fails, and the request is decided again.
-        TopicMirrorState::Ended { ends, .. } => Ok(ends.first().is_some_and(|end| position.next_offset <= *end)),
+        TopicMirrorState::Ended { ends: end_offsets, .. } => {
+            // A replica that has not read a later write also gets true. That is safe: its append fails, and the request is
+            // decided again.
+            Ok(end_offsets.first().is_some_and(|mirror_end| position.next_offset <= *mirror_end))
+        }
         _ => Err(ApiError::not_permitted(format!(
             "The topic {SCHEMAS_TOPIC} is mirrored by '{}'. Change schemas at the source, or promote the mirror first.",
             origin.mirror_name

@@ -1,9 +1,9 @@
-//! The parsed schemas of the records that one reader decodes, within a bound of memory.
+//! A cache of parsed schemas for one reader that decodes records. Its memory is bounded.
 //!
 //! *Small* schemas share the budget of one small [`Work`], and are all dropped when it is used up. A schema that exceeds this budget
 //! on its own is *large*. Only one of those is kept, and it holds a permit for large work for that time.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use lockgate_auth::Access;
@@ -19,12 +19,14 @@ use crate::{Replica, SubjectAccess};
 pub struct RecordSchemas {
     replica: Arc<Replica>,
     access: Access,
-    /// The parsed schemas by id. The value is `None` for a large schema that could not be loaded.
-    parsed: HashMap<SchemaId, Option<Schema>>,
+    /// The small schemas.
+    parsed: HashMap<SchemaId, Schema>,
     /// The one budget that all schemas in `parsed` were parsed within.
     work: Work,
     /// The last schema that was too large for that budget, with its permit.
     large: Option<LargeSchema>,
+    /// The large schemas that could not be loaded. They are not tried again.
+    failed_ids: HashSet<SchemaId>,
 }
 
 struct LargeSchema {
@@ -35,11 +37,16 @@ struct LargeSchema {
 
 impl RecordSchemas {
     pub fn new(replica: Arc<Replica>, access: Access) -> Self {
-        Self { replica, access, parsed: HashMap::new(), work: Work::small(), large: None }
+        Self { replica, access, parsed: HashMap::new(), work: Work::small(), large: None, failed_ids: HashSet::new() }
     }
 
     /// The schema of a record that may belong to `subject`. It parses small schemas on the calling thread.
+    /// Returns `None` if the schema is unknown, cannot be loaded, or may not be read.
     pub async fn get(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
+        if self.failed_ids.contains(&id) {
+            return None;
+        }
+
         let is_loaded = self.large.as_ref().is_some_and(|large| large.id == id) || self.parsed.contains_key(&id);
         if !is_loaded {
             let is_small = self.load_small(id, subject);
@@ -50,7 +57,7 @@ impl RecordSchemas {
 
         match &self.large {
             Some(large) if large.id == id => Some(&large.schema),
-            _ => self.parsed.get(&id)?.as_ref(),
+            _ => self.parsed.get(&id),
         }
     }
 
@@ -59,26 +66,25 @@ impl RecordSchemas {
         self.replica.read(|state, _| state.subjects_of(id).any(|other| other == subject))
     }
 
-    /// Parses a schema as small work. Returns false if it is too large even without the others.
+    /// Parses a schema as small work, and caches it if it exists. Returns false if the schema alone exceeds the budget.
     fn load_small(&mut self, id: SchemaId, subject: &str) -> bool {
         loop {
             let access = SubjectAccess(&self.access);
             let schema = self.replica.read(|state, _| state.schema_of_record(id, subject, &access, &self.work));
             if !self.work.is_exceeded() {
                 // Unknown ids are not kept, because records may have any number of them.
-                if schema.is_some() {
+                if let Some(schema) = schema {
                     self.parsed.insert(id, schema);
                 }
                 return true;
             }
 
-            // The budget is used up. Drop the other schemas, and try again with a new one.
+            // The budget is used up. If other schemas had a share in that, drop them and try again with a new budget.
             self.work = Work::small();
-            let had_others = self.parsed.values().any(Option::is_some);
-            self.parsed.retain(|_, schema| schema.is_none());
-            if !had_others {
+            if self.parsed.is_empty() {
                 return false;
             }
+            self.parsed.clear();
         }
     }
 
@@ -88,16 +94,18 @@ impl RecordSchemas {
         let replica = self.replica.clone();
         let access = self.access.clone();
         let subject = subject.to_owned();
-        let loading = self.replica.workers.run_large(&self.access.session().principal, move |work| {
+        let job = self.replica.workers.run_large(&self.access.session().principal, move |work| {
             replica.read(|state, _| state.schema_of_record(id, &subject, &SubjectAccess(&access), work))
         });
 
-        match timeout(RECORD_SCHEMA_TIMEOUT, loading).await {
-            Ok(Ok((Some(schema), permit))) => self.large = Some(LargeSchema { id, schema, _permit: permit }),
-            // The time is over, the worker has failed, or there is no such schema. Later records do not try again.
-            _ => {
-                self.parsed.insert(id, None);
-            }
+        let job_result = timeout(RECORD_SCHEMA_TIMEOUT, job).await;
+        if let Ok(Ok((schema, permit))) = job_result
+            && let Some(schema) = schema
+        {
+            self.large = Some(LargeSchema { id, schema, _permit: permit });
+        } else {
+            // The job has timed out or failed, or has found no schema.
+            self.failed_ids.insert(id);
         }
     }
 }

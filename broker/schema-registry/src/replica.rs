@@ -23,7 +23,7 @@ use crate::model::{RegistryRecord, RegistryState};
 
 /// How often the replica catches up without requests, for metrics and the validation of records.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
-/// An older replica is read again from the start: compaction may have removed tombstones that it has not seen.
+/// After this time without a catch-up, the replica is reset: compaction may have removed tombstones that it has not seen.
 const MAX_AGE: Duration = Duration::from_secs(3_600);
 
 /// How far the topic is read.
@@ -79,6 +79,7 @@ pub(super) struct ExchangeOutcome {
 }
 
 impl Replica {
+    /// Calls `read` with the current state and its position. No lock is held during the call, so it may take long.
     pub fn read<T>(&self, read: impl FnOnce(&RegistryState, Position) -> T) -> T {
         let content = self.content.read().clone();
         read(&content.state, content.position)
@@ -120,9 +121,9 @@ impl Replica {
     pub async fn catch_up(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
         self.first_use.notify_one();
         let called_at = Instant::now();
-        let mut current_at = self.current_at.lock().await;
-        // A catch-up that began after this call has already read everything.
-        if current_at.is_some_and(|at| at > called_at) {
+        let mut last_catch_up = self.current_at.lock().await;
+        // Another catch-up may have run while this one waited for the lock. If it began after this call, it has read enough.
+        if last_catch_up.is_some_and(|began_at| began_at > called_at) {
             return Ok(());
         }
 
@@ -133,10 +134,10 @@ impl Replica {
 
         let topic = services.cluster.catalog.image().topic(SCHEMAS_TOPIC).map(|topic| topic.id);
         let is_same_topic = self.position().topic == topic;
-        let is_too_old = is_same_topic && current_at.is_some_and(|at| at.elapsed() > MAX_AGE);
+        let is_too_old = is_same_topic && last_catch_up.is_some_and(|time| time.elapsed() > MAX_AGE);
         if is_too_old {
             // If this catch-up is interrupted, the next one must not reset the replica again.
-            *current_at = None;
+            *last_catch_up = None;
         }
         if !is_same_topic || is_too_old {
             let replica = self.clone();
@@ -144,27 +145,32 @@ impl Replica {
         }
 
         if let Some(topic) = topic {
-            loop {
-                let request = SchemaLogRequest { topic, offset: self.position().next_offset, records: Vec::new() };
-                let outcome = self.exchange(services, request).await?;
-                if outcome.is_at_end {
-                    break;
-                }
-            }
+            self.read_to_end(services, topic).await?;
         }
 
-        *current_at = Some(began_at);
+        *last_catch_up = Some(began_at);
         self.is_loaded.store(true, Ordering::Release);
         Ok(())
     }
 
+    async fn read_to_end(self: &Arc<Self>, services: &Services, topic: Uuid) -> Result<(), SchemaLogError> {
+        loop {
+            let request = SchemaLogRequest { topic, offset: self.position().next_offset, records: Vec::new() };
+            let outcome = self.exchange(services, request).await?;
+            if outcome.is_at_end {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Empties the replica, so that `topic` is read from its start.
     fn reset(&self, topic: Option<Uuid>) {
         self.is_loaded.store(false, Ordering::Release);
         let position = Position { topic, ..Position::default() };
         *self.content.write() = Arc::new(Snapshot { state: RegistryState::default(), position });
     }
 
-    /// Sends a request to the topic's leader, and applies what it returns.
+    /// Sends a request to the topic's leader, and applies the records of the response.
     pub(super) async fn exchange(
         self: &Arc<Self>,
         services: &Services,
@@ -196,7 +202,13 @@ impl Replica {
 
         let records = read_records(response.batches)?;
         let is_stored = begin_with(&records, request);
-        let decoded: Vec<_> = records.iter().filter_map(|record| Some((record.offset, decode(record)?))).collect();
+        // The records are decoded before the lock is taken.
+        let mut changes = Vec::new();
+        for record in &records {
+            if let Some(change) = decode(record) {
+                changes.push((record.offset, change));
+            }
+        }
 
         let mut content = self.content.write();
         let Snapshot { state, position } = Arc::make_mut(&mut content);
@@ -205,13 +217,17 @@ impl Replica {
             return Err(SchemaLogError::Unavailable("it is being read again"));
         }
 
-        // Records that a concurrent exchange has already applied are skipped.
-        for (offset, record) in decoded.into_iter().filter(|(offset, _)| *offset >= position.next_offset) {
+        for (offset, change) in changes {
+            if offset < position.next_offset {
+                // A concurrent exchange has applied this record already.
+                continue;
+            }
+
             // Each write of Lockgate ends with an owner mark. A mark with another topic's id was copied from elsewhere.
-            if matches!(record, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == request.topic) {
+            if matches!(change, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == request.topic) {
                 position.own_end = offset + 1;
             }
-            state.apply(record);
+            state.apply(change);
         }
 
         position.next_offset = position.next_offset.max(response.next_offset);
@@ -232,16 +248,22 @@ fn begin_with(records: &[Record], request: &SchemaLogRequest) -> bool {
     if records.len() < request.records.len() {
         return false;
     }
-    let expected_records = (request.offset..).zip(&request.records);
-    records.iter().zip(expected_records).all(|(record, (offset, expected_record))| {
-        let (key, value) = expected_record;
-        record.offset == offset && record.key.as_ref() == Some(key) && record.value == *value
-    })
+
+    for (index, (key, value)) in request.records.iter().enumerate() {
+        let record = &records[index];
+        let expected_offset = request.offset + index as Offset;
+        let is_same = record.offset == expected_offset && record.key.as_ref() == Some(key) && record.value == *value;
+        if !is_same {
+            return false;
+        }
+    }
+    true
 }
 
+/// Returns `None` for a record that has no effect on the registry, or is damaged. Damage is logged.
 fn decode(record: &Record) -> Option<RegistryRecord> {
-    let decoded = RegistryRecord::decode(record.key.as_deref().unwrap_or_default(), record.value.as_deref());
-    decoded.unwrap_or_else(|error| {
+    let result = RegistryRecord::decode(record.key.as_deref().unwrap_or_default(), record.value.as_deref());
+    result.unwrap_or_else(|error| {
         tracing::error!(offset = record.offset, %error, "damaged schema record skipped");
         None
     })

@@ -1,4 +1,4 @@
-//! What namespaces have in the registry.
+//! Reports the subjects and versions that namespaces have in the registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,7 @@ pub(crate) fn of_versions(state: &RegistryState, namespaces: &Namespaces, with_h
         for subject in state.subjects() {
             let holder =
                 namespaces.of(ResourceType::Subject, subject).map_or(subject, |namespace| &namespace.spec.prefix);
-            let with_deleted = true;
-            *versions_by_holder.entry(holder).or_default() += state.versions(subject, with_deleted).count() as u64;
+            *versions_by_holder.entry(holder).or_default() += state.all_versions(subject).count() as u64;
         }
     }
 

@@ -1,4 +1,5 @@
-//! Refuses records without a registered schema, in topics that ask for it. Only the id is checked, not the bytes after it.
+//! Refuses records without a registered schema, in topics that are configured to validate them. Only the schema id is checked,
+//! not whether the data conforms to the schema.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::topic_config::SubjectNameStrategy;
 use lockgate_log::LogError;
 use lockgate_log::header::BatchHeader;
-use lockgate_log::records::{self, RecordError};
+use lockgate_log::records::{self, RecordError, RecordView};
 use lockgate_schema_formats::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
 use lockgate_services::Services;
 use lockgate_services::schemas::{SchemaBatch, SchemaRefusals};
@@ -18,9 +19,10 @@ use crate::model::RegistryState;
 /// How long a validation waits for the replica. The producer repeats its request if the registry takes longer.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Why a batch is refused, with the message for the producer.
 enum Fault {
     Invalid(String),
-    /// The schema may have been registered a moment ago at another broker.
+    /// The replica lacks the schema, which may have been registered a moment ago at another broker.
     UnknownSchema(String),
 }
 
@@ -30,6 +32,7 @@ impl From<RecordError> for Fault {
     }
 }
 
+/// Validates the batches, and returns the errors of the refused ones by topic and partition.
 pub(crate) async fn refusals(replica: &Arc<Replica>, services: &Services, batches: Vec<SchemaBatch>) -> SchemaRefusals {
     let mut refusals = SchemaRefusals::new();
     for batch in batches.into_iter().map(Arc::new) {
@@ -44,19 +47,22 @@ pub(crate) async fn refusals(replica: &Arc<Replica>, services: &Services, batche
 async fn validate(batch: &Arc<SchemaBatch>, replica: &Arc<Replica>, services: &Services) -> Result<(), LogError> {
     let mut verdict = check_on_blocking_thread(batch.clone(), replica.clone()).await;
     if let Err(Fault::UnknownSchema(_)) = verdict {
-        let is_caught_up =
-            tokio::time::timeout(CATCH_UP_TIMEOUT, replica.catch_up(services)).await.is_ok_and(|result| result.is_ok());
+        let catch_up = tokio::time::timeout(CATCH_UP_TIMEOUT, replica.catch_up(services));
+        let is_caught_up = matches!(catch_up.await, Ok(Ok(())));
         if !is_caught_up {
+            // Producers retry after this error code.
             let message = "the schema registry is not available".to_owned();
             return Err(LogError::Refused { code: ResponseError::NotEnoughReplicas, message });
         }
         verdict = check_on_blocking_thread(batch.clone(), replica.clone()).await;
     }
 
-    verdict.map_err(|(Fault::Invalid(message) | Fault::UnknownSchema(message))| LogError::Refused {
-        code: ResponseError::InvalidRecord,
-        message,
-    })
+    match verdict {
+        Ok(()) => Ok(()),
+        Err(Fault::Invalid(message) | Fault::UnknownSchema(message)) => {
+            Err(LogError::Refused { code: ResponseError::InvalidRecord, message })
+        }
+    }
 }
 
 async fn check_on_blocking_thread(batch: Arc<SchemaBatch>, replica: Arc<Replica>) -> Result<(), Fault> {
@@ -76,38 +82,53 @@ struct PartCheck {
     last_valid_id: Option<SchemaId>,
 }
 
+impl PartCheck {
+    /// Checks this part of the record with the index `number` in its batch. `data` is the record's key or value.
+    fn check(
+        &mut self,
+        data: Option<&[u8]>,
+        record: &RecordView<'_>,
+        number: usize,
+        batch: &SchemaBatch,
+        replica: &Replica,
+    ) -> Result<(), Fault> {
+        let Some(strategy) = self.strategy else { return Ok(()) };
+        // Tombstones and missing keys have no schema.
+        let Some(data) = data else { return Ok(()) };
+
+        let part = self.part;
+        let bytes_with_id = record.header(self.header).unwrap_or(data);
+        let Some((id, _payload)) = framing::split(bytes_with_id) else {
+            return Err(Fault::Invalid(format!(
+                "the {part} of record {number} has no schema id, which the topic requires"
+            )));
+        };
+
+        let is_valid =
+            self.last_valid_id == Some(id) || replica.read(|state, _| is_registered(batch, state, id, strategy, part));
+        if !is_valid {
+            return Err(Fault::UnknownSchema(format!(
+                "the schema of the {part} of record {number} is not registered for this topic"
+            )));
+        }
+        self.last_valid_id = Some(id);
+        Ok(())
+    }
+}
+
 fn check_batch(batch: &SchemaBatch, replica: &Replica) -> Result<(), Fault> {
     let header = BatchHeader::parse(&batch.bytes).map_err(RecordError::from)?;
     let mut buffer = Vec::new();
-    let plain = records::plain(&header, &batch.bytes, &mut buffer)?;
+    let uncompressed_records = records::plain(&header, &batch.bytes, &mut buffer)?;
 
     let [key_strategy, value_strategy] = batch.strategies;
     let mut keys = PartCheck { part: "key", header: KEY_HEADER, strategy: key_strategy, last_valid_id: None };
     let mut values = PartCheck { part: "value", header: VALUE_HEADER, strategy: value_strategy, last_valid_id: None };
 
-    for (number, record) in records::views(plain, header.count).enumerate() {
+    for (number, record) in records::views(uncompressed_records, header.count).enumerate() {
         let record = record?;
-        for (check, data) in [(&mut keys, record.key), (&mut values, record.value)] {
-            let Some(strategy) = check.strategy else { continue };
-            // Tombstones and missing keys have no schema.
-            let Some(data) = data else { continue };
-
-            let part = check.part;
-            let Some((id, _)) = framing::split(record.header(check.header).unwrap_or(data)) else {
-                return Err(Fault::Invalid(format!(
-                    "the {part} of record {number} has no schema id, which the topic requires"
-                )));
-            };
-
-            let is_valid = check.last_valid_id == Some(id)
-                || replica.read(|state, _| is_registered(batch, state, id, strategy, part));
-            if !is_valid {
-                return Err(Fault::UnknownSchema(format!(
-                    "the schema of the {part} of record {number} is not registered for this topic"
-                )));
-            }
-            check.last_valid_id = Some(id);
-        }
+        keys.check(record.key, &record, number, batch, replica)?;
+        values.check(record.value, &record, number, batch, replica)?;
     }
     Ok(())
 }

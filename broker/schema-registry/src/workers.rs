@@ -1,4 +1,4 @@
-//! Runs the parsing and comparing of schemas beside the broker's tasks, within bounds of processors and memory.
+//! Parses and compares schemas on separate threads, and limits the cores and the memory that this takes.
 //!
 //! Several jobs can run at once as *small* [`Work`], with a low budget. A job that exceeds it is repeated as *large* work, for which
 //! there are fewer permits.
@@ -13,10 +13,12 @@ use crate::limits::{CONCURRENT_DECISIONS, CONCURRENT_LARGE_DECISIONS};
 use crate::model::{ApiError, Work};
 
 pub(crate) struct Workers {
+    /// The permits for small work.
     small: Arc<Semaphore>,
+    /// The permits for large work.
     large: Arc<Semaphore>,
     /// A lock for each user, its *place*, which a request holds while it waits for and runs large work. So each user has only one
-    /// request in the queue, and cannot keep others waiting with many.
+    /// request in the queue for a permit, and cannot delay other users by sending many requests.
     places: parking_lot::Mutex<HashMap<Principal, Weak<Mutex<()>>>>,
 }
 
@@ -30,7 +32,7 @@ impl Default for Workers {
     }
 }
 
-/// Cancels work when its request is dropped: the client has left, the time is over, or the broker stops.
+/// Cancels work when its request is dropped: the client has left, the request has timed out, or the broker stops.
 struct CancelOnDrop(Arc<Work>);
 
 impl Drop for CancelOnDrop {
@@ -61,7 +63,7 @@ impl Workers {
         task.await.map_err(|_| failure())
     }
 
-    /// Runs a job as large work. The caller keeps the permit for as long as the result takes much memory.
+    /// Runs a job as large work. Returns its result with the permit, which the caller keeps while the result takes much memory.
     pub(crate) async fn run_large<T: Send + 'static>(
         &self,
         user: &Principal,
@@ -79,13 +81,14 @@ impl Workers {
         thread
             .spawn(move || {
                 let result = job(&work);
-                // Sending fails only if the request was dropped, and then nobody needs the result.
+                // Sending fails only if the request was dropped, and then the result is not needed.
                 let _ = sender.send((result, permit));
             })
             .map_err(|_| failure())?;
         receiver.await.map_err(|_| failure())
     }
 
+    /// Returns the user's lock, and creates it if needed. Locks that are no longer in use are removed on the way.
     fn place_of(&self, user: &Principal) -> Arc<Mutex<()>> {
         let mut places = self.places.lock();
         places.retain(|_, place| place.strong_count() > 0);

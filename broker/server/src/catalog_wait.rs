@@ -1,4 +1,4 @@
-//! Lets new connections wait while a new controller is elected, or for a lease that arrives late.
+//! Lets new connections wait for a short time while the broker has no lease, as during the election of a new controller.
 //!
 //! Without a lease on the catalog, a broker may not know that a user was deleted, so it must not serve new connections.
 
@@ -39,12 +39,13 @@ impl CatalogWait {
         std::future::pending().await
     }
 
-    /// Whether the broker has a lease, or gets one in time.
+    /// Waits until the broker's catalog is known to be current, and returns true. Returns false if the broker has never had a
+    /// lease, after [`CATALOG_WAIT`], or when the last lease is [`CATALOG_OUTAGE`] ago.
     pub(super) async fn wait(&self) -> bool {
-        let own_deadline = Instant::now() + CATALOG_WAIT;
+        let connection_deadline = Instant::now() + CATALOG_WAIT;
         while !self.membership.confirm_catalog().await {
             let Some(leased_at) = *self.leased_at.borrow() else { return false };
-            let deadline = own_deadline.min(leased_at + CATALOG_OUTAGE);
+            let deadline = connection_deadline.min(leased_at + CATALOG_OUTAGE);
             if Instant::now() >= deadline {
                 return false;
             }

@@ -1,6 +1,9 @@
-//! Checks whether clients can accept the certificates of the listeners: those that the broker cannot renew by itself
-//! may have expired.
+//! Checks whether clients can accept the certificates of the listeners.
+//!
+//! The broker renews its own certificate, but two things can expire: a certificate file that the operator has configured, and
+//! the cluster's certificate authority.
 
+use std::path::Path;
 use std::time::Duration;
 
 use lockgate_common::extensions::BrokerProblem;
@@ -18,15 +21,16 @@ const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
 const FILE_WARNING_MS: i64 = 7 * 86_400_000;
 
 impl ServerObserver {
+    /// Returns a problem for each listener whose certificate file expires soon, or has expired.
     pub(super) fn expiring_certificate_files(&self) -> Vec<BrokerProblem> {
         let mut problems = Vec::new();
         let registry = self.services.config.schema_registry.listener();
         for listener in self.services.config.listeners.iter().chain(&registry) {
             if let Some(path) = &listener.certificate_file
-                && let Some((_, tls)) = self.tls.iter().find(|(name, _)| **name == *listener.name)
-                && tls.expires_at_ms() < self.services.clock.now_ms() + FILE_WARNING_MS
+                && let Some(expires_at_ms) = self.certificate_expiry_ms(listener)
+                && expires_at_ms < self.services.clock.now_ms() + FILE_WARNING_MS
             {
-                let end = date(tls.expires_at_ms() / 1_000);
+                let end = date(expires_at_ms / 1_000);
                 let message =
                     format!("the certificate in {} is valid only until {end}; replace the file", path.display());
                 problems.push(BrokerProblem::new("certificate", message));
@@ -35,12 +39,21 @@ impl ServerObserver {
         problems
     }
 
-    /// If clients refuse the certificates of all listeners, returns the reason for the first one.
+    /// When the certificate that the listener serves expires. `None` if the listener has no TLS.
+    fn certificate_expiry_ms(&self, listener: &ListenerSettings) -> Option<i64> {
+        let (_, tls) = self.tls.iter().find(|(name, _)| **name == *listener.name)?;
+        Some(tls.expires_at_ms())
+    }
+
+    /// If clients refuse the certificates of all listeners, returns the reason for the first one. Returns `None` as long as
+    /// any listener is usable.
     pub(super) fn certificate_problem(&self) -> Option<String> {
         let mut first_reason = None;
         for listener in &self.services.config.listeners {
             let reason = self.refusal(listener)?;
-            first_reason.get_or_insert(reason);
+            if first_reason.is_none() {
+                first_reason = Some(reason);
+            }
         }
         first_reason
     }
@@ -51,40 +64,48 @@ impl ServerObserver {
             return None;
         }
 
-        let now = self.services.clock.now_ms() / 1_000;
-        if let Some(path) = &listener.certificate_file {
-            let (_, tls) = self.tls.iter().find(|(name, _)| **name == *listener.name)?;
-            let until = tls.expires_at_ms() / 1_000;
-            if now < until {
-                return None;
-            }
-
-            let path = path.display();
-            let end = date(until);
-            return Some(format!("the certificate in {path} expired on {end}, so clients refuse it; replace the file"));
+        let now_seconds = self.services.clock.now_ms() / 1_000;
+        match &listener.certificate_file {
+            Some(path) => self.expired_file_reason(listener, path, now_seconds),
+            None => self.invalid_authority_reason(now_seconds),
         }
+    }
 
-        // The broker renews its own certificate. It cannot replace the authority, because clients trust only this
-        // one.
-        let (from, until) = self.trust.authority_validity();
-        if (from..until).contains(&now) {
+    /// The message for the operator if the listener's certificate file has expired.
+    fn expired_file_reason(&self, listener: &ListenerSettings, path: &Path, now_seconds: i64) -> Option<String> {
+        let expires_at_seconds = self.certificate_expiry_ms(listener)? / 1_000;
+        if now_seconds < expires_at_seconds {
             return None;
         }
+
+        let path = path.display();
+        let end = date(expires_at_seconds);
+        Some(format!("the certificate in {path} expired on {end}, so clients refuse it; replace the file"))
+    }
+
+    /// The message for the operator if the cluster's authority is not valid now. The broker cannot replace the authority by
+    /// itself, because clients would not trust a new one.
+    fn invalid_authority_reason(&self, now_seconds: i64) -> Option<String> {
+        let (from, until) = self.trust.authority_validity();
+        if (from..until).contains(&now_seconds) {
+            return None;
+        }
+
         Some(format!(
             "clients refuse the broker's certificate: its CA is valid from {} to {}, and this machine's clock \
              shows {}; correct the clock, or if it is right, rotate the CA: lockgate cluster rotate-ca begin (run \
              request first if another PKI signs the CA), then switch and finish",
             date(from),
             date(until),
-            date(now)
+            date(now_seconds)
         ))
     }
 
     /// Logs an invalid certificate immediately and then every hour.
     pub(super) async fn watch_certificates(&self) {
-        let now = self.services.clock.now_ms() / 1_000;
-        if now < EARLIEST_CLOCK_SECONDS {
-            let clock = date(now);
+        let now_seconds = self.services.clock.now_ms() / 1_000;
+        if now_seconds < EARLIEST_CLOCK_SECONDS {
+            let clock = date(now_seconds);
             tracing::warn!(clock, "system clock wrong: clients with a correct clock refuse the broker's certificate");
         }
 

@@ -16,6 +16,8 @@ use lockgate_monitoring::metrics::LogLimiter;
 
 /// Interval between log messages with the same reason.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// There are only a few reasons, so the number of different ones in the log needs no limit.
+const MAX_LOGGED_REASONS: usize = usize::MAX;
 
 /// Why a connection is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
@@ -36,9 +38,11 @@ struct Counts {
     by_address: HashMap<IpAddr, AddressCounts>,
 }
 
+/// The open connections from one address.
 #[derive(Clone, Copy, Default)]
 struct AddressCounts {
     all: usize,
+    /// How many of them were admitted into the reserve.
     in_reserve: u64,
 }
 
@@ -47,14 +51,15 @@ struct AddressCounts {
 pub(super) struct ConnectionLimiter {
     counts: Arc<Mutex<Counts>>,
     refusals: Arc<LogLimiter<ConnectionLimit>>,
+    /// The setting `limits.connections`.
     limit: usize,
+    /// The setting `limits.connections_per_address`.
     per_address: usize,
 }
 
 impl ConnectionLimiter {
     pub(super) fn new(limit: usize, per_address: usize) -> Self {
-        let max_logged_reasons = usize::MAX;
-        let refusals = Arc::new(LogLimiter::new(LOG_INTERVAL, max_logged_reasons));
+        let refusals = Arc::new(LogLimiter::new(LOG_INTERVAL, MAX_LOGGED_REASONS));
         Self { counts: Arc::default(), refusals, limit, per_address }
     }
 
@@ -69,7 +74,8 @@ impl ConnectionLimiter {
         tracing::warn!(%host, %reason, refused = omitted + 1, "connections refused");
     }
 
-    /// Admits a connection of a load balancer, whose client is not known yet. It counts for the address 0.0.0.0.
+    /// Admits a connection from a load balancer or another broker, whose client is not known yet. Such connections are counted
+    /// under the placeholder address 0.0.0.0, to which the limit per address does not apply.
     pub(super) fn admit_unknown(&self) -> Result<ConnectionPermit, ConnectionLimit> {
         let without_address_limit = Self { per_address: usize::MAX, ..self.clone() };
         without_address_limit.admit(Ipv4Addr::UNSPECIFIED.into())
@@ -78,21 +84,23 @@ impl ConnectionLimiter {
     fn admit_with(&self, host: IpAddr, descriptors: &Descriptors) -> Result<ConnectionPermit, ConnectionLimit> {
         let mut counts = self.counts.lock();
         let address_counts = counts.by_address.get(&host).copied().unwrap_or_default();
-        // The principal is not known yet, so the address stands for it. A load balancer's address stands for all its
-        // clients, so it counts as holding nothing.
-        let held_in_reserve = if host.is_unspecified() { 0 } else { address_counts.in_reserve };
+        // The reserve is only for principals with few connections. The principal is not known yet, so the address is judged
+        // instead. The placeholder of `admit_unknown` stands for many clients, so its connections are not held against it.
+        let is_client_unknown = host.is_unspecified();
+        let held_in_reserve = if is_client_unknown { 0 } else { address_counts.in_reserve };
 
         let total_room = check_limit(self.limit, counts.total, held_in_reserve, ConnectionLimit::Total)?;
         let address_room =
             check_limit(self.per_address, address_counts.all, held_in_reserve, ConnectionLimit::Address)?;
         let most_held = address_room.max_per_principal().or(total_room.max_per_principal());
+        let is_in_reserve = most_held.is_some();
         if !descriptors.allow(DescriptorPurpose::Connection) {
             return Err(ConnectionLimit::Descriptors);
         }
 
         let address_counts = counts.by_address.entry(host).or_default();
         address_counts.all += 1;
-        if most_held.is_some() {
+        if is_in_reserve {
             address_counts.in_reserve += 1;
         }
         counts.total += 1;
@@ -123,6 +131,7 @@ impl Room {
 }
 
 /// Finds room for one more connection of a client that has `held_in_reserve` connections in the reserve already.
+/// Fails with `reason` if there is none.
 fn check_limit(
     limit: usize,
     open_connections: usize,
@@ -130,8 +139,7 @@ fn check_limit(
     reason: ConnectionLimit,
 ) -> Result<Room, ConnectionLimit> {
     let shared_limit = SharedLimit(limit as u64);
-    let new_connections = 1;
-    if !shared_limit.admits(open_connections as u64, new_connections, || Some(held_in_reserve)) {
+    if !shared_limit.admits(open_connections as u64, 1, || Some(held_in_reserve)) {
         return Err(reason);
     }
 
@@ -157,7 +165,8 @@ impl Drop for ConnectionPermit {
         counts.total -= 1;
         if let Some(address_counts) = counts.by_address.get_mut(&self.host) {
             address_counts.all -= 1;
-            if self.most_held.is_some() {
+            let was_in_reserve = self.most_held.is_some();
+            if was_in_reserve {
                 address_counts.in_reserve -= 1;
             }
             if address_counts.all == 0 {

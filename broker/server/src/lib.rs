@@ -62,7 +62,7 @@ pub struct Components {
     pub file_system: Arc<dyn lockgate_store_disk::fs::FileSystem>,
     /// The cluster's bucket. By default it is the one in `cluster.url`.
     pub bucket: Option<Bucket>,
-    /// Gets the reason while [`Server::start`] waits for an operator.
+    /// If [`Server::start`] has to wait for an operator, it publishes the reason here.
     pub obstacle: StartObstacle,
 }
 
@@ -75,7 +75,7 @@ pub struct Server {
     trust: Arc<ClusterTrust>,
     observer: Arc<ServerObserver>,
     addresses: Vec<(Arc<str>, SocketAddr)>,
-    /// Stops the listeners, and closes connections after their pending responses.
+    /// Cancelling this token stops the listeners, and closes connections after their pending responses.
     accepting: CancellationToken,
     connections: TaskTracker,
     /// Stops background tasks such as retention, group timers and certificate renewal.
@@ -87,8 +87,12 @@ pub struct Server {
     grace: Duration,
 }
 
-/// A listener with its TLS configuration, which plaintext listeners do not have.
-type SecuredListener = (BoundListener, Option<Arc<ListenerTls>>);
+/// A listener with its TLS configuration.
+struct SecuredListener {
+    bound: BoundListener,
+    /// `None` for a plaintext listener.
+    tls: Option<Arc<ListenerTls>>,
+}
 
 /// Interval between checks for readiness.
 const READY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -103,6 +107,7 @@ impl Server {
 
         let kafka_listeners = listener::bind_all(&config.listeners)?;
         let hosts = certificate_names(&config, &kafka_listeners);
+        // This list has one listener, or none if the schema registry is off.
         let registry_listeners = listener::bind_all(config.schema_registry.listener().as_slice())?;
         let http = operations::bind(&config.http).await?;
 
@@ -170,33 +175,34 @@ impl Server {
         leave_cluster: CancellationToken,
     ) -> Self {
         let BrokerStorage { trust, store, logs, joined: joined_cluster, .. } = storage;
-        let requests = joined_cluster.as_ref().map(|cluster| cluster.requests.clone());
+        let bucket_requests = joined_cluster.as_ref().map(|cluster| cluster.requests.clone());
         let cluster = joined_cluster.map(|cluster| {
             let relay = Box::new(services::Relay(services.clone()));
             cluster.start(&services, relay, leave_cluster)
         });
 
         let mut tls = Vec::new();
-        for (listener, listener_tls) in listeners {
-            if let Some(listener_tls) = listener_tls {
-                tls.push((listener.name.clone(), listener_tls.clone()));
+        for listener in listeners {
+            if let Some(listener_tls) = &listener.tls {
+                tls.push((listener.bound.name.clone(), listener_tls.clone()));
             }
         }
         if let Some(http_tls) = http_tls {
             tls.push(("http".into(), http_tls));
         }
+
         let observer = ServerObserver {
             schemas: schemas.replica.clone(),
             services: services.clone(),
             store,
-            requests,
+            requests: bucket_requests,
             lag_round: Default::default(),
             wakefulness: Default::default(),
             tls,
             stage: watch::Sender::new(StartStage::Starting),
             cluster: cluster.as_ref().map(|cluster| cluster.observer.clone()),
             trust: trust.clone(),
-            host: listeners.first().map(|(listener, _)| listener.host().to_owned()).unwrap_or_default(),
+            host: listeners.first().map(|listener| listener.bound.host().to_owned()).unwrap_or_default(),
         };
 
         Self {
@@ -205,7 +211,7 @@ impl Server {
             logs,
             trust,
             observer: Arc::new(observer),
-            addresses: listeners.iter().map(|(listener, _)| (listener.name.clone(), listener.address)).collect(),
+            addresses: listeners.iter().map(|listener| (listener.bound.name.clone(), listener.bound.address)).collect(),
             accepting: services.stopping.clone(),
             connections: TaskTracker::new(),
             stop_tasks: CancellationToken::new(),
@@ -261,10 +267,12 @@ impl Server {
         self.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
     }
 
+    /// Starts a background task that has to end by itself when the broker stops.
     fn spawn(&self, name: &'static str, task: impl Future<Output: Send> + Send + 'static) {
         self.tasks.spawn(essential(name, task));
     }
 
+    /// Starts a background task that is dropped when the broker stops.
     fn spawn_until_stopped(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn(name, self.stop_tasks.clone().run_until_cancelled_owned(task));
     }
@@ -274,33 +282,28 @@ impl Server {
         let limits = &self.services.config.limits;
         let limiter = ConnectionLimiter::new(limits.connections, limits.connections_per_address);
         let budget = MemoryBudget::new(limits.in_flight_bytes, limits.request_bytes);
-        let rate_limiter = ConnectionRateLimiter::new(limits.connection_creation_rate, clock.clone());
+        let broker_rate_limiter = ConnectionRateLimiter::new(limits.connection_creation_rate, clock.clone());
 
         // The Kafka listeners come first, and the schema registry's listener is the last one.
         let kafka_listener_count = self.services.config.listeners.len();
-        let kafka_listeners = listeners[..kafka_listener_count].iter().map(|(listener, _)| listener);
+        let kafka_listeners = listeners[..kafka_listener_count].iter().map(|listener| &listener.bound);
         let bootstrap = listener::bootstrap_listeners(kafka_listeners);
         let bootstrap_addresses: Vec<_> = bootstrap.into_iter().map(BoundListener::advertised_text).collect();
 
-        for (index, (bound, tls)) in listeners.into_iter().enumerate() {
-            let forwarder = match bound.domain() {
-                Some(domain) => {
-                    let key = self.trust.forwarding_key().await?;
-                    Some(Forwarder::new(bound.name.clone(), domain, &key, self.services.clone()))
-                }
-                None => None,
+        for (index, SecuredListener { bound, tls }) in listeners.into_iter().enumerate() {
+            let forwarder = self.create_forwarder(&bound).await?;
+            let api = if index < kafka_listener_count {
+                ListenerApi::Kafka
+            } else {
+                ListenerApi::SchemaRegistry(self.schemas.clone())
             };
+            let listener_rate_limiter = bound.rate_limiter(clock.clone());
+            let rate_limiters = [broker_rate_limiter.clone(), listener_rate_limiter].into_iter().flatten().collect();
+
             let task = ListenerTask {
                 forwarder,
-                api: if index < kafka_listener_count {
-                    ListenerApi::Kafka
-                } else {
-                    ListenerApi::SchemaRegistry(self.schemas.clone())
-                },
-                rate_limiters: [rate_limiter.clone(), bound.rate_limiter(clock.clone())]
-                    .into_iter()
-                    .flatten()
-                    .collect(),
+                api,
+                rate_limiters,
                 bound,
                 tls,
                 services: self.services.clone(),
@@ -323,7 +326,14 @@ impl Server {
         Ok(())
     }
 
-    /// Reports what the cluster still lacks, until the start is complete.
+    /// Creates the forwarder of a listener on which all brokers share one address. Other listeners need none.
+    async fn create_forwarder(&self, listener: &BoundListener) -> anyhow::Result<Option<Forwarder>> {
+        let Some(domain) = listener.domain() else { return Ok(None) };
+        let key = self.trust.forwarding_key().await?;
+        Ok(Some(Forwarder::new(listener.name.clone(), domain, &key, self.services.clone())))
+    }
+
+    /// Starts the task that keeps the [`StartStage`] up to date, until the cluster is ready for clients.
     fn spawn_startup_check(&self, cluster: &ClusterRuntime) {
         let startup_check = cluster.startup_check.clone();
         let observer = self.observer.clone();
@@ -442,7 +452,7 @@ fn secure_listeners(
     let mut secured_listeners = Vec::new();
     for listener in listeners {
         let tls = listener.tls(trust, min_version, clock.clone())?;
-        secured_listeners.push((listener, tls));
+        secured_listeners.push(SecuredListener { bound: listener, tls });
     }
     Ok(secured_listeners)
 }

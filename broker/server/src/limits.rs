@@ -11,7 +11,8 @@ pub(crate) const CATALOG_OUTAGE: Duration = Duration::from_secs(12);
 pub(crate) const CLIENT_HELLO_BYTES: usize = 64 << 10;
 /// The time limit for connecting to the broker that a client has named.
 pub(crate) const FORWARD_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// By how much the time in the header of a forwarded connection may differ. It is twice the allowed difference of clocks.
+/// Maximum difference between this broker's clock and the time in the header of a forwarded connection. It is twice the
+/// allowed difference between the brokers' clocks.
 pub(crate) const FORWARD_HEADER_AGE: Duration = Duration::from_secs(120);
 /// A stopping broker ends each connection that it forwards at a random moment within this time.
 pub(crate) const FORWARD_DRAIN_TIME: Duration = Duration::from_secs(5);

@@ -16,7 +16,7 @@ pub(super) fn check_limit(config: &Config) {
     }
     if allows_journals(config) {
         settings.push("cluster.journal_bytes");
-        // The journal folder is in memory too.
+        // The journal folder is on a file system in memory, so it holds a second copy of the journals.
         let copies = if config.journal_folder.is_some() { 2 } else { 1 };
         needed = needed.saturating_add((config.cluster.journal_bytes as u64).saturating_mul(copies));
     }

@@ -14,8 +14,16 @@ struct Target {
     labels: BTreeMap<&'static str, String>,
 }
 
-/// Address for metrics of a broker that others reach at `host`. `None` if the listener is bound to a loopback address
-/// that other machines cannot reach.
+impl Target {
+    fn new(broker_id: i32, address: &Address, http: &HttpSettings) -> Self {
+        let scheme = if http.tls { "https" } else { "http" };
+        let labels = BTreeMap::from([("__scheme__", scheme.to_owned()), ("broker", broker_id.to_string())]);
+        Self { targets: [address.to_string()], labels }
+    }
+}
+
+/// The address for the metrics of a broker that other machines reach at `host`. `None` if the HTTP listener is off, has no
+/// fixed port, or is bound to loopback while `host` is not.
 pub(crate) fn metrics_address(http: &HttpSettings, host: &str) -> Option<Address> {
     let ip = http.bind.ip();
     let port = http.bind.port();
@@ -33,29 +41,23 @@ pub(crate) fn metrics_address(http: &HttpSettings, host: &str) -> Option<Address
     Some(text.into())
 }
 
-/// The addresses of all brokers as JSON. A single broker uses `own`, its own address.
-pub(crate) fn targets(membership: &Membership, http: &HttpSettings, own: Option<Address>) -> String {
-    let scheme = if http.tls { "https" } else { "http" };
-    let target = |id: i32, zone: &str, address: &Address| {
-        let mut labels = BTreeMap::from([("__scheme__", scheme.to_owned()), ("broker", id.to_string())]);
-        if !zone.is_empty() {
-            labels.insert("zone", zone.to_owned());
-        }
-        Target { targets: [address.to_string()], labels }
-    };
-
-    let mut found = Vec::new();
+/// The addresses of all brokers as JSON. Without a view of a cluster, as on a single broker, the list has only `own_address`.
+pub(crate) fn targets(membership: &Membership, http: &HttpSettings, own_address: Option<Address>) -> String {
+    let mut targets = Vec::new();
     if let Some(view) = membership.view() {
         for (id, broker) in &view.brokers {
             if let Some(address) = &broker.metrics {
-                found.push(target(*id, &broker.zone, address));
+                let mut target = Target::new(*id, address, http);
+                if !broker.zone.is_empty() {
+                    target.labels.insert("zone", broker.zone.to_string());
+                }
+                targets.push(target);
             }
         }
-    } else if let Some(address) = &own {
-        let no_zone = "";
-        found.push(target(membership.id(), no_zone, address));
+    } else if let Some(address) = &own_address {
+        targets.push(Target::new(membership.id(), address, http));
     }
-    serde_json::to_string(&found).unwrap_or_else(|_| "[]".to_owned())
+    serde_json::to_string(&targets).unwrap_or_else(|_| "[]".to_owned())
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ const NO_CONTACT: &str = "no recent contact with the controller";
 pub(super) enum StartStage {
     /// Clients are not served yet.
     Starting,
-    /// Clients are served, but this is still missing.
+    /// Clients are served, but the cluster is not complete. The text names the missing part.
     WaitingFor(String),
     Started,
 }
@@ -114,8 +114,8 @@ impl ServerObserver {
 
     /// The reason for [`Self::not_ready`] while a coordinator loads its partitions.
     fn loading_coordinator(&self) -> Option<&'static str> {
-        let loading = CoordinatorKind::ALL.iter().find(|&&kind| self.services.coordinator(kind).is_loading())?;
-        Some(match loading {
+        let loading_kind = CoordinatorKind::ALL.iter().find(|&&kind| self.services.coordinator(kind).is_loading())?;
+        Some(match loading_kind {
             CoordinatorKind::Group => "consumer groups are still loading",
             CoordinatorKind::Transaction => "transactions are still loading",
         })
@@ -129,37 +129,36 @@ impl ServerObserver {
 
     /// The individual groups with their lags, and the number of metric series that were omitted to stay within the limit.
     fn single_groups(&self, image: &CatalogImage) -> (Vec<ObservedGroup>, usize) {
-        let (groups, omitted) = self.services.groups.series(image, MAX_GROUP_SERIES);
-        (groups.into_iter().map(|group| self.observe_group(group, image)).collect(), omitted)
+        let (series, omitted_series) = self.services.groups.series(image, MAX_GROUP_SERIES);
+        let groups = series.into_iter().map(|group| self.observe_group(group, image)).collect();
+        (groups, omitted_series)
     }
 
     fn observe(&self) -> ObservedState {
         let image = self.services.cluster.catalog.image();
-        let sizes = self.services.cluster.logs.sizes();
-        let mut by_topic: HashMap<_, u64> = HashMap::new();
-        for (id, bytes) in &sizes {
-            *by_topic.entry(id.topic).or_default() += bytes;
+        let partition_sizes = self.services.cluster.logs.sizes();
+        let mut bytes_by_topic: HashMap<_, u64> = HashMap::new();
+        for (id, bytes) in &partition_sizes {
+            *bytes_by_topic.entry(id.topic).or_default() += bytes;
         }
 
         let group_counts = self.services.groups.counts();
         let (single_groups, group_series_omitted) = self.single_groups(&image);
         let space = self.store.space();
         let quotas = &self.services.clients.quotas;
-        let transactions = self.services.transactions.counts();
+        let transaction_counts = self.services.transactions.counts();
         let (denied_operations, authentication_failures) = self.services.clients.authorizer.audit().totals();
         let clock_ms = self.services.clock.now_ms();
         let oldest_start_ms = self.services.transactions.oldest_start_ms().unwrap_or(clock_ms);
         let tokens = self.services.clients.authenticator.tokens();
-        // The usage omits the holders, which are the principals that use up a limit: finding them would read much of the catalog.
-        let with_holders = false;
 
         ObservedState {
             topic_bytes: image
                 .topics
                 .values()
-                .map(|topic| (topic.name.as_str().to_owned(), by_topic.get(&topic.id).copied()))
+                .map(|topic| (topic.name.as_str().to_owned(), bytes_by_topic.get(&topic.id).copied()))
                 .collect(),
-            partitions: sizes.len(),
+            partitions: partition_sizes.len(),
             partitions_offline: self.services.cluster.logs.offline_count(),
             scrubbed_bytes: self.store.scrub_status().bytes,
             damaged_segments: self.store.scrub_status().damaged_segments,
@@ -171,22 +170,16 @@ impl ServerObserver {
             volume: (space.free, space.total),
             volume_reserve: if self.cluster.is_some() { 0 } else { self.services.config.reserve_bytes },
             certificates: self.certificates(),
-            throttled: quotas
-                .throttle_totals()
-                .map(|(key, total)| ObservedThrottle {
-                    quota: key.name(),
-                    requests: total.requests,
-                    milliseconds: total.milliseconds,
-                })
-                .collect(),
+            throttled: self.throttle_totals(),
             quota_clients: quotas.bucket_count(),
             transactions: TransactionStatus::ALL
-                .map(|status| (status.name(), transactions.get(&status).copied().unwrap_or(0)))
+                .map(|status| (status.name(), transaction_counts.get(&status).copied().unwrap_or(0)))
                 .into(),
             timed_out_transactions: self.services.transactions.timed_out_count(),
-            token_keys: tokens.and_then(|tokens| tokens.keys_read_ms()).map(|at| at / 1000),
+            token_keys: tokens.and_then(|tokens| tokens.keys_read_ms()).map(|read_at_ms| read_at_ms / 1000),
             expiring_token_keys: tokens.map(|tokens| Vec::from_iter(tokens.expiring_keys())).unwrap_or_default(),
-            usage: self.services.own_usage(with_holders),
+            // `false` omits the names of the principals that use up a limit: finding them would read much of the catalog.
+            usage: self.services.own_usage(false),
             authentication_failures,
             denied_operations,
             catalog_version: image.version,
@@ -202,6 +195,20 @@ impl ServerObserver {
             bucket_outage: self.bucket_outage().map(|outage| (outage.error, outage.duration.as_secs())),
             bucket_requests: self.requests.as_deref().map(bucket_requests).unwrap_or_default(),
         }
+    }
+
+    /// How many requests each kind of quota has delayed, and for how long.
+    fn throttle_totals(&self) -> Vec<ObservedThrottle> {
+        self.services
+            .clients
+            .quotas
+            .throttle_totals()
+            .map(|(key, total)| ObservedThrottle {
+                quota: key.name(),
+                requests: total.requests,
+                milliseconds: total.milliseconds,
+            })
+            .collect()
     }
 
     /// The name and the expiry (seconds since 1970) of each certificate for clients and for other brokers.
@@ -237,11 +244,11 @@ impl ConsoleSource for ServerObserver {
     }
 }
 
-fn bucket_requests(requests: &RequestStats) -> Vec<ObservedRequests> {
+fn bucket_requests(stats: &RequestStats) -> Vec<ObservedRequests> {
     RequestKind::ALL
         .into_iter()
         .map(|kind| {
-            let RequestCount { requests, failed, bytes, took } = requests.of(kind);
+            let RequestCount { requests, failed, bytes, took } = stats.of(kind);
             ObservedRequests { kind: kind.name(), requests, failed, bytes, took }
         })
         .collect()

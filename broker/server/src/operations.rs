@@ -32,20 +32,23 @@ pub(super) async fn bind(settings: &config::HttpSettings) -> anyhow::Result<Opti
     Ok(Some(listener))
 }
 
-/// Answers health checks while `opening` opens the bucket. `obstacle` has the reason while that waits for an operator.
+/// Runs `open_storage`, and answers health checks meanwhile. If the start has to wait for an operator, `obstacle` has the
+/// reason, which the readiness check then reports.
 pub(super) async fn serve_health_during<T>(
     http: &OperationsListener,
     config: &config::Config,
     obstacle: watch::Receiver<Option<&'static str>>,
-    opening: impl Future<Output = anyhow::Result<T>>,
+    open_storage: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
     let tls: Option<TlsConfigSource> = if config.http.tls {
-        let provisional = tls::provisional_config(config.tls_min_version)?;
-        Some(Arc::new(move || provisional.clone()))
+        // The broker's real certificate is not available before the storage is open.
+        let provisional_config = tls::provisional_config(config.tls_min_version)?;
+        Some(Arc::new(move || provisional_config.clone()))
     } else {
         None
     };
 
+    // There are no metrics and no targets yet.
     let operations = OperationsSources {
         metrics: Box::new(String::new),
         targets: Box::new(String::new),
@@ -53,7 +56,7 @@ pub(super) async fn serve_health_during<T>(
         token: MetricsToken::Unknown,
         console: None,
     };
-    http.run_during(tls, operations, opening).await
+    http.run_during(tls, operations, open_storage).await
 }
 
 impl Server {
@@ -76,6 +79,8 @@ impl Server {
             }
         };
 
+        let console =
+            if self.services.config.serves_console() { Some(self.console_route(address, hosts)) } else { None };
         let metrics_observer = self.observer.clone();
         let targets_observer = self.observer.clone();
         let readiness_observer = self.observer.clone();
@@ -84,7 +89,7 @@ impl Server {
             targets: Box::new(move || targets_observer.targets()),
             not_ready: Box::new(move || readiness_observer.not_ready()),
             token,
-            console: self.services.config.serves_console().then(|| self.console_route(address, hosts)),
+            console,
         };
 
         let tls = tls.map(|tls| -> TlsConfigSource { Arc::new(move || tls.config()) });
@@ -117,14 +122,14 @@ impl Server {
     }
 }
 
-/// Follows the metrics token in the data folder or bucket. The last one stays valid while it cannot be read.
+/// Keeps `token` equal to the metrics token in the data folder or bucket. If a read fails, the previous token stays valid.
 async fn refresh_token(trust: Arc<ClusterTrust>, token: Arc<ArcSwap<String>>) {
     loop {
         tokio::time::sleep(TOKEN_REFRESH_INTERVAL).await;
         match trust.metrics_token().await {
-            Ok(newest) if newest != **token.load() => {
+            Ok(stored_token) if stored_token != **token.load() => {
                 tracing::info!("metrics token replaced");
-                token.store(Arc::new(newest));
+                token.store(Arc::new(stored_token));
             }
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "metrics token not read"),

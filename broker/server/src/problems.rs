@@ -1,7 +1,6 @@
 //! Finds this broker's problems, for the cluster's status, the console, the metrics and the log.
 
 use std::io;
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use lockgate_cluster::runtime::ClusterObserver;
@@ -17,14 +16,14 @@ use super::observer::{ServerObserver, StartStage};
 /// A bucket counts as unavailable after this time without a response, and as too slow if a write waits for this time.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The urgent problems are those of a cluster, so a single broker can sleep longer.
+/// Only brokers in a cluster have urgent problems, so a single broker checks less often.
 const SINGLE_BROKER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between two log messages with the same problem.
 const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The number of different problems that are logged in that interval.
 const LOGGED_PROBLEMS: usize = 32;
-/// Interval between two summaries of failed requests to the bucket. Each summary also sends a request, which has to happen
-/// within 10 s: after a longer gap, an outage would count as a new one.
+/// Interval between two summaries of failed requests to the bucket. Each summary also probes the bucket. The interval has to be
+/// below 10 s, because the request statistics count a failure after a longer gap as the start of a new outage.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
 /// The client id of Lockgate's own client, with its length in front as in a request.
 const OWN_CLIENT_ID: &[u8] = b"\0\x08lockgate";
@@ -34,9 +33,17 @@ const CLIENT_ID_POSITION: usize = 8;
 const MAX_FIRST_REQUEST: u32 = 256;
 
 /// Notices pauses of the process, as during the migration of its machine, so that they do not count as outages of the bucket.
-/// The range is the time for which the process has run: from the end of the last pause to the last check.
 #[derive(Default)]
-pub(super) struct Wakefulness(Mutex<Option<Range<Instant>>>);
+pub(super) struct Wakefulness {
+    /// `None` before the first check.
+    period: Mutex<Option<AwakePeriod>>,
+}
+
+/// A time in which the process has run without a pause.
+struct AwakePeriod {
+    start: Instant,
+    last_check: Instant,
+}
 
 impl Wakefulness {
     /// A gap of this length between two checks is a pause.
@@ -44,19 +51,19 @@ impl Wakefulness {
 
     /// The time since the last pause. Before the first check no pause is known, so it is `Duration::MAX`.
     fn awake_for(&self, now: Instant) -> Duration {
-        match &*self.0.lock() {
-            Some(awake) if now - awake.end >= Self::PAUSE => Duration::ZERO,
-            Some(awake) => now - awake.start,
+        match &*self.period.lock() {
+            Some(period) if now - period.last_check >= Self::PAUSE => Duration::ZERO,
+            Some(period) => now - period.start,
             None => Duration::MAX,
         }
     }
 
     /// Records that the process runs at `now`. After a pause, a new period begins.
     fn check(&self, now: Instant) {
-        let mut awake_period = self.0.lock();
-        match &mut *awake_period {
-            Some(awake) if now - awake.end < Self::PAUSE => awake.end = now,
-            _ => *awake_period = Some(now..now),
+        let mut current_period = self.period.lock();
+        match &mut *current_period {
+            Some(period) if now - period.last_check < Self::PAUSE => period.last_check = now,
+            _ => *current_period = Some(AwakePeriod { start: now, last_check: now }),
         }
     }
 }
@@ -65,24 +72,30 @@ pub(super) struct BucketOutage {
     pub(super) duration: Duration,
     /// The HTTP status and the error's code.
     pub(super) error: String,
+    /// The sentence for the operator, which includes `error`.
     pub(super) message: String,
 }
 
 impl ServerObserver {
+    /// Describes the current outage of the bucket, if there is one that has lasted for [`BUCKET_TIMEOUT`].
     pub(super) fn bucket_outage(&self) -> Option<BucketOutage> {
         let requests = self.requests.as_ref()?;
-        // An outage has three signs, and the one that has lasted longest counts. Pending writes alone would not do: they
-        // disappear when their shard is released after a long wait.
-        let silence = requests.unanswered_for();
+
+        // An outage has three symptoms, and the one that has lasted longest counts. Pending writes alone are not enough, because
+        // they disappear when their shard is released after a long wait.
+        let unanswered_for = requests.unanswered_for();
         let pending_write_age = self.cluster.as_ref().and_then(ClusterObserver::oldest_pending_write);
-        let longest_sign = [silence, pending_write_age, requests.writes_failing_for()].into_iter().flatten().max()?;
-        let duration = longest_sign.min(self.wakefulness.awake_for(Instant::now()));
+        let writes_failing_for = requests.writes_failing_for();
+        let longest_symptom = [unanswered_for, pending_write_age, writes_failing_for].into_iter().flatten().max()?;
+
+        // Only the time since the last pause of the process counts.
+        let duration = longest_symptom.min(self.wakefulness.awake_for(Instant::now()));
         if duration < BUCKET_TIMEOUT {
             return None;
         }
 
         let error = requests.last_error().unwrap_or_else(|| "no response".to_owned());
-        let message = if silence.is_some_and(|silence| silence >= BUCKET_TIMEOUT) {
+        let message = if unanswered_for.is_some_and(|time| time >= BUCKET_TIMEOUT) {
             format!("the bucket does not answer or refuses requests: {error}")
         } else {
             format!("writes to the bucket are slow or failing: {error}")
@@ -156,7 +169,8 @@ pub(super) async fn explain_refusal(mut stream: impl AsyncRead + AsyncWrite + Un
     let mut request = vec![0; request_bytes as usize];
     stream.read_exact(&mut request).await?;
 
-    if request.get(CLIENT_ID_POSITION..).is_some_and(|rest| rest.starts_with(OWN_CLIENT_ID)) {
+    let is_own_client = request.get(CLIENT_ID_POSITION..).is_some_and(|rest| rest.starts_with(OWN_CLIENT_ID));
+    if is_own_client {
         let text = format!("{}{problem}", BrokerProblem::REFUSAL);
         stream.write_u32(text.len() as u32).await?;
         stream.write_all(text.as_bytes()).await?;

@@ -46,7 +46,7 @@ impl RelayHandler for Relay {
     }
 }
 
-/// The layers above [`Services`].
+/// Parts of the broker whose crates depend on [`Services`], and to which it passes requests in turn.
 pub(super) struct UpperLayers {
     pub(super) schemas: Arc<SchemaRegistry>,
     pub(super) console: Arc<Console>,
@@ -63,15 +63,9 @@ pub(super) fn build(
     layers: &UpperLayers,
 ) -> Arc<Services> {
     let BrokerStorage { trust, catalog, logs, membership, joined, .. } = storage;
-    let state_log = |kind: CoordinatorKind| {
-        let topic = kind.topic();
-        let partitions = kind.default_partitions();
-        let log = StateTopicLog::new(topic, catalog.clone(), logs.clone(), membership.lease_check(), partitions);
-        Arc::new(log.with_journal(is_journal_default(config)))
-    };
     let record_clock = storage.record_clock(clock);
 
-    let offsets = state_log(CoordinatorKind::Group);
+    let offsets_log = state_log(CoordinatorKind::Group, config, storage);
     let zones: Option<group::ShardZoneSource> = if membership.is_single_broker() {
         None
     } else {
@@ -79,7 +73,7 @@ pub(super) fn build(
         Some(Arc::new(move || membership.shard_zones()))
     };
     let groups =
-        group::GroupCoordinator::new(group_settings(config), record_clock.clone(), offsets, catalog.clone(), zones);
+        group::GroupCoordinator::new(group_settings(config), record_clock.clone(), offsets_log, catalog.clone(), zones);
 
     if !config.cluster.zone.is_empty() {
         metrics.count_by_zone(&config.cluster.zone);
@@ -93,19 +87,19 @@ pub(super) fn build(
         logs: logs.clone(),
         peers: joined.as_ref().map(JoinedCluster::peer_client),
     };
-    let markers = LocalMarkerWriter { cluster: cluster.clone(), groups: groups.clone() };
+    let marker_writer = LocalMarkerWriter { cluster: cluster.clone(), groups: groups.clone() };
     let transactions = txn::TransactionCoordinator::new(
         transaction_settings(config),
         record_clock,
-        state_log(CoordinatorKind::Transaction),
-        Arc::new(ClusterMarkerWriter::new(markers)),
+        state_log(CoordinatorKind::Transaction, config, storage),
+        Arc::new(ClusterMarkerWriter::new(marker_writer)),
         producer_ids.clone(),
     );
 
     let quotas = Arc::new(ClientQuotas::new(clock.clone()));
     quotas.apply(&catalog.image());
-    let share = Arc::new(ShareLeader::default());
-    share.report_to(&metrics);
+    let share_leader = Arc::new(ShareLeader::default());
+    share_leader.report_to(&metrics);
 
     Arc::new(Services {
         config: config.clone(),
@@ -114,7 +108,7 @@ pub(super) fn build(
         stopping: CancellationToken::new(),
         cluster,
         groups,
-        share,
+        share: share_leader,
         transactions,
         producer_ids,
         schemas: layers.schemas.clone(),
@@ -144,7 +138,16 @@ pub(super) fn build(
     })
 }
 
-/// Answers requests of operators, for a cluster or a single broker.
+/// Creates the log of the internal topic in which a coordinator stores its state.
+fn state_log(kind: CoordinatorKind, config: &Config, storage: &BrokerStorage) -> Arc<StateTopicLog> {
+    let BrokerStorage { catalog, logs, membership, .. } = storage;
+    let topic = kind.topic();
+    let partitions = kind.default_partitions();
+    let log = StateTopicLog::new(topic, catalog.clone(), logs.clone(), membership.lease_check(), partitions);
+    Arc::new(log.with_journal(is_journal_default(config)))
+}
+
+/// Returns the service that answers requests of operators, for a cluster or a single broker.
 fn cluster_control(config: &Config, clock: &Arc<dyn Clock>, storage: &BrokerStorage) -> Arc<dyn ClusterControl> {
     match &storage.joined {
         Some(joined) => joined.admin(),
@@ -162,6 +165,7 @@ fn cluster_control(config: &Config, clock: &Arc<dyn Clock>, storage: &BrokerStor
 
 fn group_settings(config: &Config) -> group::GroupCoordinatorSettings {
     let groups = &config.groups;
+    let offsets_retention_ms = groups.offsets_retention_minutes.saturating_mul(60_000);
     group::GroupCoordinatorSettings {
         initial_rebalance_delay: Duration::from_millis(groups.initial_rebalance_delay_ms),
         min_session_timeout: Duration::from_millis(groups.min_session_timeout_ms),
@@ -169,7 +173,7 @@ fn group_settings(config: &Config) -> group::GroupCoordinatorSettings {
         max_size: groups.max_size,
         consumer: consumer_settings(groups),
         share: config.share_groups.clone(),
-        offsets_retention_ms: groups.offsets_retention_minutes.saturating_mul(60_000).min(i64::MAX as u64) as i64,
+        offsets_retention_ms: i64::try_from(offsets_retention_ms).unwrap_or(i64::MAX),
         retention_check: Duration::from_millis(groups.offsets_retention_check_interval_ms),
     }
 }
@@ -179,7 +183,7 @@ fn consumer_settings(groups: &config::GroupSettings) -> group::ConsumerGroupSett
         session_timeout: Duration::from_millis(groups.consumer_session_timeout_ms),
         heartbeat_interval: Duration::from_millis(groups.consumer_heartbeat_interval_ms),
         max_size: groups.consumer_max_size,
-        // The config was refused if it had unknown names.
+        // The validation of the config refuses unknown names, so none is dropped here.
         assignors: groups.consumer_assignors.iter().filter_map(|name| group::Assignor::parse(name)).collect(),
         migration: match groups.consumer_migration_policy {
             MigrationPolicy::Bidirectional => group::GroupMigrationPolicy::Bidirectional,

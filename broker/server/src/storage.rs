@@ -1,4 +1,4 @@
-//! Opens what a broker stores: certificate authority, catalog and partitions. A single broker has them in its data
+//! Opens a broker's storage: certificate authority, catalog and partitions. A single broker has them in its data
 //! folder, a cluster in its bucket.
 
 use std::num::NonZeroU64;
@@ -33,20 +33,22 @@ use super::{Components, certificate_names};
 /// Delay of the first check for damage, because the start needs the disk.
 const SCRUB_DELAY: Duration = Duration::from_secs(60);
 
-/// What a broker stores, opened.
+/// A broker's open storage.
 pub(super) struct BrokerStorage {
     pub(super) trust: Arc<ClusterTrust>,
     pub(super) store: Arc<dyn Store>,
     pub(super) catalog: Arc<Catalog>,
+    /// The logs of the partitions.
     pub(super) logs: Arc<LogManager>,
     pub(super) membership: Arc<Membership>,
     /// The cluster that this broker has joined; `None` for a single broker.
     pub(super) joined: Option<JoinedCluster>,
-    /// The bucket for `logs/`. Its requests are not counted, so they do not affect readiness.
+    /// The bucket for the brokers' own log files in `logs/`. Its requests are left out of the request statistics, so their
+    /// failures do not affect readiness.
     pub(super) bucket: Option<Bucket>,
 }
 
-/// Opens the data folder, or joins the cluster in `cluster.url`. `leave` ends the broker's part in the cluster.
+/// Opens the data folder, or joins the cluster in `cluster.url`. Cancelling `leave` ends the broker's part in the cluster.
 pub(super) async fn open(
     config: &Config,
     components: Components,
@@ -80,15 +82,16 @@ impl BrokerStorage {
             return None;
         }
         let bucket = self.bucket.as_ref()?;
-        let joined = self.joined.as_ref()?;
+        let cluster = self.joined.as_ref()?;
 
         let catalog = self.catalog.clone();
-        let own_days = u64::from(settings.bucket_retention_days);
-        let days = move || {
-            let longest = catalog.image().broker_settings.longest(Retention::Logs, own_days);
-            u32::try_from(longest).unwrap_or(u32::MAX)
+        let configured_days = u64::from(settings.bucket_retention_days);
+        // Brokers may have different settings. The longest retention applies, and is looked up anew each time.
+        let retention_days = move || {
+            let longest_days = catalog.image().broker_settings.longest(Retention::Logs, configured_days);
+            u32::try_from(longest_days).unwrap_or(u32::MAX)
         };
-        Some(lockgate_monitoring::logs::run_retention(bucket.clone(), days, joined.record_clock.clone()))
+        Some(lockgate_monitoring::logs::run_retention(bucket.clone(), retention_days, cluster.record_clock.clone()))
     }
 
     async fn open_data_folder(
@@ -126,18 +129,18 @@ impl BrokerStorage {
     ) -> Self {
         let bucket = bootstrap.uncounted_bucket.clone();
         let trust = bootstrap.trust.clone();
-        let advertised =
-            advertised_listeners(listeners, bootstrap.host(), metrics_address(&config.http, bootstrap.host()));
-        let joined = bootstrap.join(config, advertised, leave);
-        joined.store.observe_flushes(move |took| metrics.flush_seconds.observe(took.as_secs_f64()));
+        let metrics_address = metrics_address(&config.http, bootstrap.host());
+        let addresses = advertised_listeners(listeners, bootstrap.host(), metrics_address);
+        let cluster = bootstrap.join(config, addresses, leave);
+        cluster.store.observe_flushes(move |duration| metrics.flush_seconds.observe(duration.as_secs_f64()));
 
         Self {
             trust,
-            store: joined.store.clone(),
-            catalog: joined.catalog.clone(),
-            logs: joined.logs.clone(),
-            membership: joined.membership.clone(),
-            joined: Some(joined),
+            store: cluster.store.clone(),
+            catalog: cluster.catalog.clone(),
+            logs: cluster.logs.clone(),
+            membership: cluster.membership.clone(),
+            joined: Some(cluster),
             bucket: Some(bucket),
         }
     }
@@ -146,7 +149,8 @@ impl BrokerStorage {
 /// The addresses that this broker registers. `host` is where other brokers reach this one.
 fn advertised_listeners(listeners: &[BoundListener], host: &str, metrics: Option<Address>) -> AdvertisedListeners {
     let bootstrap = bootstrap_listeners(listeners.iter());
-    // A listener with a domain shares one address with all brokers, so it also registers where others forward to it.
+    // A listener with a domain advertises an address that all brokers share. Other brokers need a direct address to forward
+    // connections to this one, so that address is registered too.
     let direct_addresses = listeners
         .iter()
         .filter(|listener| listener.domain().is_some())
@@ -175,7 +179,7 @@ fn open_store(
     if let Some(rate) = NonZeroU64::new(config.scrub_bytes_per_second) {
         store.start_scrubber(rate, SCRUB_DELAY).context("cannot start a thread")?;
     }
-    store.observe_flushes(move |took| metrics.flush_seconds.observe(took.as_secs_f64()));
+    store.observe_flushes(move |duration| metrics.flush_seconds.observe(duration.as_secs_f64()));
     Ok(store)
 }
 
@@ -186,10 +190,10 @@ async fn open_catalog(
     clock: Arc<dyn Clock>,
 ) -> anyhow::Result<(Arc<Catalog>, Arc<LogManager>)> {
     // The catalog is created only in an empty store. If other partitions exist without it, a restore was incomplete.
-    let first_start = store.list().await.context("listing the partitions")?.is_empty();
+    let is_first_start = store.list().await.context("listing the partitions")?.is_empty();
     let logs = LogManager::new(store, clock.clone());
     let catalog_config = Arc::new(PartitionCatalogLog::config());
-    logs.open(CATALOG_PARTITION, catalog_config, first_start).await.with_context(|| {
+    logs.open(CATALOG_PARTITION, catalog_config, is_first_start).await.with_context(|| {
         format!("opening the catalog (partition {} must exist in the data folder)", CATALOG_PARTITION.topic)
     })?;
 

@@ -2,7 +2,7 @@
 //!
 //! Both describe an *issuer* of OAuth tokens: `[oauthbearer]` a single one, and `[[issuers]]` any number, with further settings.
 //! The *common* settings are those that both kinds of section have. `jwks` is the URL or file of an issuer's public keys.
-//! Without it, an entry of `[[issuers]]` finds them by OpenID Connect *discovery*.
+//! Without `jwks`, an entry of `[[issuers]]` finds the keys by OpenID Connect *discovery*.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ pub(super) fn issuer_with_all_settings(common: &OauthBearerSettings) -> IssuerSe
         common.clone();
     IssuerSettings {
         jwks,
-        bearer_token_file: ca_file.clone(),
+        bearer_token_file: Some(PathBuf::from("file")),
         ca_file,
         console_client_id,
         console_authorization_url,
@@ -36,7 +36,8 @@ pub(super) fn issuer_with_all_settings(common: &OauthBearerSettings) -> IssuerSe
 }
 
 impl Config {
-    /// The section that the console's single sign-on uses. It has no `console_client_id` if that is not configured.
+    /// The settings of the issuer for the console's single sign-on: the entry of `[[issuers]]` that has a `console_client_id`, or
+    /// else `[oauthbearer]`. If single sign-on is not configured, the result has no `console_client_id`.
     pub fn single_sign_on(&self) -> OauthBearerSettings {
         let issuer = self.issuers.iter().find(|issuer| issuer.console_client_id.is_some());
         issuer.map_or_else(|| self.oauthbearer.clone(), IssuerSettings::common)
@@ -57,22 +58,28 @@ impl Config {
         ))
     }
 
+    /// The settings of `[[issuers]]` that name a file, each as its full key and its value.
     pub(super) fn issuer_files(&self) -> impl Iterator<Item = (String, Option<PathBuf>)> {
-        self.issuers.iter().enumerate().flat_map(|(index, issuer)| {
-            let keys = issuer.jwks.as_ref().filter(|place| !token::is_url(place)).map(PathBuf::from);
-            [
-                ("ca_file", issuer.ca_file.clone()),
-                ("bearer_token_file", issuer.bearer_token_file.clone()),
-                ("jwks", keys),
-            ]
-            .map(|(key, file)| (format!("issuers.{index}.{key}"), file))
-        })
+        let mut files = Vec::new();
+        for (index, issuer) in self.issuers.iter().enumerate() {
+            let jwks_file = issuer.jwks.as_ref().filter(|jwks| !token::is_url(jwks)).map(PathBuf::from);
+            files.push((format!("issuers.{index}.ca_file"), issuer.ca_file.clone()));
+            files.push((format!("issuers.{index}.bearer_token_file"), issuer.bearer_token_file.clone()));
+            files.push((format!("issuers.{index}.jwks"), jwks_file));
+        }
+        files.into_iter()
     }
 }
 
 pub(super) fn check(config: &Config, problems: &mut ConfigProblems) {
+    check_oauthbearer_section(config, problems);
+    check_issuer_sections(config, problems);
+}
+
+fn check_oauthbearer_section(config: &Config, problems: &mut ConfigProblems) {
     let settings = &config.oauthbearer;
-    if !config.listener_sections().any(|(_, listener)| listener.offers(SaslMechanism::OauthBearer)) {
+    let accepts_tokens = config.listener_sections().any(|(_, listener)| listener.offers(SaslMechanism::OauthBearer));
+    if !accepts_tokens {
         let sentence = "has no effect unless a listener's mechanisms include OAUTHBEARER";
         problems.require(settings.jwks.is_none(), "oauthbearer.jwks", sentence);
         problems.require(config.issuers.is_empty(), "issuers", sentence);
@@ -84,23 +91,25 @@ pub(super) fn check(config: &Config, problems: &mut ConfigProblems) {
         check_common("oauthbearer", settings, fetches_keys, problems);
     }
 
-    problems.require(
-        settings.console_client_id.is_none() || settings.jwks.is_some(),
-        "oauthbearer.console_client_id",
-        "needs a listener with OAUTHBEARER",
-    );
+    if settings.console_client_id.is_some() && settings.jwks.is_none() {
+        problems.report("oauthbearer.console_client_id", "needs a listener with OAUTHBEARER");
+    }
     check_single_sign_on("oauthbearer", settings, problems);
+}
 
+fn check_issuer_sections(config: &Config, problems: &mut ConfigProblems) {
     problems.require(config.issuers.len() <= MAX_ISSUERS, "issuers", format!("has more than {MAX_ISSUERS} sections"));
     for (index, issuer) in config.issuers.iter().enumerate() {
         let section = format!("issuers.{index}");
         let common = issuer.common();
+        // Without `jwks`, the keys are fetched by discovery.
         let fetches_keys = issuer.jwks.as_deref().is_none_or(token::is_url);
         check_common(&section, &common, fetches_keys, problems);
         check_single_sign_on(&section, &common, problems);
         check_issuer(&section, issuer, &config.super_users, problems);
+
         let earlier_issuers = &config.issuers[..index];
-        check_conflicts(&section, issuer, earlier_issuers, settings, problems);
+        check_conflicts(&section, issuer, earlier_issuers, &config.oauthbearer, problems);
         check_prefix_conflicts(&section, issuer, earlier_issuers, problems);
     }
 }
@@ -114,39 +123,40 @@ fn check_common(section: &str, settings: &OauthBearerSettings, fetches_keys: boo
         problems.report(&format!("{section}.jwks"), problem);
     }
 
-    let mut require =
-        |is_valid, key: &str, sentence: &str| problems.require(is_valid, &format!("{section}.{key}"), sentence);
-    let uses_tls = fetches_keys || settings.console_token_url.is_some();
-    require(settings.ca_file.is_none() || uses_tls, "ca_file", "has no effect unless jwks is an https:// URL");
+    let key = |name: &str| format!("{section}.{name}");
+    let connects_to_issuer = fetches_keys || settings.console_token_url.is_some();
+    if settings.ca_file.is_some() && !connects_to_issuer {
+        problems.report(&key("ca_file"), "has no effect unless jwks is an https:// URL");
+    }
 
     let has_issuer = settings.issuer.as_ref().is_some_and(|issuer| !issuer.is_empty());
-    require(has_issuer, "issuer", "is missing; without it any issuer with these keys would be accepted");
+    problems.require(has_issuer, &key("issuer"), "is missing; without it any issuer with these keys would be accepted");
     let has_audiences =
         !settings.audiences.is_empty() && settings.audiences.iter().all(|audience| !audience.is_empty());
-    require(
+    problems.require(
         has_audiences,
-        "audiences",
+        &key("audiences"),
         "is empty or contains an empty name; tokens for other services would be accepted",
     );
 
-    let are_words =
+    let scopes_are_words =
         settings.scopes.iter().all(|scope| !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic()));
-    require(are_words, "scopes", "contains a scope that is not a single word");
-    require(!settings.principal_claim.is_empty(), "principal_claim", "must name a claim");
-    require(!settings.audience_claim.is_empty(), "audience_claim", "must name a claim");
-    require(!settings.scope_claim.is_empty(), "scope_claim", "must name a claim");
+    problems.require(scopes_are_words, &key("scopes"), "contains a scope that is not a single word");
+    problems.require(!settings.principal_claim.is_empty(), &key("principal_claim"), "must name a claim");
+    problems.require(!settings.audience_claim.is_empty(), &key("audience_claim"), "must name a claim");
+    problems.require(!settings.scope_claim.is_empty(), &key("scope_claim"), "must name a claim");
 
     let max_skew = limits::CLOCK_SKEW_SECONDS;
-    require(
+    problems.require(
         settings.clock_skew_seconds <= max_skew,
-        "clock_skew_seconds",
-        &format!("must be at most {max_skew}: expired tokens are accepted for this long"),
+        &key("clock_skew_seconds"),
+        format!("must be at most {max_skew}: expired tokens are accepted for this long"),
     );
-    require(settings.refresh_seconds > 0, "refresh_seconds", "must be at least 1");
-    require(
+    problems.require(settings.refresh_seconds > 0, &key("refresh_seconds"), "must be at least 1");
+    problems.require(
         settings.keep_seconds >= settings.refresh_seconds,
-        "keep_seconds",
-        &format!("must be at least {section}.refresh_seconds, or keys expire before they are refreshed"),
+        &key("keep_seconds"),
+        format!("must be at least {section}.refresh_seconds, or keys expire before they are refreshed"),
     );
 }
 
@@ -229,23 +239,27 @@ fn check_conflicts(
     oauthbearer: &OauthBearerSettings,
     problems: &mut ConfigProblems,
 ) {
-    let mut require =
-        |is_valid, key: &str, sentence: String| problems.require(is_valid, &format!("{section}.{key}"), sentence);
+    let mut other_sections = Vec::new();
+    for (index, other) in earlier_issuers.iter().enumerate() {
+        other_sections.push((format!("issuers.{index}"), other.common()));
+    }
+    other_sections.push(("oauthbearer".to_owned(), oauthbearer.clone()));
 
-    let others = earlier_issuers.iter().enumerate().map(|(index, other)| (format!("issuers.{index}"), other.common()));
-    for (name, other) in others.chain([("oauthbearer".to_owned(), oauthbearer.clone())]) {
+    for (name, other) in other_sections {
+        let has_same_issuer = other.issuer.as_ref() == Some(&issuer.issuer);
         let shares_audience = issuer.audiences.iter().any(|audience| other.audiences.contains(audience));
-        let takes_same_tokens = other.issuer.as_ref() == Some(&issuer.issuer) && shares_audience;
-        require(
-            !takes_same_tokens,
-            "audiences",
-            format!("has an audience of `{name}`, which has the same issuer and would get its tokens"),
-        );
-        require(
-            issuer.console_client_id.is_none() || other.console_client_id.is_none(),
-            "console_client_id",
-            format!("is also set in `{name}`; the console signs on with one issuer"),
-        );
+        if has_same_issuer && shares_audience {
+            problems.report(
+                &format!("{section}.audiences"),
+                format!("has an audience of `{name}`, which has the same issuer and would get its tokens"),
+            );
+        }
+        if issuer.console_client_id.is_some() && other.console_client_id.is_some() {
+            problems.report(
+                &format!("{section}.console_client_id"),
+                format!("is also set in `{name}`; the console signs on with one issuer"),
+            );
+        }
     }
 }
 

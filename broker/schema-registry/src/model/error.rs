@@ -9,7 +9,9 @@ use serde::Serialize;
 pub(crate) mod code {
     pub(crate) const FORBIDDEN: u32 = 40301;
     pub(crate) const SUBJECT_SOFT_DELETED: u32 = 40404;
+    pub(crate) const SUBJECT_NOT_SOFT_DELETED: u32 = 40405;
     pub(crate) const VERSION_SOFT_DELETED: u32 = 40406;
+    pub(crate) const VERSION_NOT_SOFT_DELETED: u32 = 40407;
     pub(crate) const NO_SUBJECT_CONFIG: u32 = 40408;
     pub(crate) const NO_SUBJECT_MODE: u32 = 40409;
     pub(crate) const INVALID_VERSION: u32 = 42202;
@@ -39,8 +41,11 @@ impl ApiError {
         Self { error_code, message: message.into() }
     }
 
+    /// The HTTP status: the first three digits of the code.
     pub fn status(&self) -> u16 {
-        (if self.error_code > 999 { self.error_code / 100 } else { self.error_code }) as u16
+        let has_extra_digits = self.error_code > 999;
+        let status = if has_extra_digits { self.error_code / 100 } else { self.error_code };
+        status as u16
     }
 
     pub fn not_permitted(message: impl Into<String>) -> Self {

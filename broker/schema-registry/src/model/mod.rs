@@ -1,7 +1,8 @@
-//! A schema registry with the REST API and the stored records of Confluent's, without I/O.
+//! A schema registry without I/O. Its REST API and its stored records are those of Confluent's registry.
 //!
 //! [`RegistryState`] is the result of the [`RegistryRecord`]s in the topic `_schemas`. A [`Request`] is answered from one state. If it
-//! changes something, its [`Response`] has the records, and counts only if they directly follow that state in the topic.
+//! changes something, its [`Response`] has the records. That response is valid only if the records are appended directly after
+//! the last record of that state.
 
 mod api;
 mod error;

@@ -64,7 +64,7 @@ pub struct SubjectConfig {
 }
 
 impl SubjectConfig {
-    /// Takes what is not set from `other`.
+    /// Fills in the settings that are not set from `other`.
     pub(crate) fn or(self, other: &Self) -> Self {
         Self {
             compatibility_level: self.compatibility_level.or(other.compatibility_level),
@@ -138,18 +138,19 @@ impl From<StoredVersion> for SubjectVersion {
 }
 
 impl RegistryRecord {
-    /// Decodes a record. Returns `None` for records without an effect here, such as those of unknown types.
+    /// Decodes a record. Returns `None` for records without an effect here, such as those of unknown types. An empty value counts
+    /// as a tombstone.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, serde_json::Error> {
         let StoredKey { keytype, subject, version } = serde_json::from_slice(key)?;
         let subject = subject.unwrap_or_default();
         let value = value.filter(|value| !value.is_empty());
 
         Ok(match keytype.as_str() {
-            "SCHEMA" => Some(Self::Version {
-                subject,
-                version: version.ok_or_else(|| serde_json::Error::missing_field("version"))?,
-                value: value.map(serde_json::from_slice::<StoredVersion>).transpose()?.map(Into::into),
-            }),
+            "SCHEMA" => {
+                let version = version.ok_or_else(|| serde_json::Error::missing_field("version"))?;
+                let stored_version: Option<StoredVersion> = value.map(serde_json::from_slice).transpose()?;
+                Some(Self::Version { subject, version, value: stored_version.map(SubjectVersion::from) })
+            }
             "DELETE_SUBJECT" => {
                 let version = Option::deserialize(json_field(value, "version")?)?;
                 version.map(|version| Self::DeleteSubject { subject, version })
@@ -157,6 +158,7 @@ impl RegistryRecord {
             "CLEAR_SUBJECT" if value.is_some() => Some(Self::ClearSubject { subject }),
             "CONFIG" => Some(Self::Config { subject, value: value.map(serde_json::from_slice).transpose()? }),
             "MODE" => Some(Self::Mode { subject, value: Option::deserialize(json_field(value, "mode")?)? }),
+            // The NOOP records of other registries have no owner mark, and are skipped.
             "NOOP" => value.and_then(|value| serde_json::from_slice(value).ok()).map(Self::Owner),
             _ => None,
         })
@@ -164,32 +166,54 @@ impl RegistryRecord {
 
     /// Encodes the record as its key and its value. A removal has no value: it is a tombstone.
     pub fn encode(&self) -> (String, Option<String>) {
-        let (keytype, subject, mut value) = match self {
-            Self::Owner(mark) => return (r#"{"keytype":"NOOP","magic":0}"#.to_owned(), Some(json!(mark).to_string())),
+        match self {
+            Self::Owner(mark) => (r#"{"keytype":"NOOP","magic":0}"#.to_owned(), Some(json!(mark).to_string())),
             Self::Version { subject, version, value } => {
-                ("SCHEMA", subject, value.as_ref().map(|value| value.to_stored(*version)))
+                let fields = value.as_ref().map(|value| value.to_stored(*version));
+                (encode_version_key(subject, *version), encode_value(subject, fields))
             }
-            Self::DeleteSubject { subject, version } => ("DELETE_SUBJECT", subject, Some(json!({"version": version}))),
-            Self::ClearSubject { subject } => ("CLEAR_SUBJECT", subject, Some(json!({}))),
-            Self::Config { subject, value } => ("CONFIG", subject, value.as_ref().map(|config| json!(config))),
-            Self::Mode { subject, value } => ("MODE", subject, value.map(|mode| json!({"mode": mode}))),
-        };
-
-        let subject = if subject.is_empty() { Value::Null } else { json!(subject) };
-        let key = match self {
-            Self::Version { version, .. } => {
-                format!(r#"{{"keytype":"SCHEMA","subject":{subject},"version":{version},"magic":1}}"#)
+            Self::DeleteSubject { subject, version } => {
+                let fields = Some(json!({"version": version}));
+                (encode_key("DELETE_SUBJECT", subject), encode_value(subject, fields))
             }
-            _ => format!(r#"{{"keytype":"{keytype}","subject":{subject},"magic":0}}"#),
-        };
-
-        if !subject.is_null()
-            && let Some(value) = &mut value
-        {
-            value["subject"] = subject;
+            Self::ClearSubject { subject } => {
+                let fields = Some(json!({}));
+                (encode_key("CLEAR_SUBJECT", subject), encode_value(subject, fields))
+            }
+            Self::Config { subject, value } => {
+                let fields = value.as_ref().map(|config| json!(config));
+                (encode_key("CONFIG", subject), encode_value(subject, fields))
+            }
+            Self::Mode { subject, value } => {
+                let fields = value.map(|mode| json!({"mode": mode}));
+                (encode_key("MODE", subject), encode_value(subject, fields))
+            }
         }
-        (key, value.map(|value| value.to_string()))
     }
+}
+
+/// The subject in a key. It is null for the whole registry.
+fn subject_json(subject: &str) -> Value {
+    if subject.is_empty() { Value::Null } else { json!(subject) }
+}
+
+fn encode_key(keytype: &str, subject: &str) -> String {
+    let subject = subject_json(subject);
+    format!(r#"{{"keytype":"{keytype}","subject":{subject},"magic":0}}"#)
+}
+
+fn encode_version_key(subject: &str, version: i32) -> String {
+    let subject = subject_json(subject);
+    format!(r#"{{"keytype":"SCHEMA","subject":{subject},"version":{version},"magic":1}}"#)
+}
+
+/// Encodes a record's value, which repeats the subject of the key. A tombstone has no `fields`, and gets no value.
+fn encode_value(subject: &str, fields: Option<Value>) -> Option<String> {
+    let mut fields = fields?;
+    if !subject.is_empty() {
+        fields["subject"] = json!(subject);
+    }
+    Some(fields.to_string())
 }
 
 /// One field of a record's value. It is null if the field is missing, or if the record is a tombstone.

@@ -16,6 +16,14 @@ pub(crate) struct SharedMap<K, V> {
     len: usize,
 }
 
+/// The place at which a key is, or at which it would be inserted.
+struct Location {
+    chunk: usize,
+    /// The index within that chunk.
+    index: usize,
+    is_present: bool,
+}
+
 impl<K, V> Default for SharedMap<K, V> {
     fn default() -> Self {
         Self { chunks: Vec::new(), len: 0 }
@@ -33,27 +41,37 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len
     }
 
-    /// The index of a key's chunk, and the key's index in that chunk: `Ok` if it is there, or `Err` with the place to insert it.
-    fn search<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
+    fn search<Q: Ord + ?Sized>(&self, key: &Q) -> Location
     where
         K: Borrow<Q>,
     {
+        if self.chunks.is_empty() {
+            return Location { chunk: 0, index: 0, is_present: false };
+        }
+
         // A key belongs to the last chunk that starts at or before it, or else to the first chunk.
         let next_chunk = self.chunks.partition_point(|chunk| {
             let (first_key, _) = &chunk[0];
             first_key.borrow() <= key
         });
         let chunk = next_chunk.saturating_sub(1);
-        let Some(entries) = self.chunks.get(chunk) else { return (chunk, Err(0)) };
-        (chunk, entries.binary_search_by(|(other, _)| other.borrow().cmp(key)))
+
+        match self.chunks[chunk].binary_search_by(|(other, _)| other.borrow().cmp(key)) {
+            Ok(index) => Location { chunk, index, is_present: true },
+            Err(index) => Location { chunk, index, is_present: false },
+        }
     }
 
     pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
     where
         K: Borrow<Q>,
     {
-        let (chunk, index) = self.search(key);
-        let (key, value) = &self.chunks.get(chunk)?[index.ok()?];
+        let Location { chunk, index, is_present } = self.search(key);
+        if !is_present {
+            return None;
+        }
+
+        let (key, value) = &self.chunks[chunk][index];
         Some((key, value))
     }
 
@@ -68,27 +86,28 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (chunk, Ok(index)) = self.search(key) else { return None };
+        let Location { chunk, index, is_present } = self.search(key);
+        if !is_present {
+            return None;
+        }
+
         let (_, value) = &mut Arc::make_mut(&mut self.chunks[chunk])[index];
         Some(value)
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        let (chunk, index) = self.search(&key);
+        let Location { chunk, index, is_present } = self.search(&key);
         if self.chunks.is_empty() {
             self.chunks.push(Arc::default());
         }
 
         let entries = Arc::make_mut(&mut self.chunks[chunk]);
-        match index {
-            Ok(index) => {
-                let (_, old_value) = &mut entries[index];
-                *old_value = value;
-            }
-            Err(index) => {
-                entries.insert(index, (key, value));
-                self.len += 1;
-            }
+        if is_present {
+            let (_, old_value) = &mut entries[index];
+            *old_value = value;
+        } else {
+            entries.insert(index, (key, value));
+            self.len += 1;
         }
 
         if entries.len() >= CHUNK_ENTRIES {
@@ -102,7 +121,11 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (chunk, Ok(index)) = self.search(key) else { return };
+        let Location { chunk, index, is_present } = self.search(key);
+        if !is_present {
+            return;
+        }
+
         Arc::make_mut(&mut self.chunks[chunk]).remove(index);
         self.len -= 1;
         if self.chunks[chunk].is_empty() {
@@ -120,7 +143,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
     /// The keys that are not less than `first`.
     pub(crate) fn keys_from<'a>(&'a self, first: &K) -> impl Iterator<Item = &'a K> + use<'a, K, V> {
-        let (chunk, Ok(index) | Err(index)) = self.search(first);
+        let Location { chunk, index, .. } = self.search(first);
         self.chunks[chunk..].iter().flat_map(|chunk| chunk.iter()).skip(index).map(|(key, _)| key)
     }
 }

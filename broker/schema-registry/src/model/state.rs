@@ -1,7 +1,7 @@
 //! All subjects, schemas, configs and modes in memory, with indexes by id, GUID and reference.
 //!
-//! The indexes are sorted sets of pairs. A lookup scans the pairs that have the wanted first element. A *context* is a namespace
-//! of subjects, which is a prefix of their names.
+//! The indexes are sorted sets of keys with two fields. A lookup scans the keys that have the wanted first field. A *context* is a
+//! namespace of subjects, which is a prefix of their names. A *soft-deleted* version is hidden from lists, but keeps its id.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,32 @@ use crate::model::stored_schema::StoredSchema;
 use crate::model::{ApiError, Work, subject, work};
 
 /// A subject and one of its versions.
-type VersionKey = (Arc<str>, i32);
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct VersionKey {
+    subject: Arc<str>,
+    number: i32,
+}
+
+/// A schema id, and a version that has it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct IdKey {
+    id: i32,
+    version: VersionKey,
+}
+
+/// A schema's GUID, and an id that the schema has.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct GuidKey {
+    guid: [u8; 16],
+    id: i32,
+}
+
+/// A version, and another version that refers to it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ReferenceKey {
+    target: VersionKey,
+    referrer: VersionKey,
+}
 
 /// The state of the whole registry. A copy is cheap, and shares nearly all its memory with the original.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,11 +48,9 @@ pub struct RegistryState {
     /// The versions of each subject. No subject is without versions.
     subjects: SharedMap<Arc<str>, Arc<BTreeMap<i32, SubjectVersion>>>,
     /// The versions that have each id. Other registries count ids in each context, so one id may have several schemas.
-    ids: SharedMap<(i32, VersionKey), ()>,
-    /// Each key is a schema's GUID, and an id that the schema has.
-    guids: SharedMap<([u8; 16], i32), ()>,
-    /// Each key is a version, and another version that refers to it.
-    references: SharedMap<(VersionKey, VersionKey), ()>,
+    ids: SharedMap<IdKey, ()>,
+    guids: SharedMap<GuidKey, ()>,
+    references: SharedMap<ReferenceKey, ()>,
     pub(crate) configs: SharedMap<String, SubjectConfig>,
     pub(crate) modes: SharedMap<String, Mode>,
     max_id: i32,
@@ -39,6 +62,22 @@ pub(crate) struct Entry<'a> {
     pub(crate) subject: &'a str,
     pub(crate) version: i32,
     pub(crate) value: &'a SubjectVersion,
+}
+
+/// Whether a lookup also finds soft-deleted versions.
+#[derive(Clone, Copy)]
+pub(crate) enum SoftDeleted {
+    Include,
+    Skip,
+}
+
+impl SoftDeleted {
+    pub(crate) fn selects(self, entry: &Entry<'_>) -> bool {
+        match self {
+            Self::Include => true,
+            Self::Skip => !entry.value.deleted,
+        }
+    }
 }
 
 /// A schema that another one refers to, directly or not.
@@ -56,13 +95,14 @@ impl Referenced {
 
 /// The lowest possible key, at which the scan of an index starts.
 fn first_key() -> VersionKey {
-    (Arc::default(), i32::MIN)
+    VersionKey { subject: Arc::default(), number: i32::MIN }
 }
 
-/// The versions that the references of a schema in `subject` name. They are in its context unless they name their own.
+/// The targets of the references of a schema in `subject`. A reference without a context means the context of `subject`.
 fn referenced_keys<'a>(subject: &'a str, references: &'a [SchemaReference]) -> impl Iterator<Item = VersionKey> {
     references.iter().map(|reference| {
-        (subject::qualified(&reference.subject, subject::context_of(subject)).into(), reference.version)
+        let target_subject = subject::qualified(&reference.subject, subject::context_of(subject));
+        VersionKey { subject: target_subject.into(), number: reference.version }
     })
 }
 
@@ -97,18 +137,19 @@ impl RegistryState {
     }
 
     fn insert(&mut self, subject: &str, version: i32, mut value: SubjectVersion) {
-        // Equal schemas and names share their memory.
-        if let Some(same) = self.with_id(value.id).find(|other| other.value.schema == value.schema) {
-            value.schema = same.value.schema.clone();
+        // Reuse the allocations of an equal schema and of the subject's name, if they exist.
+        if let Some(entry) = self.with_id(value.id).find(|other| other.value.schema == value.schema) {
+            value.schema = entry.value.schema.clone();
         }
         let name = self.subjects.get_key_value(subject).map_or_else(|| subject.into(), |(name, _)| name.clone());
 
         self.max_id = self.max_id.max(value.id);
-        self.ids.insert((value.id, (name.clone(), version)), ());
-        self.guids.insert((value.schema.guid, value.id), ());
-        for key in referenced_keys(subject, &value.schema.references) {
-            self.references.insert((key, (name.clone(), version)), ());
+        let version_key = VersionKey { subject: name.clone(), number: version };
+        for target in referenced_keys(subject, &value.schema.references) {
+            self.references.insert(ReferenceKey { target, referrer: version_key.clone() }, ());
         }
+        self.ids.insert(IdKey { id: value.id, version: version_key }, ());
+        self.guids.insert(GuidKey { guid: value.schema.guid, id: value.id }, ());
 
         match self.subjects.get_mut(subject) {
             Some(versions) => {
@@ -125,14 +166,14 @@ impl RegistryState {
             self.subjects.remove(subject);
         }
 
-        let version_key: VersionKey = (subject.into(), version);
-        for key in referenced_keys(subject, &value.schema.references) {
-            self.references.remove(&(key, version_key.clone()));
+        let version_key = VersionKey { subject: subject.into(), number: version };
+        for target in referenced_keys(subject, &value.schema.references) {
+            self.references.remove(&ReferenceKey { target, referrer: version_key.clone() });
         }
-        self.ids.remove(&(value.id, version_key));
+        self.ids.remove(&IdKey { id: value.id, version: version_key });
         let is_guid_in_use = self.with_id(value.id).any(|other| other.value.schema.guid == value.schema.guid);
         if !is_guid_in_use {
-            self.guids.remove(&(value.schema.guid, value.id));
+            self.guids.remove(&GuidKey { guid: value.schema.guid, id: value.id });
         }
     }
 
@@ -148,10 +189,7 @@ impl RegistryState {
 
     /// Names of the subjects that have this schema in a version that is not deleted, without their contexts.
     pub fn subjects_of(&self, id: SchemaId) -> impl Iterator<Item = &str> {
-        self.with_schema_id(id).filter(|entry| !entry.value.deleted).map(|entry| {
-            let (_context, name) = subject::split(entry.subject);
-            name
-        })
+        self.with_schema_id(id).filter(|entry| !entry.value.deleted).map(|entry| subject::name_of(entry.subject))
     }
 
     pub(crate) fn entry(&self, subject: &str, version: i32) -> Option<Entry<'_>> {
@@ -167,66 +205,77 @@ impl RegistryState {
     pub(crate) fn versions<'a>(
         &'a self,
         subject: &str,
-        with_deleted: bool,
-    ) -> impl DoubleEndedIterator<Item = Entry<'a>> + use<'a> {
-        let found = self.subjects.get_key_value(subject).into_iter();
-        let entries = found.flat_map(|(subject, versions)| {
+        soft_deleted: SoftDeleted,
+    ) -> impl DoubleEndedIterator<Item = Entry<'a>> + Clone + use<'a> {
+        // An unknown subject gives an empty iterator.
+        let entries = self.subjects.get_key_value(subject).into_iter().flat_map(|(subject, versions)| {
             versions.iter().map(|(version, value)| Entry { subject, version: *version, value })
         });
-        entries.filter(move |entry| with_deleted || !entry.value.deleted)
+        entries.filter(move |entry| soft_deleted.selects(entry))
     }
 
     /// A subject's versions that are not soft-deleted, oldest first.
     pub(crate) fn live_versions<'a>(&'a self, subject: &str) -> impl DoubleEndedIterator<Item = Entry<'a>> + use<'a> {
-        let with_deleted = false;
-        self.versions(subject, with_deleted)
+        self.versions(subject, SoftDeleted::Skip)
+    }
+
+    /// A subject's versions including the soft-deleted ones, oldest first.
+    pub(crate) fn all_versions<'a>(&'a self, subject: &str) -> impl DoubleEndedIterator<Item = Entry<'a>> + use<'a> {
+        self.versions(subject, SoftDeleted::Include)
     }
 
     /// All versions in a scope, including soft-deleted ones. The scope is a subject, or a whole context such as `:.team:`.
     pub(crate) fn entries_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = Entry<'a>> {
-        let (_, name) = subject::split(scope);
-        let is_context = name.is_empty();
+        let is_context = subject::name_of(scope).is_empty();
         let context_subjects = is_context.then(|| self.subjects().filter(|name| subject::has_prefix(name, scope)));
         let single_subject = if is_context { None } else { Some(scope) };
 
+        // Exactly one of the two is set. Chaining them gives both cases the same iterator type.
         let subjects = context_subjects.into_iter().flatten().chain(single_subject);
-        let with_deleted = true;
-        subjects.flat_map(move |name| self.versions(name, with_deleted))
+        subjects.flat_map(|name| self.all_versions(name))
     }
 
+    /// The versions that have this id, in all contexts.
     pub(crate) fn with_id(&self, id: i32) -> impl Iterator<Item = Entry<'_>> {
-        let keys = self.ids.keys_from(&(id, first_key())).take_while(move |(other, _)| *other == id);
-        keys.filter_map(|(_, (subject, version))| self.entry(subject, *version))
+        let start = IdKey { id, version: first_key() };
+        let keys = self.ids.keys_from(&start).take_while(move |key| key.id == id);
+        keys.filter_map(|key| self.entry(&key.version.subject, key.version.number))
     }
 
+    /// The versions that have this id or GUID, in all contexts.
     pub(crate) fn with_schema_id(&self, id: SchemaId) -> Box<dyn Iterator<Item = Entry<'_>> + '_> {
         match id {
             SchemaId::Id(id) => Box::new(self.with_id(id)),
             SchemaId::Guid(guid) => {
-                let ids = self.guids.keys_from(&(guid, i32::MIN)).take_while(move |(other, _)| *other == guid);
-                Box::new(ids.flat_map(|(_, id)| self.with_id(*id)).filter(move |entry| entry.value.schema.guid == guid))
+                let start = GuidKey { guid, id: i32::MIN };
+                let keys = self.guids.keys_from(&start).take_while(move |key| key.guid == guid);
+                let entries = keys.flat_map(|key| self.with_id(key.id));
+                // In another context, the same id may belong to a different schema.
+                Box::new(entries.filter(move |entry| entry.value.schema.guid == guid))
             }
         }
     }
 
     /// The versions that refer to this one.
     pub(crate) fn referrers<'a>(&'a self, entry: Entry<'_>) -> impl Iterator<Item = Entry<'a>> + use<'a> {
-        let key: VersionKey = (entry.subject.into(), entry.version);
-        let pairs = self.references.keys_from(&(key.clone(), first_key())).take_while(move |(other, _)| *other == key);
-        pairs.filter_map(|(_, (subject, version))| self.entry(subject, *version))
+        let target = VersionKey { subject: entry.subject.into(), number: entry.version };
+        let start = ReferenceKey { target: target.clone(), referrer: first_key() };
+        let keys = self.references.keys_from(&start).take_while(move |key| key.target == target);
+        keys.filter_map(|key| self.entry(&key.referrer.subject, key.referrer.number))
     }
 
-    /// The subjects of each reference: that of the version which is referred to, and that of the version which refers to it.
+    /// For each reference, the subject of its target and the subject of its referrer.
     pub(crate) fn reference_subjects(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.references.keys().map(|((referenced, _), (referrer, _))| (&**referenced, &**referrer))
+        self.references.keys().map(|key| (&*key.target.subject, &*key.referrer.subject))
     }
 
     /// The subject, its context and the whole registry, in the order in which their settings count.
     fn scopes(subject: &str) -> [String; 3] {
-        let context = subject::qualified("", subject::context_of(subject));
+        let context = subject::context_scope(subject::context_of(subject));
         [subject.to_owned(), context, subject::WHOLE_REGISTRY.to_owned()]
     }
 
+    /// The config that applies to a subject. Each setting comes from the narrowest scope that has it.
     pub(crate) fn effective_config(&self, subject: &str) -> SubjectConfig {
         let configs = Self::scopes(subject).into_iter().filter_map(|scope| self.configs.get(&scope));
         let config = configs.fold(SubjectConfig::default(), SubjectConfig::or);
@@ -242,32 +291,36 @@ impl RegistryState {
         modes.into_iter().flatten().next().unwrap_or_default()
     }
 
-    /// The schemas of references and of their references. If two have the same name, the nearer one counts.
+    /// Collects the schemas that the references lead to, directly or indirectly. The search is breadth-first, so of two references
+    /// with the same name, the more direct one counts.
     pub(crate) fn referenced(
         &self,
         subject: &str,
         references: &[SchemaReference],
     ) -> Result<Vec<Referenced>, ApiError> {
-        let mut pending: VecDeque<_> = references.iter().zip(referenced_keys(subject, references)).collect();
+        let mut queue: VecDeque<_> = references.iter().zip(referenced_keys(subject, references)).collect();
         let mut schemas = Vec::new();
-        let mut names = HashSet::new();
-        while let Some((reference, (subject, version))) = pending.pop_front() {
-            let is_new_name = names.insert(&reference.name);
+        let mut seen_names = HashSet::new();
+        while let Some((reference, target)) = queue.pop_front() {
+            let is_new_name = seen_names.insert(&reference.name);
             if !is_new_name {
                 continue;
             }
 
-            let entry = self.entry(&subject, version).ok_or_else(|| {
-                ApiError::invalid_schema(format!("the referenced subject '{subject}' has no version {version}"))
+            let entry = self.entry(&target.subject, target.number).ok_or_else(|| {
+                ApiError::invalid_schema(format!(
+                    "the referenced subject '{}' has no version {}",
+                    target.subject, target.number
+                ))
             })?;
             let schema = &entry.value.schema;
             schemas.push(Referenced { name: reference.name.clone(), schema: schema.clone() });
-            pending.extend(schema.references.iter().zip(referenced_keys(entry.subject, &schema.references)));
+            queue.extend(schema.references.iter().zip(referenced_keys(entry.subject, &schema.references)));
         }
         Ok(schemas)
     }
 
-    /// The work and memory of parsing a version. Zero if it cannot be parsed.
+    /// Parses a version to measure the steps and the memory that this takes. Returns zero if it cannot be parsed.
     pub(crate) fn cost(&self, entry: Entry<'_>, work: &Work) -> Cost {
         let schema = &entry.value.schema;
         let budget = work.budget.without_limits();

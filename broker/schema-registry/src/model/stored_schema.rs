@@ -42,7 +42,7 @@ impl StoredSchema {
             if annotations.is_empty() { String::new() } else { Value::from(annotations.clone()).to_string() };
         Self {
             kind,
-            // The bytes are copied, because shrinking would keep the larger allocation.
+            // `as_slice` copies the bytes into an allocation of their exact size. Shrinking the vector would keep its larger one.
             compressed: lz4_flex::compress_prepend_size(text.as_bytes()).as_slice().into(),
             guid: guid_of(text, &references, &annotations_json),
             references: references.into(),
@@ -81,7 +81,9 @@ impl StoredSchema {
 
 impl PartialEq for StoredSchema {
     fn eq(&self, other: &Self) -> bool {
-        (self.kind, &self.compressed, &self.references, &self.annotations)
-            == (other.kind, &other.compressed, &other.references, &other.annotations)
+        self.kind == other.kind
+            && self.compressed == other.compressed
+            && self.references == other.references
+            && self.annotations == other.annotations
     }
 }

@@ -10,7 +10,7 @@ pub(crate) const ALL_CONTEXTS: &str = ":*:";
 /// The longest name of a subject (bytes), the same as for the resource names of ACLs.
 const MAX_NAME_BYTES: usize = 1_024;
 
-/// The context, and the name in it.
+/// Splits a full name into the context and the name within it. The name is empty for a context alone, such as `:.team:`.
 pub(crate) fn split(subject: &str) -> (&str, &str) {
     match subject.strip_prefix(':').filter(|rest| rest.starts_with('.')) {
         Some(rest) => rest.split_once(':').unwrap_or((rest, "")),
@@ -23,12 +23,24 @@ pub(crate) fn context_of(subject: &str) -> &str {
     context
 }
 
-/// The full name of a subject that is in `context` unless it names its own.
+/// The subject's name without its context.
+pub(crate) fn name_of(subject: &str) -> &str {
+    let (_, name) = split(subject);
+    name
+}
+
+/// The name under which a context has its settings, such as `:.team:`. For the default context it is [`WHOLE_REGISTRY`].
+pub(crate) fn context_scope(context: &str) -> String {
+    qualified("", context)
+}
+
+/// The full name of a subject. `context` applies only if `subject` does not begin with a context of its own.
 pub(crate) fn qualified(subject: &str, context: &str) -> String {
     let (context, name) = if subject.starts_with(":.") { split(subject) } else { (context, subject) };
     if context == DEFAULT_CONTEXT { name.to_owned() } else { format!(":{context}:{name}") }
 }
 
+/// Whether the subject is in the context of `prefix`, and its name begins with the rest of `prefix`.
 pub(crate) fn has_prefix(subject: &str, prefix: &str) -> bool {
     let (context, name) = split(subject);
     if let Some(start) = prefix.strip_prefix(ALL_CONTEXTS) {
@@ -40,7 +52,7 @@ pub(crate) fn has_prefix(subject: &str, prefix: &str) -> bool {
 
 /// Checks a name before anything is stored under it.
 pub(crate) fn check(subject: &str) -> Result<(), ApiError> {
-    let (_, name) = split(subject);
+    let name = name_of(subject);
     let is_reserved = matches!(name, "__GLOBAL" | "__EMPTY" | "*" | "." | "..")
         || name.starts_with(":.")
         || name.starts_with(ALL_CONTEXTS);

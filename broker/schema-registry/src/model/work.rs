@@ -1,4 +1,6 @@
-//! The parsing and comparing that one attempt at an answer may do.
+//! Limits the parsing and comparing of schemas for one request.
+//!
+//! Parsers and comparisons charge their *steps* and their memory to a [`Budget`], and fail when it is used up or cancelled.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,48 +20,55 @@ pub struct Work {
     is_exceeded: AtomicBool,
 }
 
+#[derive(PartialEq)]
+pub(crate) enum WorkSize {
+    Small,
+    Large,
+}
+
 impl Work {
     pub fn small() -> Self {
-        let is_small = true;
-        Self::new(Budget::with_limits(SMALL_WORK_STEPS, SMALL_WORK_BYTES), is_small)
+        Self::new(Budget::with_limits(SMALL_WORK_STEPS, SMALL_WORK_BYTES), WorkSize::Small)
     }
 
     pub fn large() -> Self {
-        let is_small = false;
-        Self::new(Budget::for_request(), is_small)
+        Self::new(Budget::for_request(), WorkSize::Large)
     }
 
-    pub(crate) fn new(budget: Budget, is_small: bool) -> Self {
+    pub(crate) fn new(budget: Budget, size: WorkSize) -> Self {
+        let is_small = size == WorkSize::Small;
         Self { unit: budget.limits(), budget, is_small, is_exceeded: AtomicBool::new(false) }
     }
 
-    /// Ends the work, from any thread. Its result means nothing then.
+    /// Cancels the work, from any thread. Its result has to be discarded.
     pub fn cancel(&self) {
         self.budget.cancel();
     }
 
-    /// Whether small work was not enough. Its result means nothing then.
+    /// Whether small work has exceeded its budget. Its result then has to be discarded.
     pub fn is_exceeded(&self) -> bool {
         self.is_exceeded.load(Ordering::Relaxed)
     }
 
-    /// Whether the work was cancelled or has exceeded its budget. Its result means nothing then.
+    /// Whether the work was cancelled or has exceeded its budget. Its result then has to be discarded.
     pub fn has_ended(&self) -> bool {
         self.is_exceeded() || self.is_cancelled()
     }
 
     fn is_cancelled(&self) -> bool {
-        // A budget without limits shares this one's cancellation, and fails for no other reason.
+        // `without_limits` returns a budget that is cancelled together with this one. Only that can make `spend` fail.
         self.budget.without_limits().spend(0).is_err()
     }
 
     /// Runs a parser or a comparison within the budget. Small work that reaches a limit is marked as exceeded.
-    pub(crate) fn run<T>(&self, work: impl FnOnce(&Budget) -> Result<T, SchemaError>) -> Result<T, SchemaError> {
-        work(&self.budget).inspect_err(|error| {
-            if self.is_small && matches!(error, SchemaError::TooMuchWork { .. } | SchemaError::TooMuchMemory { .. }) {
-                self.is_exceeded.store(true, Ordering::Relaxed);
-            }
-        })
+    pub(crate) fn run<T>(&self, job: impl FnOnce(&Budget) -> Result<T, SchemaError>) -> Result<T, SchemaError> {
+        let result = job(&self.budget);
+        let has_reached_limit =
+            matches!(result, Err(SchemaError::TooMuchWork { .. } | SchemaError::TooMuchMemory { .. }));
+        if self.is_small && has_reached_limit {
+            self.is_exceeded.store(true, Ordering::Relaxed);
+        }
+        result
     }
 
     /// Parses a subject's new version.
@@ -77,41 +86,47 @@ impl Work {
     ) -> Result<Schema, SchemaError> {
         let latest_cost = if self.is_small { Cost::default() } else { cost_of_latest() };
         let unit = self.unit;
-        let multiple =
-            units_needed(latest_cost.steps, unit.steps).max(units_needed(latest_cost.memory_bytes, unit.memory_bytes));
+        let multiple_for_steps = units_needed(latest_cost.steps, unit.steps);
+        let multiple_for_memory = units_needed(latest_cost.memory_bytes, unit.memory_bytes);
+        let multiple = multiple_for_steps.max(multiple_for_memory);
         let limits = Cost {
             steps: unit.steps.saturating_mul(multiple),
             memory_bytes: unit.memory_bytes.saturating_mul(multiple),
         };
 
         self.budget.set_limits(limits);
-        let parsed = self.run(|budget| parse(None, budget))?;
+        let schema = self.run(|budget| parse(None, budget))?;
         if multiple > 1 {
             // The stored text has to fit too: it decides the next multiple, and may cost more than the text that was sent.
             let fresh_budget = self.budget.without_limits();
             fresh_budget.set_limits(limits);
-            parse(Some(stored_text(&parsed)), &fresh_budget)?;
+            parse(Some(stored_text(&schema)), &fresh_budget)?;
         }
 
-        // Parsing may have used nearly all of the budget, so the comparison that follows gets some more.
+        // Parsing may have used nearly all of the budget. The comparison with the latest version follows, so the limits are raised
+        // by that version's cost.
         self.budget.set_limits(Cost {
             steps: limits.steps.saturating_add(latest_cost.steps),
             memory_bytes: limits.memory_bytes.saturating_add(latest_cost.memory_bytes),
         });
-        Ok(parsed)
+        Ok(schema)
     }
 
-    /// Runs work on a stored schema, which has to load: as large work it has no limits.
+    /// Runs a job on a stored schema. Stored schemas must stay readable at any size, so large work runs the job without limits.
     pub(crate) fn run_on_stored<T>(
         &self,
-        work: impl FnOnce(&Budget) -> Result<T, SchemaError>,
+        job: impl FnOnce(&Budget) -> Result<T, SchemaError>,
     ) -> Result<T, SchemaError> {
-        if self.is_small {
-            // Any error may be due to a limit, so the request is repeated as large work.
-            work(&self.budget).inspect_err(|_| self.is_exceeded.store(true, Ordering::Relaxed))
-        } else {
-            work(&self.budget.without_limits())
+        if !self.is_small {
+            return job(&self.budget.without_limits());
         }
+
+        let result = job(&self.budget);
+        if result.is_err() {
+            // Any error may be due to a limit, so the request is repeated as large work.
+            self.is_exceeded.store(true, Ordering::Relaxed);
+        }
+        result
     }
 }
 
@@ -120,13 +135,16 @@ fn units_needed(cost: usize, unit: usize) -> usize {
     if unit == 0 { 1 } else { cost.div_ceil(unit).max(1) }
 }
 
-/// Unpacks the referenced texts, and parses a schema with them.
+/// Decompresses the referenced texts, and parses a schema with them.
 pub(crate) fn parse(
     kind: SchemaType,
     text: &str,
     referenced: &[Referenced],
     budget: &Budget,
 ) -> Result<Schema, SchemaError> {
-    budget.reserve(text.len() + referenced.iter().map(|reference| reference.schema.text_len()).sum::<usize>())?;
-    Schema::parse(kind, text, &referenced.iter().map(Referenced::text).collect::<Vec<_>>(), budget)
+    let referenced_bytes: usize = referenced.iter().map(|reference| reference.schema.text_len()).sum();
+    budget.reserve(text.len() + referenced_bytes)?;
+
+    let referenced_texts: Vec<_> = referenced.iter().map(Referenced::text).collect();
+    Schema::parse(kind, text, &referenced_texts, budget)
 }

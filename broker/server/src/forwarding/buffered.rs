@@ -15,13 +15,13 @@ const PIECE_BYTES: usize = 32 << 10;
 pub(super) struct Pipes(());
 
 impl Pipes {
-    /// Copies until `from` ends, and then shuts down writing to `to`. Fails if `to` takes nothing for the time `stall`.
+    /// Copies until `from` ends, and then shuts down writing to `to`. Fails if `to` accepts no bytes for `stall_timeout`.
     pub(super) async fn copy(
         &self,
         from: &TcpStream,
         to: &TcpStream,
-        stall: Duration,
-        bytes: &Counter,
+        stall_timeout: Duration,
+        forwarded_bytes: &Counter,
     ) -> io::Result<()> {
         let mut piece = vec![0; PIECE_BYTES];
         loop {
@@ -33,10 +33,10 @@ impl Pipes {
             let mut sent = 0;
             while sent < count {
                 let write = || Ok(rustix::io::write(to, &piece[sent..count])?);
-                let written = timeout(stall, to.async_io(Interest::WRITABLE, write)).await??;
+                let written = timeout(stall_timeout, to.async_io(Interest::WRITABLE, write)).await??;
                 sent += written;
             }
-            bytes.inc_by(count as u64);
+            forwarded_bytes.inc_by(count as u64);
 
             // Yields now and then, because sockets that are always ready would never let other tasks run.
             tokio::task::coop::consume_budget().await;

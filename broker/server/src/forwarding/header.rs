@@ -39,20 +39,25 @@ impl Signature {
     }
 }
 
-/// Returns the client's address, and any signature, which still has to be verified. `is_trusted` says whether `peer` is
-/// a load balancer.
-pub(crate) fn client_of(
-    header: Option<&[u8]>,
-    peer: IpAddr,
-    is_trusted: bool,
-) -> io::Result<(IpAddr, Option<Signature>)> {
+/// The client of a connection, according to the connection's PROXY header.
+pub(crate) struct Client {
+    pub(crate) address: IpAddr,
+    /// The signature of the broker that claims to have forwarded the connection. It still has to be verified.
+    pub(crate) signature: Option<Signature>,
+}
+
+/// Finds the client of a connection. `is_trusted` says whether `peer` is a load balancer, which must send a header.
+pub(crate) fn client_of(header: Option<&[u8]>, peer: IpAddr, is_trusted: bool) -> io::Result<Client> {
     let Some(header) = header else {
-        return if is_trusted { Err(invalid("the PROXY header is missing")) } else { Ok((peer, None)) };
+        if is_trusted {
+            return Err(invalid("the PROXY header is missing"));
+        }
+        return Ok(Client { address: peer, signature: None });
     };
 
     match v1::Header::try_from(header) {
         // Version 1 is a line of text, which cannot have a signature.
-        Ok(line) if is_trusted => Ok((client_in_version_1(&line, peer), None)),
+        Ok(line) if is_trusted => Ok(Client { address: client_in_version_1(&line, peer), signature: None }),
         Ok(_) => Err(untrusted_header()),
         Err(_) => client_in_version_2(header, peer, is_trusted),
     }
@@ -70,7 +75,7 @@ fn client_in_version_1(line: &v1::Header<'_>, peer: IpAddr) -> IpAddr {
     }
 }
 
-fn client_in_version_2(header: &[u8], peer: IpAddr, is_trusted: bool) -> io::Result<(IpAddr, Option<Signature>)> {
+fn client_in_version_2(header: &[u8], peer: IpAddr, is_trusted: bool) -> io::Result<Client> {
     let header = Header::try_from(header).map_err(|_| invalid("the PROXY header is not valid"))?;
     let signature_field = header.tlvs().map_while(Result::ok).find(|tlv| tlv.kind == SIGNATURE_TYPE);
     let signature = signature_field.and_then(|tlv| tlv.value.as_ref().try_into().ok()).map(Signature);
@@ -78,16 +83,17 @@ fn client_in_version_2(header: &[u8], peer: IpAddr, is_trusted: bool) -> io::Res
         return Err(untrusted_header());
     }
 
-    let client = match (header.command, header.addresses) {
+    let address = match (header.command, header.addresses) {
         (Command::Proxy, Addresses::IPv4(addresses)) => addresses.source_address.into(),
         (Command::Proxy, Addresses::IPv6(addresses)) => addresses.source_address.to_canonical(),
         // This is the load balancer's own connection, such as a health check.
         _ => peer,
     };
-    Ok((client, signature))
+    Ok(Client { address, signature })
 }
 
-/// What a broker vouches for. With the ClientHello in it, a recorded header is of no use for another TLS session.
+/// The facts that a forwarding broker signs. They include the ClientHello, so that a recorded header cannot be replayed for
+/// another TLS session.
 pub(super) struct Claim<'a> {
     pub(super) client: IpAddr,
     pub(super) target: BrokerId,
@@ -102,6 +108,7 @@ impl Claim<'_> {
     }
 }
 
+/// The key with which the brokers of a cluster sign and verify headers.
 pub(super) struct SigningKey(hmac::Key);
 
 impl SigningKey {
@@ -109,12 +116,13 @@ impl SigningKey {
         Self(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()))
     }
 
+    /// Builds a PROXY header of version 2 with the client's address and a [`Signature`] of the claim.
     pub(super) fn header(&self, claim: &Claim<'_>, now_ms: i64) -> io::Result<Vec<u8>> {
         let mac = hmac::sign(&self.0, &claim.text(now_ms));
-        let length = claim.hello.len() as u32;
-        let signature = [&now_ms.to_be_bytes()[..], &length.to_be_bytes(), mac.as_ref()].concat();
+        let hello_bytes = claim.hello.len() as u32;
+        let signature = [&now_ms.to_be_bytes()[..], &hello_bytes.to_be_bytes(), mac.as_ref()].concat();
 
-        // Only the source address is used.
+        // The format needs a source and a destination with ports, but the target broker reads only the source's IP address.
         let address = SocketAddr::new(claim.client, 0);
         let builder = Builder::with_addresses(Version::Two | Command::Proxy, Protocol::Stream, (address, address));
         builder.write_tlv(SIGNATURE_TYPE, &signature)?.build()
@@ -139,7 +147,7 @@ mod tests {
     const PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 
     fn accepts(key: &SigningKey, header: &[u8], claim: &Claim<'_>, now_ms: i64) -> Option<IpAddr> {
-        let (client, signature) = client_of(Some(header), PEER, false).ok()?;
+        let Client { address: client, signature } = client_of(Some(header), PEER, false).ok()?;
         key.verify(&Claim { client, ..*claim }, &signature?, now_ms).ok().map(|()| client)
     }
 
@@ -174,7 +182,7 @@ mod tests {
             ("PROXY TCP6 ::ffff:192.0.2.7 ::1 1 2\r\n", "192.0.2.7"),
             ("PROXY UNKNOWN\r\n", "10.0.0.1"),
         ] {
-            assert_eq!(client_of(Some(line.as_bytes()), PEER, true).unwrap().0.to_string(), client);
+            assert_eq!(client_of(Some(line.as_bytes()), PEER, true).unwrap().address.to_string(), client);
             for _ in 0..20_000 {
                 let mut changed = line.as_bytes().to_vec();
                 changed[rng.random_range(0..line.len())] = rng.random();
@@ -191,7 +199,8 @@ mod tests {
             |command| Builder::with_addresses(Version::Two | command, Protocol::Stream, (address, address)).build();
         let proxy = header(Command::Proxy).unwrap();
         let local = header(Command::Local).unwrap();
-        let client = |header: Option<&[u8]>, is_trusted| client_of(header, PEER, is_trusted).ok().map(|found| found.0);
+        let client =
+            |header: Option<&[u8]>, is_trusted| client_of(header, PEER, is_trusted).ok().map(|found| found.address);
         assert_eq!(
             [client(Some(&proxy), true), client(Some(&local), true), client(None, true)],
             [Some(address.ip()), Some(PEER), None]

@@ -4,8 +4,10 @@
 //! [forwards](Forwarder::forward) a signed header with the client's address, the ClientHello, and all further bytes. The
 //! target [verifies](Forwarder::verify) the header, and does the TLS handshake with the client.
 //!
-//! Invariants: the target is a registered broker, found by its id, so a name never becomes an address. A connection is forwarded
-//! at most once, to the same listener there, and has its own socket. An id that is not known closes it.
+//! Invariants:
+//!
+//! - The target's address comes from its registration, never from the server name. An unknown broker id closes the connection.
+//! - A connection is forwarded at most once, to the target's listener of the same name, over a socket of its own.
 
 pub(super) mod header;
 #[cfg_attr(not(target_os = "linux"), path = "buffered.rs")]
@@ -34,7 +36,7 @@ use self::splice::Pipes;
 use super::limits::{CLIENT_HELLO_BYTES, FORWARD_CHECK_INTERVAL, FORWARD_CONNECT_TIMEOUT, FORWARD_DRAIN_TIME};
 use super::listener::set_socket_options;
 
-/// The least room for one read of a ClientHello.
+/// Minimum free capacity of the buffer before each read of a ClientHello.
 const HELLO_READ_BYTES: usize = 2 << 10;
 
 /// The address at which other brokers reach a listener directly. It is registered as a further listener, under a name that
@@ -54,20 +56,22 @@ pub(super) struct Forwarder {
     key: SigningKey,
     services: Arc<Services>,
     pipes: Pipes,
+    /// The metric of forwarded bytes.
     bytes: Counter,
     /// The IP addresses at which the other brokers were last reached. Their registrations may have only host names.
     peers: Mutex<HashMap<BrokerId, IpAddr>>,
 }
 
-/// The first bytes of a connection, and the other broker that they are for.
+/// Says which broker serves a connection. The default is this broker, with no bytes read in advance.
 #[derive(Default)]
 pub(super) struct Route {
+    /// The bytes that were already read from the socket to find the route. The TLS handshake has to begin with them.
     pub(super) hello: Vec<u8>,
     /// `None` if this broker serves the connection itself.
     pub(super) target: Option<BrokerId>,
     /// Another broker has accepted the connection from the client.
     pub(super) is_forwarded: bool,
-    /// The server name selects no broker, which is right only for a client's first connection.
+    /// The server name has no broker id. That is expected only for a client's bootstrap connection.
     pub(super) names_no_broker: bool,
 }
 
@@ -88,8 +92,8 @@ impl Forwarder {
 
     /// Reads the ClientHello of a connection from a client or a load balancer, and finds the broker that its server name selects.
     pub(super) async fn route(&self, stream: &mut TcpStream) -> io::Result<Route> {
-        let (hello, name) = read_hello(stream).await?;
-        let named_broker = match name {
+        let ClientHello { bytes: hello, server_name } = read_hello(stream).await?;
+        let named_broker = match server_name {
             Some(name) => broker_of(&name, &self.domain)?,
             None => None,
         };
@@ -118,7 +122,7 @@ impl Forwarder {
     pub(super) async fn forward(
         &self,
         client: TcpStream,
-        host: IpAddr,
+        client_address: IpAddr,
         target: BrokerId,
         hello: Vec<u8>,
         stop: &CancellationToken,
@@ -129,7 +133,7 @@ impl Forwarder {
         })?;
         set_socket_options(&broker)?;
 
-        let claim = Claim { client: host, target, listener: &self.listener, hello: &hello };
+        let claim = Claim { client: client_address, target, listener: &self.listener, hello: &hello };
         let header = self.key.header(&claim, self.services.clock.now_ms())?;
         timeout(FORWARD_CONNECT_TIMEOUT, broker.write_all(&[header, hello].concat())).await??;
 
@@ -154,8 +158,8 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Returns when the broker's present process is no longer registered. A broker that is frozen or without power closes
-    /// no connection, and another one may get its id.
+    /// Returns when the broker's current incarnation is no longer registered. The socket alone would not show that: a broker
+    /// that is frozen or without power closes no connection. The id alone would not either, since a new process may get it.
     async fn wait_until_left(&self, id: BrokerId) {
         let Some(incarnation) = self.registered(id).map(|broker| broker.incarnation) else { return };
         while self.registered(id).is_some_and(|broker| broker.incarnation == incarnation) {
@@ -171,12 +175,13 @@ impl Forwarder {
     async fn connect(&self, target: BrokerId) -> io::Result<TcpStream> {
         let name = direct_name(&self.listener);
         let listeners = self.registered(target).ok_or_else(|| invalid("no such broker"))?.listeners;
-        let direct = listeners.iter().find(|listener| *listener.name == name);
-        let ListenerAddress { host, port, .. } = direct.ok_or_else(|| invalid("it lacks this listener"))?;
+        let address = listeners.iter().find(|listener| *listener.name == name);
+        let ListenerAddress { host, port, .. } = address.ok_or_else(|| invalid("it lacks this listener"))?;
 
         connect_in_time(host, *port).await.map_err(|error| io::Error::other(format!("port {port} of {host}: {error}")))
     }
 
+    /// Whether a probe has reached another broker at this address.
     pub(super) fn is_broker(&self, address: IpAddr) -> bool {
         self.peers.lock().values().any(|peer| *peer == address)
     }
@@ -185,8 +190,8 @@ impl Forwarder {
     pub(super) async fn monitor(&self) {
         let membership = &self.services.cluster.membership;
         loop {
-            let others = membership.ids().into_iter().filter(|id| *id != membership.id());
-            let probes = others.map(|id| self.forwarding_problem(id));
+            let other_brokers = membership.ids().into_iter().filter(|id| *id != membership.id());
+            let probes = other_brokers.map(|id| self.forwarding_problem(id));
             let problems = join_all(probes).await.into_iter().flatten().collect();
             self.services.metrics.set_forwarding_problems(&self.listener, problems);
             sleep(FORWARD_CHECK_INTERVAL).await;
@@ -199,6 +204,7 @@ impl Forwarder {
         Some(format!("cannot forward listener `{}` to broker {id}: {error}", self.listener))
     }
 
+    /// Makes a test connection to a broker, and records its IP address in `peers`.
     async fn probe(&self, id: BrokerId) -> io::Result<()> {
         let mut broker = self.connect(id).await?;
         self.peers.lock().insert(id, broker.peer_addr()?.ip());
@@ -217,8 +223,16 @@ async fn wait_for_staggered_stop(stop: &CancellationToken) {
     sleep(FORWARD_DRAIN_TIME.mul_f64(rand::random())).await;
 }
 
-/// Reads a ClientHello, and returns its bytes and its server name. Other input is left for the TLS handshake to report.
-async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<u8>, Option<String>)> {
+/// The first message of a TLS client.
+#[derive(Debug, PartialEq)]
+struct ClientHello {
+    /// All bytes that were read from the connection.
+    bytes: Vec<u8>,
+    server_name: Option<String>,
+}
+
+/// Reads a ClientHello. Invalid input is returned without a server name, so that the TLS handshake reports the error later.
+async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<ClientHello> {
     let mut acceptor = Acceptor::default();
     let mut hello = Vec::new();
     let mut parsed_bytes = 0;
@@ -238,9 +252,9 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<u8
             Ok(None) => {}
             Ok(Some(accepted)) => {
                 let server_name = accepted.client_hello().server_name().map(str::to_owned);
-                return Ok((hello, server_name));
+                return Ok(ClientHello { bytes: hello, server_name });
             }
-            Err(_) => return Ok((hello, None)),
+            Err(_) => return Ok(ClientHello { bytes: hello, server_name: None }),
         }
     }
 }
@@ -296,9 +310,9 @@ mod tests {
         for size in [1, 7, hello.len()] {
             let (mut near, mut far) = tokio::io::duplex(size);
             let (read, _) = tokio::join!(read_hello(&mut near), far.write_all(&hello));
-            assert_eq!(read.unwrap(), (hello.clone(), Some("b7.example".to_owned())));
+            assert_eq!(read.unwrap(), ClientHello { bytes: hello.clone(), server_name: Some("b7.example".to_owned()) });
         }
-        assert_eq!(read_hello(&mut &b"GET / HTTP/1.1"[..]).await.unwrap().1, None);
+        assert_eq!(read_hello(&mut &b"GET / HTTP/1.1"[..]).await.unwrap().server_name, None);
         let endless = [&[22, 3, 1, 0, 4, 1, 0, 255, 0][..], &[22, 3, 1, 0, 1, 0].repeat(20_000)].concat();
         assert!(read_hello(&mut &endless[..]).await.is_err());
     }

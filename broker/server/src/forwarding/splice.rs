@@ -21,6 +21,7 @@ const PIECE_BYTES: usize = 256 << 10;
 struct Pipe {
     reader: OwnedFd,
     writer: OwnedFd,
+    /// Counts both ends of the pipe as open file descriptors.
     _descriptors: [ConnectionDescriptor; 2],
 }
 
@@ -29,28 +30,29 @@ struct Pipe {
 pub(super) struct Pipes(Mutex<Vec<Pipe>>);
 
 impl Pipes {
-    /// Copies until `from` ends, and then shuts down writing to `to`. Fails if `to` takes nothing for the time `stall`.
+    /// Copies until `from` ends, and then shuts down writing to `to`. Fails if `to` accepts no bytes for `stall_timeout`.
     pub(super) async fn copy(
         &self,
         from: &TcpStream,
         to: &TcpStream,
-        stall: Duration,
-        bytes: &Counter,
+        stall_timeout: Duration,
+        forwarded_bytes: &Counter,
     ) -> io::Result<()> {
         loop {
-            let (pipe, count) = from.async_io(Interest::READABLE, || self.fill(from)).await?;
+            let (pipe, received_bytes) = from.async_io(Interest::READABLE, || self.fill(from)).await?;
 
-            let mut left = count;
-            while left > 0 {
-                let writing = to.async_io(Interest::WRITABLE, || {
-                    Ok(splice(&pipe.reader, None, to, None, left, SpliceFlags::NONBLOCK)?)
+            let mut unsent_bytes = received_bytes;
+            while unsent_bytes > 0 {
+                let write = to.async_io(Interest::WRITABLE, || {
+                    Ok(splice(&pipe.reader, None, to, None, unsent_bytes, SpliceFlags::NONBLOCK)?)
                 });
-                left -= timeout(stall, writing).await??;
+                let sent_bytes = timeout(stall_timeout, write).await??;
+                unsent_bytes -= sent_bytes;
             }
             self.put_back(pipe);
 
-            bytes.inc_by(count as u64);
-            if count == 0 {
+            forwarded_bytes.inc_by(received_bytes as u64);
+            if received_bytes == 0 {
                 return Ok(rustix::net::shutdown(to, rustix::net::Shutdown::Write)?);
             }
             // Yields now and then, because sockets that are always ready would never let other tasks run.
@@ -58,7 +60,8 @@ impl Pipes {
         }
     }
 
-    /// Moves what a socket has received into an empty pipe. Returns the pipe and the number of bytes in it.
+    /// Moves the bytes that a socket has received into an empty pipe. Returns the pipe and the number of bytes in it, which is 0
+    /// at the end of the stream.
     fn fill(&self, from: &TcpStream) -> io::Result<(Pipe, usize)> {
         let pipe = self.take()?;
         match splice(from, None, &pipe.writer, None, PIECE_BYTES, SpliceFlags::NONBLOCK) {
@@ -70,9 +73,10 @@ impl Pipes {
         }
     }
 
+    /// Returns an idle pipe, or creates one.
     fn take(&self) -> io::Result<Pipe> {
-        if let Some(idle) = self.0.lock().pop() {
-            return Ok(idle);
+        if let Some(pipe) = self.0.lock().pop() {
+            return Ok(pipe);
         }
 
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;

@@ -7,6 +7,8 @@
 //! A round has two steps. First, the [`Progress`] of each group in each partition is advanced from the last round. Then,
 //! wherever a group is behind, the partition's leader is asked for the *backlog*: the age of the group's next record, and how
 //! close that record is to being deleted. A [`GroupSeries`] is the coordinator's data about one group.
+//!
+//! A partition's *readable* offsets are those from its log start offset to its high watermark.
 
 mod progress;
 
@@ -55,18 +57,21 @@ struct Question<'a> {
     retention: Retention,
 }
 
-/// A round that is being made.
+/// The working state of the round that is in progress.
 struct NewRound<'a> {
     image: &'a CatalogImage,
+    /// The results of the previous round.
     last: &'a LagRound,
     result: LagRound,
+    /// The first step collects these, and the second step sends them to the leaders.
     questions: Vec<Question<'a>>,
-    /// Many groups read the same topics, whose configs are parsed once.
+    /// The retention by topic name. It is cached because many groups read the same topics.
     retentions: HashMap<&'a str, Retention>,
 }
 
 /// The unread records of one topic that were deleted since the last round.
 struct Loss {
+    /// The first partition in which a loss was found, for the log message.
     first_partition: i32,
     records: i64,
 }
@@ -89,11 +94,41 @@ fn partition_id(committed: &CommittedOffset) -> PartitionId {
     PartitionId { topic: committed.topic_id, index: committed.partition }
 }
 
+/// Advances a group's progress in one partition to the new round. Returns whether the leader has to be asked for the backlog.
+fn advance_partition(
+    progress: &mut Progress,
+    series: &GroupSeries,
+    committed: &CommittedOffset,
+    readable: Range<Offset>,
+    retention: Retention,
+) -> bool {
+    let has_member = owner(series, committed).is_some();
+    let needs_backlog = progress.advance(committed, readable, has_member);
+    if !needs_backlog {
+        return false;
+    }
+    if series.members > 0 {
+        return true;
+    }
+
+    // For a group without members, the leader's last answer is reused where possible.
+    let is_extrapolated = progress.extrapolate(retention);
+    !is_extrapolated
+}
+
+/// Names the member that owns the partition, if the group has been stuck at its offset for unusually long.
+fn stall(owner: Option<&PartitionOwner>, progress: Option<&Progress>, offset: Offset) -> Option<Stall> {
+    let owner = owner?;
+    let duration = progress?.stall(offset)?;
+    Some(Stall { member: member_name(owner), seconds: duration.as_secs() })
+}
+
 impl ServerObserver {
     /// Measures the lags in regular rounds. Never returns.
     pub(super) async fn follow_lags(&self) {
         loop {
             sleep(ROUND_INTERVAL).await;
+            // Sample the high watermarks, from which this broker as a leader tells which records are new.
             self.services.note_arrivals();
 
             // Log start offsets are read before committed offsets. Kafka Streams deletes records as soon as it has committed
@@ -153,12 +188,13 @@ impl ServerObserver {
             let loss = self.advance_topic(series, offsets, &mut partitions, round);
 
             let key = (group.clone(), topic.clone());
-            let lost_before = round.last.lost.get(&key).copied();
-            let lost_total = round.result.lost.entry(key).or_insert(lost_before.unwrap_or(0));
+            let previous_total = round.last.lost.get(&key).copied();
+            let is_first_round = previous_total.is_none();
+            let lost_total = round.result.lost.entry(key).or_insert(previous_total.unwrap_or(0));
             if let Some(Loss { first_partition, records }) = loss {
                 *lost_total += records;
                 // A loss that is found in the topic's first round may be old, so it is not logged.
-                if has_alerts && lost_before.is_some() {
+                if has_alerts && !is_first_round {
                     tracing::warn!(?group, %topic, partition = first_partition, records, "unread records deleted");
                 }
             }
@@ -181,35 +217,30 @@ impl ServerObserver {
         let mut loss = None;
         for committed in offsets {
             let id = partition_id(committed);
-            let mut progress = last_partitions.and_then(|partitions| partitions.get(&id)).cloned();
+            let last_progress = last_partitions.and_then(|partitions| partitions.get(&id)).cloned();
 
-            // A partition that is not open has the bounds 0..0, so bounds that end before the known log start are ignored.
-            let earlier_start = progress.as_ref().map_or(0, |progress| progress.readable.start);
-            if let Some(readable) = self.readable(committed)
-                && readable.end >= earlier_start
-            {
-                let progress = progress.get_or_insert_with(|| Progress::new(committed, &readable, series.members > 0));
-                let records = progress.newly_lost(committed, readable.start);
-                if records > 0 {
-                    let loss = loss.get_or_insert(Loss { first_partition: committed.partition, records: 0 });
-                    loss.records += records;
+            // A partition that is not open has the bounds 0..0, so bounds that end before the last log start offset are ignored.
+            let last_log_start = last_progress.as_ref().map_or(0, |progress| progress.readable.start);
+            let Some(readable) = self.readable(committed).filter(|readable| readable.end >= last_log_start) else {
+                // Without bounds, the progress is carried over unchanged.
+                if let Some(progress) = last_progress {
+                    partitions.insert(id, progress);
                 }
+                continue;
+            };
 
-                let has_member = owner(series, committed).is_some();
-                let mut must_ask_leader = progress.advance(committed, readable, has_member);
-                // For a group without members, the leader's last answer is reused where possible.
-                if must_ask_leader && series.members == 0 {
-                    let is_extrapolated = progress.extrapolate(retention);
-                    must_ask_leader = !is_extrapolated;
-                }
-                if must_ask_leader {
-                    round.questions.push(Question { group: &series.group, committed, retention });
-                }
+            let mut progress = last_progress.unwrap_or_else(|| Progress::new(committed, &readable, series.members > 0));
+            let lost_records = progress.newly_lost(committed, readable.start);
+            if lost_records > 0 {
+                let loss = loss.get_or_insert(Loss { first_partition: committed.partition, records: 0 });
+                loss.records += lost_records;
             }
 
-            if let Some(progress) = progress {
-                partitions.insert(id, progress);
+            let must_ask_leader = advance_partition(&mut progress, series, committed, readable, retention);
+            if must_ask_leader {
+                round.questions.push(Question { group: &series.group, committed, retention });
             }
+            partitions.insert(id, progress);
         }
         loss
     }
@@ -263,32 +294,27 @@ impl ServerObserver {
         let round = self.lag_round.load();
         let mut lags = Vec::new();
         for (index, committed) in series.offsets.iter().chain(&series.uncommitted).enumerate() {
+            let is_uncommitted = index >= series.offsets.len();
+            // The lag cannot be computed while the partition's bounds are unknown.
             let Some(readable) = self.readable(committed) else { continue };
             let progress = round.progress(&series.group, partition_id(committed));
             let lag = committed.lag(&readable);
             let owner = owner(series, committed);
-            let stall = if let Some(owner) = owner
-                && let Some(progress) = progress
-                && let Some(time) = progress.stall(committed.offset)
-            {
-                Some(Stall { member: member_name(owner), seconds: time.as_secs() })
-            } else {
-                None
-            };
-            // A share group, which alone has snapshots, lists no owners of partitions, so any member counts.
-            let is_read_by_share_group = committed.snapshot.is_some() && series.members > 0;
+            // A share group lists no owners of partitions, so any of its members counts as a reader.
+            let is_share_group = committed.snapshot.is_some();
+            let is_read_by_share_group = is_share_group && series.members > 0;
 
             lags.push(PartitionLag {
                 topic: committed.topic.clone(),
                 partition: committed.partition,
                 lag,
-                is_uncommitted: index >= series.offsets.len(),
+                is_uncommitted,
                 seconds: if lag == 0 { Some(0) } else { progress.and_then(Progress::seconds) },
                 retention_used: progress.map_or(0.0, Progress::retention_used),
                 lost: round.lost.get(&(series.group.clone(), committed.topic.clone())).copied(),
                 has_member: owner.is_some() || is_read_by_share_group,
                 is_catching_up: progress.is_some_and(Progress::is_catching_up),
-                stall,
+                stall: stall(owner, progress, committed.offset),
             });
         }
 

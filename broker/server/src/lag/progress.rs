@@ -1,8 +1,12 @@
 //! The progress of one consumer group in one partition, from one round of measurements to the next.
 //!
-//! While the group is behind, the partition's leader is asked for the [`Backlog`] at the group's offset: the age of the
-//! next record, and the share of the topic's retention that this record has used up. A *marker* is a transaction marker,
-//! which has an offset but is not delivered. A negative offset means that the group has not committed one.
+//! While the group is behind, the partition's leader is asked for the [`Backlog`] at the group's offset. It has two figures:
+//!
+//! - The *lag in seconds* is the age of the group's next record.
+//! - The *used retention* is the fraction of the topic's retention that this record has used up. At 1 it is due for deletion.
+//!
+//! Records are *lost* if they were deleted before the group read them. A *marker* is a transaction marker, which has an offset
+//! but is not delivered, so it is never lost. A negative offset means that the group has not committed one.
 //!
 //! Each round calls [`Progress::newly_lost`] and then [`Progress::advance`]. If the backlog is needed, the leader's answer goes
 //! to [`Progress::measure`], unless [`Progress::extrapolate`] can derive the backlog from the previous answer.
@@ -17,7 +21,8 @@ use lockgate_log::store::Offset;
 use lockgate_monitoring::metrics::PartitionLag;
 use tokio::time::Instant;
 
-/// The record at an offset that keeps moving is read only this often, since each read may be a request to the bucket.
+/// While a group's offset keeps moving, the leader is asked only this often. It has to read the record at each new offset,
+/// which may be a request to the bucket.
 const READ_INTERVAL: Duration = Duration::from_secs(60);
 /// Clients commit every 5 s by default, and Kafka Streams every 30 s. A group whose offset stays for longer makes no progress.
 const LONGEST_COMMIT_INTERVAL: Duration = Duration::from_secs(50);
@@ -27,7 +32,7 @@ const SETTLED_AGE: u64 = 30;
 /// may have been aborted.
 const STOPPED_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The limits at which a topic's records are deleted.
+/// The age and the partition size at which a topic's records are deleted. `None` means no limit.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Retention {
     ms: Option<u64>,
@@ -39,76 +44,89 @@ impl Retention {
         if !config.cleanup.delete {
             return Self::default();
         }
+
+        // A negative config means no limit, and fails the conversion.
         Self { ms: config.retention_ms.try_into().ok(), bytes: config.retention_bytes.try_into().ok() }
     }
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Progress {
-    /// The partition's bounds in the last round.
+    /// The partition's log start offset and high watermark in the last round.
     pub(super) readable: Range<Offset>,
     /// The details of a group that has fallen behind. They are boxed, because most groups never need them.
     delay: Option<Box<Delay>>,
 }
 
-/// What is known about a group that is behind, or has been.
+/// The state of a group that is behind, or has been.
 #[derive(Clone)]
 struct Delay {
-    /// The group's offset in the last round in which it was behind, and the time of that round.
+    /// The group's offset in the last round in which it was behind.
     committed: CommittedOffset,
+    /// The time of the last round.
     seen: Instant,
-    /// When that offset last rose.
+    /// When the group's offset last changed while the group was behind.
     moved: Option<Instant>,
-    /// The time at this offset in which the partition had a member and an unread record.
+    /// For how long the offset has not changed, although the partition had a member and an unread record.
     stalled: Duration,
-    /// The last offset that the leader has answered for. It is kept when the group moves on, to show the trend.
+    /// The newest measurement. It is kept when the group's offset changes, so that the next one can be compared with it.
     measured: Option<Measurement>,
-    /// The basis for [`Progress::extrapolate`]. It is dropped when the group moves on.
+    /// The basis for [`Progress::extrapolate`]. It is dropped when the group's offset changes.
     answer: Option<Answer>,
     /// The lag in seconds, or `None` if it is unknown.
     seconds: Option<u64>,
-    /// The share of the retention that the group's next record has used up.
+    /// The used retention of the group's next record.
     retention_used: f64,
 }
 
-/// What the leader has told about an offset.
+/// The used retention at one offset of the group. Two measurements in a row show whether the group is catching up.
 #[derive(Clone, Copy)]
 struct Measurement {
     offset: Offset,
     /// When the leader first answered for this offset.
     at: Instant,
-    /// The used share of the retention at that time.
+    /// The used retention at that time.
     retention_used: f64,
-    /// Whether the used share has risen since the offset that was measured before.
+    /// Whether the used retention is higher than in the previous measurement.
     has_lost_ground: bool,
-    /// Between `offset` and this one, there are only markers and aborted records.
+    /// The next offset that may have a record to deliver: from `offset` up to it, there are only markers and aborted records.
+    /// `None` if it is unknown.
     next_offset: Option<Offset>,
 }
 
-/// The leader's last answer for the group's present offset, and what it depends on.
+/// The lag that the leader last reported for the group's current offset.
 #[derive(Clone)]
 struct Answer {
     at: Instant,
     seconds: u64,
+    /// The partition's bounds and retention at that time. If they change, the answer may be outdated.
     readable: Range<Offset>,
     retention: Retention,
 }
 
 impl Progress {
-    /// Begins to follow a group. Unread offsets that were deleted earlier count as lost, with two exceptions.
+    /// Begins to follow a group.
+    ///
+    /// Unread offsets that were deleted before this round count as lost, except in two cases:
+    ///
+    /// - Only one offset is missing. It was probably a marker.
+    /// - The group has a member. The member has probably skipped aborted records without a commit, and the group's previous
+    ///   coordinator has counted any real loss.
     pub(super) fn new(committed: &CommittedOffset, readable: &Range<Offset>, has_member: bool) -> Self {
-        // A single deleted offset is probably a marker.
         let lacks_one_offset = committed.offset == readable.start - 1;
-        // A member has probably passed aborted records without a commit, and the previous coordinator has counted any real loss.
         let ignores_earlier_loss = has_member || lacks_one_offset;
 
+        // `newly_lost` counts the deleted offsets from `self.readable.start` on.
         let count_loss_from = if ignores_earlier_loss { readable.start } else { 0 };
         Self { readable: count_loss_from..readable.end, delay: None }
     }
 
     /// The lag in seconds, or `None` if it is unknown.
     pub(super) fn seconds(&self) -> Option<u64> {
-        self.delay.as_ref().map_or(Some(0), |delay| delay.seconds)
+        match &self.delay {
+            Some(delay) => delay.seconds,
+            None => Some(0),
+        }
     }
 
     pub(super) fn retention_used(&self) -> f64 {
@@ -118,8 +136,8 @@ impl Progress {
     /// Whether the group has committed recently, and is not getting closer to the retention limit.
     pub(super) fn is_catching_up(&self) -> bool {
         let Some(delay) = &self.delay else { return false };
-        delay.moved.is_some_and(|at| at.elapsed() < LONGEST_COMMIT_INTERVAL)
-            && delay.measured.is_some_and(|measured| !measured.has_lost_ground)
+        let has_moved_recently = delay.moved.is_some_and(|moved_at| moved_at.elapsed() < LONGEST_COMMIT_INTERVAL);
+        has_moved_recently && delay.measured.is_some_and(|measurement| !measurement.has_lost_ground)
     }
 
     /// For how long members have made no progress at this offset, if that is longer than usual.
@@ -132,18 +150,18 @@ impl Progress {
         }
     }
 
-    /// The first offset from this one on that may have a record, as far as the leader has told.
+    /// Skips the markers and aborted records that the leader has reported at `offset`. Returns `offset` if none are known.
     fn next_record(&self, offset: Offset) -> Offset {
         match self.delay.as_ref().and_then(|delay| delay.measured) {
-            Some(measured) if measured.offset == offset => measured.next_offset.unwrap_or(offset),
+            Some(measurement) if measurement.offset == offset => measurement.next_offset.unwrap_or(offset),
             _ => offset,
         }
     }
 
     /// The unread records that were deleted since the last round.
     pub(super) fn newly_lost(&self, committed: &CommittedOffset, log_start: Offset) -> i64 {
-        // A running consumer whose next record is deleted resets its offset within seconds. So if the group was close to the
-        // retention limit, the loss is counted from its offset in the previous round.
+        // A running consumer whose next record is deleted resets its offset within seconds, so its new offset hides the loss.
+        // If the group was close to the retention limit, the loss is therefore counted from its offset in the previous round.
         let committed = match &self.delay {
             Some(delay) if delay.retention_used > PartitionLag::NEAR_RETENTION => &delay.committed,
             _ => committed,
@@ -152,16 +170,18 @@ impl Progress {
             return 0;
         }
 
-        let first_unread = self.readable.start.max(self.next_record(committed.offset));
-        let deleted_offsets = first_unread.min(log_start)..log_start;
+        // Offsets below the last round's log start offset were counted in earlier rounds.
+        let first_uncounted = self.readable.start.max(self.next_record(committed.offset));
+        let deleted_offsets = first_uncounted.min(log_start)..log_start;
         committed.lag(&deleted_offsets)
     }
 
-    /// Takes the values of a new round, and returns whether the leader has to be asked.
+    /// Stores the group's offset and the partition's bounds of a new round. Returns whether the backlog has to be updated.
     pub(super) fn advance(&mut self, committed: &CommittedOffset, readable: Range<Offset>, has_member: bool) -> bool {
-        // A group that has read all that the last round saw is less than a round behind.
-        let keeps_up = committed.lag(&(readable.start..self.readable.end)) == 0;
-        let had_unread_record = self.next_record(committed.offset) < self.readable.end;
+        // A group keeps up if it has read up to the last round's high watermark, since it is then less than a round behind.
+        let last_high_watermark = self.readable.end;
+        let keeps_up = committed.lag(&(readable.start..last_high_watermark)) == 0;
+        let had_unread_record = self.next_record(committed.offset) < last_high_watermark;
         self.readable = readable;
 
         let now = Instant::now();
@@ -177,8 +197,8 @@ impl Progress {
         delay.is_measurement_due()
     }
 
-    /// Updates the lag without asking the leader, by adding the elapsed time to the leader's last answer. Returns false if
-    /// more than the time may have changed, so that the leader has to be asked.
+    /// Tries to update the lag without asking the leader, by adding the elapsed time to the leader's last answer. Returns false,
+    /// and changes nothing, if that answer is missing or may be outdated. The leader then has to be asked.
     pub(super) fn extrapolate(&mut self, retention: Retention) -> bool {
         let Some(delay) = &mut self.delay else { return false };
         let Some(answer) = &delay.answer else { return false };
@@ -188,32 +208,26 @@ impl Progress {
 
         let has_grown = answer.readable.end != self.readable.end;
         if answer.seconds < SETTLED_AGE {
-            // Such a young age is too unreliable to add to. The answer stays valid only if there is still no record to read.
+            // The reported age may be too low, so no time is added to it. The answer stays valid only if the partition had
+            // nothing but markers and aborted records left to read, and has not grown since.
             let has_only_markers =
-                delay.measured.is_some_and(|measured| measured.next_offset == Some(self.readable.end));
+                delay.measured.is_some_and(|measurement| measurement.next_offset == Some(self.readable.end));
             return has_only_markers && !has_grown;
         }
 
         let elapsed = delay.seen - answer.at;
-        // New records bring a retention by size closer, and only the leader knows by how much.
+        // With a retention by size, new records raise the used retention, and only the leader knows by how much.
         let growth_needs_answer = retention.bytes.is_some() || elapsed >= STOPPED_INTERVAL;
         if has_grown && growth_needs_answer {
             return false;
         }
 
         let seconds = answer.seconds + elapsed.as_secs();
-        delay.seconds = Some(seconds);
-        if let Some(retention_ms) = retention.ms
-            && delay.committed.offset >= 0
-        {
-            let age_ms = seconds as f64 * 1_000.0;
-            let used_by_age = age_ms / retention_ms.max(1) as f64;
-            delay.retention_used = delay.retention_used.max(used_by_age);
-        }
+        delay.set_extrapolated_lag(seconds, retention);
         true
     }
 
-    /// Takes the leader's answer for the offset of the last [`Self::advance`].
+    /// Stores the leader's answer for the offset of the last [`Self::advance`]. `backlog` is `None` if the answer is missing.
     pub(super) fn measure(&mut self, backlog: Option<Backlog>, retention: Retention) {
         let Some(delay) = &mut self.delay else { return };
         delay.seconds = backlog.and_then(|backlog| backlog.seconds);
@@ -221,24 +235,16 @@ impl Progress {
         delay.answer = delay.seconds.map(|seconds| Answer { at: Instant::now(), seconds, readable, retention });
         let Some(Backlog { log_start, retention_used, next_offset, .. }) = backlog else { return };
 
-        // Without a commit the position is the log start, which is always about to be deleted.
+        // A group without a commit is measured at the log start offset. The record there is always the next to be deleted, so
+        // its used retention says nothing about the group.
         let offset = delay.committed.offset;
         delay.retention_used = if offset < 0 { 0.0 } else { retention_used };
 
-        // If unread records were deleted since this round read the bounds, `next_offset` lies behind them. It is ignored, so
-        // that the next round counts these records as lost.
+        // If unread records were deleted since this round read the bounds, `next_offset` skips them as if they were markers. It
+        // is then ignored, so that the next round counts these records as lost.
         let has_uncounted_loss = log_start > offset.max(self.readable.start);
         let next_offset = if has_uncounted_loss { None } else { next_offset };
-
-        if let Some(measured) = &mut delay.measured
-            && measured.offset == offset
-        {
-            measured.next_offset = next_offset.or(measured.next_offset);
-            return;
-        }
-
-        let has_lost_ground = delay.measured.is_some_and(|earlier| retention_used > earlier.retention_used);
-        delay.measured = Some(Measurement { offset, at: Instant::now(), retention_used, has_lost_ground, next_offset });
+        delay.record_measurement(retention_used, next_offset);
     }
 }
 
@@ -256,6 +262,32 @@ impl Delay {
         }
     }
 
+    /// Sets the lag, and raises the used retention to match that age.
+    fn set_extrapolated_lag(&mut self, seconds: u64, retention: Retention) {
+        self.seconds = Some(seconds);
+
+        let has_committed = self.committed.offset >= 0;
+        if has_committed && let Some(retention_ms) = retention.ms {
+            let age_ms = seconds as f64 * 1_000.0;
+            let used_by_age = age_ms / retention_ms.max(1) as f64;
+            self.retention_used = self.retention_used.max(used_by_age);
+        }
+    }
+
+    /// Records a measurement at the group's offset. If that offset was measured before, only `next_offset` is updated.
+    fn record_measurement(&mut self, retention_used: f64, next_offset: Option<Offset>) {
+        let offset = self.committed.offset;
+        if let Some(measurement) = &mut self.measured
+            && measurement.offset == offset
+        {
+            measurement.next_offset = next_offset.or(measurement.next_offset);
+            return;
+        }
+
+        let has_lost_ground = self.measured.is_some_and(|previous| retention_used > previous.retention_used);
+        self.measured = Some(Measurement { offset, at: Instant::now(), retention_used, has_lost_ground, next_offset });
+    }
+
     /// Records a round in which the group keeps up.
     fn clear_lag(&mut self, now: Instant) {
         self.seen = now;
@@ -267,9 +299,10 @@ impl Delay {
 
     /// Records a round in which the group is behind, and updates the time for which it has stalled.
     fn follow_offset(&mut self, committed: &CommittedOffset, now: Instant, had_unread_record: bool, has_member: bool) {
-        // A leader of an earlier release sends no `next_offset`. It reports an age of 0 if only a marker is left.
+        // A leader of an earlier release sends no `next_offset`, so `had_unread_record` mistakes a last marker for a record.
+        // Such a leader reports a lag of 0 seconds in that case.
         let has_only_marker =
-            self.seconds == Some(0) && self.measured.is_some_and(|measured| measured.next_offset.is_none());
+            self.seconds == Some(0) && self.measured.is_some_and(|measurement| measurement.next_offset.is_none());
         let had_nothing_to_read = !had_unread_record || has_only_marker;
 
         if committed.offset != self.committed.offset {

@@ -14,7 +14,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::Principal;
 use lockgate_auth::Session;
@@ -27,6 +26,7 @@ use lockgate_monitoring::http::read_proxy_header;
 use lockgate_schema_registry::SchemaRegistry;
 use lockgate_services::Services;
 use lockgate_trust::tls::{ListenerTls, subject_rfc2253, with_refusal_reason};
+use rustls::pki_types::CertificateDer;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -97,18 +97,22 @@ impl ListenerTask {
             biased;
             () = admission.stop.cancelled() => {}
             () = admission.catalog.monitor() => {}
-            Some(()) = OptionFuture::from(admission.forwarder.as_ref().map(Forwarder::monitor)) => {}
+            () = admission.monitor_forwarding() => {}
             () = admission.accept_connections(&socket, &rate_limiters, &connections) => {}
         }
     }
 }
 
-/// What the connections of a listener share.
+/// The state that all connections of a listener share.
 struct Admission {
     api: ListenerApi,
+    /// The listener's name.
     name: Arc<str>,
+    /// The host and port that clients are told.
     advertised: (StrBytes, i32),
+    /// The load balancers whose PROXY headers are trusted.
     proxies: Vec<Subnet>,
+    /// `None` on a listener without SASL.
     mechanisms: Option<Arc<[SaslMechanism]>>,
     tls: Option<Arc<ListenerTls>>,
     forwarder: Option<Forwarder>,
@@ -127,6 +131,14 @@ struct OpenedConnection {
 }
 
 impl Admission {
+    /// Keeps checking that the other brokers are reachable, if the listener forwards connections. Never returns.
+    async fn monitor_forwarding(&self) {
+        match &self.forwarder {
+            Some(forwarder) => forwarder.monitor().await,
+            None => std::future::pending().await,
+        }
+    }
+
     async fn accept_connections(
         self: &Arc<Self>,
         socket: &TcpListener,
@@ -172,7 +184,13 @@ impl Admission {
         limit_result: Result<ConnectionPermit, ConnectionLimit>,
         host: IpAddr,
     ) -> Option<ConnectionPermit> {
-        limit_result.inspect_err(|reason| self.note_refusal(host, &reason.to_string())).ok()
+        match limit_result {
+            Ok(permit) => Some(permit),
+            Err(reason) => {
+                self.note_refusal(host, &reason.to_string());
+                None
+            }
+        }
     }
 
     fn note_refusal(&self, host: IpAddr, reason: &str) {
@@ -180,6 +198,7 @@ impl Admission {
         tracing::debug!(%host, listener = &*self.name, reason, "connection refused");
     }
 
+    /// Takes a connection through steps 2 to 5 of the module's description. Returns when the connection has ended.
     async fn serve(
         &self,
         mut stream: TcpStream,
@@ -197,7 +216,7 @@ impl Admission {
             OpenedConnection { host: peer, route: Route::default(), permit }
         };
 
-        let slot = Some(self.take_slot(&permit, &route));
+        let slot = self.take_slot(&permit, &route);
 
         // The address's quota is for the whole cluster, so a forwarded connection was charged by the broker that accepted it.
         if !route.is_forwarded
@@ -235,7 +254,7 @@ impl Admission {
             sasl: self.mechanisms.clone(),
             principal: Principal::anonymous(),
             is_revoked: None,
-            slot,
+            slot: Some(slot),
         };
         match &self.tls {
             None => self.serve_api(TcpSocket::new(stream), info, self.stop.clone()).await,
@@ -262,8 +281,7 @@ impl Admission {
 
     /// Adds the connection to the count of connections by principal. Its principal is filled in after the authentication.
     fn take_slot(&self, permit: &ConnectionPermit, route: &Route) -> ConnectionSlot {
-        let principal = None;
-        let holding = self.services.clients.connections.take(principal, 1);
+        let holding = self.services.clients.connections.take(None, 1);
         ConnectionSlot { holding, most_held: permit.most_held, names_no_broker: route.names_no_broker }
     }
 
@@ -276,8 +294,7 @@ impl Admission {
 
     /// Logs a failed authentication of a client that has not named a user.
     fn audit_failure(&self, host: IpAddr, reason: &str) {
-        let claimed_user = None;
-        self.services.audit().log_authentication_failure(claimed_user, host, &self.name, reason);
+        self.services.audit().log_authentication_failure(None, host, &self.name, reason);
     }
 
     /// Closes a connection that cannot be served. If the bucket is the cause, the client is told first.
@@ -296,7 +313,11 @@ impl Admission {
         is_proxy: bool,
         permit: ConnectionPermit,
     ) -> io::Result<Option<OpenedConnection>> {
-        let (host, signature) = header::client_of(read_proxy_header(stream).await?.as_deref(), peer, is_proxy)?;
+        let proxy_header = read_proxy_header(stream).await?;
+        let header::Client { address: host, signature } = header::client_of(proxy_header.as_deref(), peer, is_proxy)?;
+        // Free the header's memory before waiting for more bytes.
+        drop(proxy_header);
+
         // A signature says that another broker has forwarded the connection.
         let forwarded_route = match (signature, &self.forwarder) {
             (Some(signature), Some(forwarder)) => Some(forwarder.verify(stream, host, signature).await?),
@@ -323,6 +344,7 @@ impl Admission {
         match &self.api {
             ListenerApi::Kafka => connection::serve(stream, info, services, self.budget.clone(), stop).await,
             ListenerApi::SchemaRegistry(registry) => {
+                // The slot is kept, so that the connection is counted until it ends.
                 let ConnectionInfo { principal, host, listener, slot: _slot, .. } = info;
                 let session = Session { principal, host, listener };
                 Box::pin(lockgate_schema_registry::http::serve(stream, session, registry.clone(), services)).await;
@@ -337,19 +359,11 @@ impl Admission {
 
         let time_limit = Duration::from_secs(limits::AUTHENTICATION_SECONDS);
         let handshake = timeout(time_limit, TlsSocket::accept(tls.config(), stream, hello));
-        let (timeout_result, refusal) = with_refusal_reason(handshake).await;
+        let (timeout_result, refusal_reason) = with_refusal_reason(handshake).await;
         let stream = match timeout_result {
-            Err(_elapsed) => return self.audit_failure(host, "TLS handshake timed out"),
             Ok(Ok(stream)) => stream,
-            // Port scans and health probes close the connection early, which is not an authentication failure.
-            Ok(Err((error, _))) if error.kind() != io::ErrorKind::InvalidData => {
-                tracing::debug!(%host, listener = &*listener, %error, "connection lost during the TLS handshake");
-                return;
-            }
-            Ok(Err((error, stream))) => {
-                self.audit_failure(host, &format!("TLS handshake: {}", refusal.unwrap_or_else(|| error.to_string())));
-                return close_after_alert(stream).await;
-            }
+            Ok(Err((error, stream))) => return self.end_failed_handshake(stream, host, error, refusal_reason).await,
+            Err(_elapsed) => return self.audit_failure(host, "TLS handshake timed out"),
         };
 
         // With SASL, the certificate only allows the connection, and SASL determines the principal.
@@ -362,7 +376,8 @@ impl Admission {
 
         let certificates = stream.peer_certificates().unwrap_or_default();
         let chain: Arc<[_]> = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
-        if !chain.is_empty() {
+        let has_client_certificate = !chain.is_empty();
+        if has_client_certificate {
             if info.sasl.is_none() {
                 let session = Session { principal: info.principal.clone(), host, listener: listener.clone() };
                 self.services.audit().log_login(&session, "certificate");
@@ -373,20 +388,48 @@ impl Admission {
         }
 
         let stop = self.stop.child_token();
-        let close_when_revoked = async {
-            tls.wait_until_revoked(&chain).await;
-            let name = chain.first().and_then(|leaf| subject_rfc2253(leaf)).unwrap_or_default();
-            self.audit_failure(host, &format!("the client certificate {name:?} is revoked: its connection is closed"));
-            stop.cancel();
-            // After `stop`, a Kafka connection ends by itself. It must not be dropped before it has closed its share sessions.
-            if matches!(self.api, ListenerApi::Kafka) {
-                std::future::pending::<()>().await;
-            }
-        };
-
         tokio::select! {
             () = self.serve_api(stream, info, stop.clone()) => {}
-            () = close_when_revoked, if !chain.is_empty() => {}
+            () = self.close_when_revoked(tls, &chain, host, &stop), if has_client_certificate => {}
+        }
+    }
+
+    /// Logs a failed TLS handshake, and closes the connection. `refusal_reason` is logged in place of `error`, if there is one.
+    async fn end_failed_handshake(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        host: IpAddr,
+        error: io::Error,
+        refusal_reason: Option<String>,
+    ) {
+        // Port scans and health probes close the connection early, which is not an authentication failure.
+        if error.kind() != io::ErrorKind::InvalidData {
+            tracing::debug!(%host, listener = &*self.name, %error, "connection lost during the TLS handshake");
+            return;
+        }
+
+        let reason = refusal_reason.unwrap_or_else(|| error.to_string());
+        self.audit_failure(host, &format!("TLS handshake: {reason}"));
+        close_after_alert(stream).await;
+    }
+
+    /// Waits until the client's certificate is revoked, and then cancels the connection's token `stop`. If this function
+    /// returns, the caller has to drop the connection.
+    async fn close_when_revoked(
+        &self,
+        tls: &ListenerTls,
+        chain: &[CertificateDer<'static>],
+        host: IpAddr,
+        stop: &CancellationToken,
+    ) {
+        tls.wait_until_revoked(chain).await;
+        let name = chain.first().and_then(|leaf| subject_rfc2253(leaf)).unwrap_or_default();
+        self.audit_failure(host, &format!("the client certificate {name:?} is revoked: its connection is closed"));
+        stop.cancel();
+
+        // After `stop`, a Kafka connection ends by itself. It must not be dropped before it has closed its share sessions.
+        if matches!(self.api, ListenerApi::Kafka) {
+            std::future::pending::<()>().await;
         }
     }
 }

@@ -36,6 +36,7 @@ pub(super) fn bind_all(listeners: &[ListenerSettings]) -> anyhow::Result<Vec<Bou
     listeners.iter().map(|listener| bind(listener).with_context(|| failure(listener))).collect()
 }
 
+/// The error message for a listener that cannot be bound.
 fn failure(listener: &ListenerSettings) -> String {
     format!("cannot bind listener `{}` to {}", listener.name, listener.bind)
 }
@@ -61,14 +62,16 @@ fn bind(listener: &ListenerSettings) -> anyhow::Result<BoundListener> {
 /// Host and port for clients. By default the bound address, or this machine's name if the listener is bound to all
 /// addresses.
 fn advertised(listener: &ListenerSettings, bound_address: SocketAddr) -> (StrBytes, i32) {
-    let (host, configured_port) = match listener.advertised.as_deref().and_then(|text| text.rsplit_once(':')) {
-        Some((host, port)) => (host.trim_matches(['[', ']']).to_owned(), port.parse().ok()),
-        None if bound_address.ip().is_unspecified() => (machine_name(), None),
-        None => (bound_address.ip().to_string(), None),
+    let Some((host, port_text)) = listener.advertised.as_deref().and_then(|text| text.rsplit_once(':')) else {
+        let ip = bound_address.ip();
+        let host = if ip.is_unspecified() { machine_name() } else { ip.to_string() };
+        return (StrBytes::from_string(host), i32::from(bound_address.port()));
     };
-    let port = match configured_port {
-        None | Some(0) => bound_address.port(),
-        Some(port) => port,
+
+    let host = host.trim_matches(['[', ']']).to_owned();
+    let port = match port_text.parse::<u16>() {
+        Ok(0) | Err(_) => bound_address.port(),
+        Ok(port) => port,
     };
     (StrBytes::from_string(host), i32::from(port))
 }
@@ -84,11 +87,13 @@ pub(super) fn bootstrap_listeners<'a>(
 ) -> Vec<&'a BoundListener> {
     let secured_listeners: Vec<_> = listeners.clone().filter(|listener| listener.is_secured()).collect();
     let candidates = if secured_listeners.is_empty() { listeners.collect() } else { secured_listeners };
+
     let direct_listeners: Vec<_> = candidates.iter().copied().filter(|listener| listener.domain().is_none()).collect();
     if direct_listeners.is_empty() { candidates } else { direct_listeners }
 }
 
 impl BoundListener {
+    /// The advertised host. For a wildcard `*.DOMAIN`, it is the domain.
     pub(super) fn host(&self) -> &str {
         let (advertised_host, _) = &self.advertised;
         self.domain().unwrap_or(advertised_host)
@@ -99,7 +104,7 @@ impl BoundListener {
         self.settings.domain()
     }
 
-    /// Whether the listener uses TLS and SASL, as the credentials of the first users require.
+    /// Whether the listener uses both TLS and SASL. The credentials that a new cluster creates need such a listener.
     pub(super) fn is_secured(&self) -> bool {
         self.settings.protocol == SecurityProtocol::SaslSsl
     }

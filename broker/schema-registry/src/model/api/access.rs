@@ -1,4 +1,4 @@
-//! What a client may do.
+//! Checks a client's rights, and whether a subject's mode allows changes.
 
 use std::collections::HashSet;
 
@@ -31,25 +31,27 @@ pub trait Permissions {
 
 impl RegistryState {
     /// Whether the client may read this version, or one that refers to it directly or indirectly: a schema is of no use without its
-    /// references. A referrer in another namespace does not count, or that namespace's owners could share what is not theirs.
+    /// references. A referrer in another namespace does not count. Otherwise that namespace's owners could give their readers
+    /// access to foreign schemas, just by referring to them.
     pub(super) fn is_readable(&self, entry: Entry<'_>, permissions: &dyn Permissions) -> bool {
-        let mut pending = vec![entry];
-        let mut seen = HashSet::new();
-        while let Some(entry) = pending.pop() {
+        let mut entries_to_visit = vec![entry];
+        let mut seen_versions = HashSet::new();
+        while let Some(entry) = entries_to_visit.pop() {
             if permissions.allows(Action::Read, entry.subject) {
                 return true;
             }
 
             let entry_namespace = permissions.namespace_of(entry.subject);
             for referrer in self.referrers(entry) {
-                let namespace = permissions.namespace_of(referrer.subject);
-                let stays_inside = namespace.is_none() || namespace == entry_namespace;
-                if !stays_inside {
+                let referrer_namespace = permissions.namespace_of(referrer.subject);
+                let is_in_other_namespace = referrer_namespace.is_some() && referrer_namespace != entry_namespace;
+                if is_in_other_namespace {
                     continue;
                 }
-                let is_new = seen.insert((referrer.subject, referrer.version));
+
+                let is_new = seen_versions.insert((referrer.subject, referrer.version));
                 if is_new {
-                    pending.push(referrer);
+                    entries_to_visit.push(referrer);
                 }
             }
         }

@@ -1,4 +1,7 @@
-//! Deleting versions and subjects. After a soft deletion, consumers still get a schema by its id; a permanent one may follow.
+//! Deletes versions, subjects and contexts.
+//!
+//! A deletion has two steps. After the *soft* deletion, consumers still get the schema by its id. Only then may a *permanent*
+//! deletion follow. A *referrer* of a version is another version that refers to it.
 
 use serde_json::json;
 
@@ -6,7 +9,7 @@ use super::request::context_name;
 use super::subjects::parse_version;
 use super::{Action, Answer, Handler, Response};
 use crate::model::record::SubjectVersion;
-use crate::model::state::Entry;
+use crate::model::state::{Entry, SoftDeleted};
 use crate::model::{ApiError, RegistryRecord, code, subject};
 
 impl Handler<'_> {
@@ -14,9 +17,8 @@ impl Handler<'_> {
     fn authorize_deletion(&self, subject: &str) -> Result<(), ApiError> {
         self.require(Action::Delete, subject)?;
 
-        let with_deleted = true;
         if let Some(target) = self.alias_target(subject)
-            && self.state.versions(subject, with_deleted).next().is_none()
+            && self.state.all_versions(subject).next().is_none()
         {
             let error = ApiError::no_subject(subject);
             let advice = "delete that subject by its own name, or remove the alias with DELETE /config";
@@ -28,22 +30,17 @@ impl Handler<'_> {
 
     pub(super) fn delete_version(&self, subject: &str, version: &str) -> Answer {
         self.authorize_deletion(subject)?;
-        let version = parse_version(version)?;
+        let requested_version = parse_version(version)?;
         let permanent = self.request.flag("permanent");
         // A soft deletion of "latest" means the latest version that is not deleted yet.
-        let with_deleted = permanent || version.is_some();
-        let entry = self.find_version(subject, version, with_deleted)?;
+        let is_latest = requested_version.is_none();
+        let soft_deleted = if is_latest && !permanent { SoftDeleted::Skip } else { SoftDeleted::Include };
+        let entry = self.find_version(subject, requested_version, soft_deleted)?;
         let version = entry.version;
 
-        check_order(
-            &format!("Subject '{subject}' Version {version}"),
-            code::VERSION_SOFT_DELETED,
-            entry.value.deleted,
-            permanent,
-        )?;
+        check_order(&format!("Subject '{subject}' Version {version}"), VERSION_CODES, entry.value.deleted, permanent)?;
         self.require_writable(subject)?;
-        // A soft-deleted referrer can still be read, so it blocks a permanent deletion.
-        self.check_unused(entry, |referrer| permanent || !referrer.value.deleted)?;
+        self.check_unused(entry, |referrer| blocks_deletion(referrer, permanent))?;
 
         let value = if permanent { None } else { Some(SubjectVersion { deleted: true, ..entry.value.clone() }) };
         let mut records = vec![RegistryRecord::Version { subject: subject.to_owned(), version, value }];
@@ -56,36 +53,36 @@ impl Handler<'_> {
 
     pub(super) fn delete_subject(&self, subject: &str) -> Answer {
         self.authorize_deletion(subject)?;
-        let with_deleted = true;
-        let latest = self.latest_version(subject, with_deleted)?.version;
+        let latest_version = self.latest_version(subject, SoftDeleted::Include)?.version;
         let permanent = self.request.flag("permanent");
 
         let is_deleted = self.state.live_versions(subject).next().is_none();
-        check_order(&format!("Subject '{subject}'"), code::SUBJECT_SOFT_DELETED, is_deleted, permanent)?;
+        check_order(&format!("Subject '{subject}'"), SUBJECT_CODES, is_deleted, permanent)?;
         self.require_writable(subject)?;
 
-        // A permanent deletion is about the soft-deleted versions. References within the subject block nothing.
-        let affected_versions = || self.state.versions(subject, permanent);
-        for entry in affected_versions() {
-            self.check_unused(entry, |referrer| referrer.subject != subject && (permanent || !referrer.value.deleted))?;
+        let soft_deleted = if permanent { SoftDeleted::Include } else { SoftDeleted::Skip };
+        let mut versions = Vec::new();
+        for entry in self.state.versions(subject, soft_deleted) {
+            // Referrers in the same subject are deleted too, so they do not count.
+            self.check_unused(entry, |referrer| referrer.subject != subject && blocks_deletion(referrer, permanent))?;
+            versions.push(entry.version);
         }
 
-        let versions: Vec<_> = affected_versions().map(|entry| entry.version).collect();
         let mut records = if permanent {
             versions
                 .iter()
                 .map(|&version| RegistryRecord::Version { subject: subject.to_owned(), version, value: None })
                 .collect()
         } else {
-            vec![RegistryRecord::DeleteSubject { subject: subject.to_owned(), version: latest }]
+            vec![RegistryRecord::DeleteSubject { subject: subject.to_owned(), version: latest_version }]
         };
         records.extend(self.settings_removal(subject));
         Ok(Response::changing(json!(versions), records))
     }
 
-    /// A context exists while it has subjects, so only its settings are left to delete.
+    /// Deletes a context without subjects. Nothing is left of such a context but its config and its mode.
     pub(super) fn delete_context(&self, context: &str) -> Answer {
-        let scope = subject::qualified("", &context_name(context));
+        let scope = subject::context_scope(&context_name(context));
         self.require(Action::Configure, &scope)?;
         match self.state.entries_in(&scope).next() {
             Some(_) => Err(ApiError::new(
@@ -96,9 +93,9 @@ impl Handler<'_> {
         }
     }
 
-    /// Fails if a version for which `blocks_deletion` is true refers to this one.
-    fn check_unused(&self, entry: Entry<'_>, blocks_deletion: impl Fn(&Entry<'_>) -> bool) -> Result<(), ApiError> {
-        let Some(referrer) = self.state.referrers(entry).find(blocks_deletion) else { return Ok(()) };
+    /// Fails if the version has a referrer for which `is_blocking` is true.
+    fn check_unused(&self, entry: Entry<'_>, is_blocking: impl Fn(&Entry<'_>) -> bool) -> Result<(), ApiError> {
+        let Some(referrer) = self.state.referrers(entry).find(is_blocking) else { return Ok(()) };
 
         let subject = entry.subject;
         let version = entry.version;
@@ -122,13 +119,31 @@ impl Handler<'_> {
     }
 }
 
-/// Refuses a repeated soft deletion with `code`, and a permanent deletion before a soft one with the next code.
-fn check_order(what: &str, code: u32, is_deleted: bool, permanent: bool) -> Result<(), ApiError> {
+/// A live referrer blocks any deletion. A soft-deleted one can still be read by its id, so it blocks a permanent deletion.
+fn blocks_deletion(referrer: &Entry<'_>, permanent: bool) -> bool {
+    !referrer.value.deleted || permanent
+}
+
+/// The error codes for the steps of a deletion in the wrong order.
+struct OrderCodes {
+    already_soft_deleted: u32,
+    not_soft_deleted: u32,
+}
+
+const SUBJECT_CODES: OrderCodes =
+    OrderCodes { already_soft_deleted: code::SUBJECT_SOFT_DELETED, not_soft_deleted: code::SUBJECT_NOT_SOFT_DELETED };
+const VERSION_CODES: OrderCodes =
+    OrderCodes { already_soft_deleted: code::VERSION_SOFT_DELETED, not_soft_deleted: code::VERSION_NOT_SOFT_DELETED };
+
+/// Refuses a repeated soft deletion, and a permanent deletion before a soft one. `target` names the subject or version.
+fn check_order(target: &str, codes: OrderCodes, is_deleted: bool, permanent: bool) -> Result<(), ApiError> {
     if is_deleted && !permanent {
-        return Err(ApiError::new(code, format!("{what} was soft deleted. Set permanent=true to delete permanently")));
+        let message = format!("{target} was soft deleted. Set permanent=true to delete permanently");
+        return Err(ApiError::new(codes.already_soft_deleted, message));
     }
     if permanent && !is_deleted {
-        return Err(ApiError::new(code + 1, format!("{what} was not deleted first before being permanently deleted")));
+        let message = format!("{target} was not deleted first before being permanently deleted");
+        return Err(ApiError::new(codes.not_soft_deleted, message));
     }
     Ok(())
 }

@@ -26,7 +26,8 @@ pub struct Response {
     pub body: String,
     /// The records of a change, which have to be stored before the body is sent.
     pub records: Vec<RegistryRecord>,
-    /// The checked schema. It becomes [`Context::checked`] if another change is stored first and the request is decided again.
+    /// The schema of a registration, which has passed its checks. If another change is stored first and the request has to be
+    /// answered again, pass it as [`Context::checked`] to skip those checks.
     pub checked: Option<Arc<CheckedSchema>>,
 }
 
@@ -37,6 +38,7 @@ impl From<Value> for Response {
 }
 
 impl Response {
+    /// The response to a request that changes the registry.
     fn changing(body: Value, records: Vec<RegistryRecord>) -> Self {
         Self { body: body.to_string(), records, checked: None }
     }
@@ -44,7 +46,7 @@ impl Response {
 
 type Answer = Result<Response, ApiError>;
 
-/// What an answer depends on, besides the request and the state.
+/// The inputs of an answer, besides the request and the state.
 pub struct Context<'a> {
     pub permissions: &'a dyn Permissions,
     pub cluster_id: &'a str,
@@ -55,7 +57,7 @@ pub struct Context<'a> {
     pub checked: Option<&'a CheckedSchema>,
 }
 
-/// One request with all that its answer depends on.
+/// One request with all inputs of its answer.
 struct Handler<'a> {
     state: &'a RegistryState,
     request: &'a Request,
@@ -69,11 +71,11 @@ struct Handler<'a> {
 impl RegistryState {
     /// Answers a request. This may take a while, because schemas are parsed and compared.
     pub fn answer(&self, request: &Request, context: &Context<'_>) -> Answer {
-        let Context { permissions, cluster_id, max_id, work, checked } = *context;
+        let Context { permissions, cluster_id, max_id: catalog_max_id, work, checked } = *context;
         // The catalog's id is capped, so that some ids are left even if a deleted topic had used up all of them.
-        let max_id = self.max_id().max(max_id.min(i32::MAX - SPARE_IDS));
+        let capped_catalog_id = catalog_max_id.min(i32::MAX - SPARE_IDS);
+        let max_id = self.max_id().max(capped_catalog_id);
         let handler = Handler { state: self, request, permissions, max_id, work, checked };
-        let scope = |rest: &[&str]| request.subject(rest.first().copied().unwrap_or_default());
 
         match (request.method(), request.segments().as_slice()) {
             ("GET" | "POST", []) => Ok(json!({}).into()),
@@ -82,17 +84,22 @@ impl RegistryState {
             ("GET", ["schemas", "ids", id, rest @ ..]) => handler.by_id(id, rest),
             ("GET", ["schemas", "guids", guid, rest @ ..]) => handler.by_guid(guid, rest),
             ("GET", ["subjects"]) => handler.list_subjects(),
-            // An alias is not followed: the client may not know of it, and would delete another subject.
+            // A deletion does not follow an alias, or a client that does not know of the alias would delete the wrong subject.
             ("DELETE", ["subjects", name, rest @ ..]) => handler.route_subject(&request.subject(name), rest),
             (_, ["subjects", name, rest @ ..]) => handler.route_subject(&handler.subject(name), rest),
-            ("POST", ["compatibility", "subjects", name, "versions", rest @ ..]) if rest.len() < 2 => {
-                handler.test_compatibility(&handler.subject(name), rest.first().copied())
+            ("POST", ["compatibility", "subjects", name, "versions"]) => {
+                handler.test_compatibility(&handler.subject(name), None)
             }
-            (_, ["config", rest @ ..]) if rest.len() < 2 => handler.config(scope(rest)),
-            (_, ["mode", rest @ ..]) if rest.len() < 2 => handler.mode(scope(rest)),
+            ("POST", ["compatibility", "subjects", name, "versions", version]) => {
+                handler.test_compatibility(&handler.subject(name), Some(version))
+            }
+            (_, ["config"]) => handler.config(request.context_scope()),
+            (_, ["config", name]) => handler.config(request.subject(name)),
+            (_, ["mode"]) => handler.mode(request.context_scope()),
+            (_, ["mode", name]) => handler.mode(request.subject(name)),
             ("GET", ["contexts"]) => handler.list_contexts(),
             ("DELETE", ["contexts", context]) => handler.delete_context(context),
-            // Serializers ask for these first, and name subjects after the topic if there are none.
+            // Serializers ask for associations first. With an empty list, they name subjects after the topic.
             ("GET", ["associations", ..]) => Ok(json!([]).into()),
             ("GET", ["v1", "metadata", "id"]) => {
                 let clusters = json!({"kafka-cluster": cluster_id, "schema-registry-cluster": "schema-registry"});
@@ -101,6 +108,7 @@ impl RegistryState {
             ("GET", ["v1", "metadata", "version"]) => {
                 Ok(json!({"version": env!("CARGO_PKG_VERSION"), "commitId": ""}).into())
             }
+            // The caller does the take-over itself, by appending an owner mark to the topic.
             _ if request.is_take_over() => {
                 handler.require(Action::Configure, subject::WHOLE_REGISTRY)?;
                 let (subjects, versions) = self.counts();
@@ -117,17 +125,19 @@ fn wrong_method() -> ApiError {
 }
 
 impl Handler<'_> {
-    /// The subject that a name in the path stands for.
+    /// The full name of the subject that a name in the path stands for. An alias is replaced by its target.
     fn subject(&self, name: &str) -> String {
         let name = self.request.subject(name);
         self.alias_target(&name).unwrap_or(name)
     }
 
+    /// The full name of the target, if the subject is an alias.
     fn alias_target(&self, subject: &str) -> Option<String> {
         let alias = self.state.configs.get(subject)?.alias.as_deref().filter(|alias| !alias.is_empty())?;
         Some(subject::qualified(alias, subject::context_of(subject)))
     }
 
+    /// Routes the requests below `/subjects/NAME`. `rest` has the path's segments after the name.
     fn route_subject(&self, subject: &str, rest: &[&str]) -> Answer {
         let (_, name) = subject::split(subject);
         if name.is_empty() {

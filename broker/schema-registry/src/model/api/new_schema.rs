@@ -8,15 +8,15 @@
 //! If the parser refuses the schema, plain JSON or text is compared instead of 2 and 3. *Annotations* are metadata and rules.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use lockgate_schema_formats::{MAX_REFERENCES, Schema, SchemaReference, SchemaType, guid_of};
+use lockgate_schema_formats::{Cost, MAX_REFERENCES, Schema, SchemaReference, SchemaType, guid_of};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::Handler;
 use crate::limits::MAX_REFERENCED_BYTES;
-use crate::model::state::Entry;
+use crate::model::state::{Entry, SoftDeleted};
 use crate::model::stored_schema::{Annotations, StoredSchema, annotations};
 use crate::model::{ApiError, subject, work};
 
@@ -42,6 +42,7 @@ pub(super) struct NewSchema {
     pub(super) stored: Arc<StoredSchema>,
     /// Whether the request has annotations. If not, the schema matches versions with any annotations.
     has_annotations: bool,
+    /// The id and the version number that the request asks for, if any.
     pub(super) id: Option<i32>,
     pub(super) version: Option<i32>,
 }
@@ -64,7 +65,7 @@ impl NewSchema {
         self.id.is_none_or(|id| id == entry.value.id) && self.version.is_none_or(|version| version == entry.version)
     }
 
-    /// Whether all but the text is the same.
+    /// Whether a stored schema has the same type, references and annotations. The texts are not compared.
     fn matches(&self, stored_schema: &StoredSchema) -> bool {
         stored_schema.kind == self.stored.kind
             && BTreeSet::from_iter(&stored_schema.references) == BTreeSet::from_iter(&self.stored.references)
@@ -72,10 +73,9 @@ impl NewSchema {
     }
 }
 
-fn hash(normalized: &str) -> [u8; 16] {
-    let references = &[];
-    let annotations = "";
-    guid_of(normalized, references, annotations)
+/// The hash of a normalized text: the GUID that it would have without references and annotations.
+fn hash(normalized_text: &str) -> [u8; 16] {
+    guid_of(normalized_text, &[], "")
 }
 
 /// A schema in a form that can be compared without its parser: as a JSON value if possible, or else as trimmed text.
@@ -91,6 +91,7 @@ fn plain_value(schema: &StoredSchema) -> Value {
 }
 
 impl Handler<'_> {
+    /// Reads the schema from the request's body, without parsing its text.
     pub(super) fn new_schema(&self, subject: &str) -> Result<NewSchema, ApiError> {
         let body: SchemaBody = self.request.json()?;
         let kind = match body.schema_type.as_deref() {
@@ -98,9 +99,11 @@ impl Handler<'_> {
             Some(name) => name.parse().map_err(ApiError::invalid_schema)?,
         };
         let references = self.checked_references(subject, body.references.unwrap_or_default())?;
+        // Zero and negative numbers count as not set.
         let id = body.id.filter(|id| *id > 0);
+        let version = body.version.filter(|version| *version > 0);
 
-        // Unless the request names an id, the schema inherits the annotations that it does not give.
+        // Unless the request names an id, annotations that it omits are inherited from the subject's latest version.
         let sent_annotations = annotations(body.metadata, body.rule_set);
         let has_annotations = !sent_annotations.is_empty();
         let mut all_annotations = match self.state.live_versions(subject).next_back() {
@@ -110,7 +113,7 @@ impl Handler<'_> {
         all_annotations.extend(sent_annotations);
 
         let stored = Arc::new(StoredSchema::new(kind, &body.schema.unwrap_or_default(), references, all_annotations));
-        Ok(NewSchema { stored, has_annotations, id, version: body.version.filter(|version| *version > 0) })
+        Ok(NewSchema { stored, has_annotations, id, version })
     }
 
     /// Checks that the client may read the references, and replaces version -1 by the latest one.
@@ -129,58 +132,74 @@ impl Handler<'_> {
         let target = subject::qualified(&reference.subject, subject::context_of(subject));
         let version = if reference.version == LATEST_VERSION { None } else { Some(reference.version) };
         let search_result = self
-            .find_version(&target, version, self.request.flag("deleted"))
+            .find_version(&target, version, self.request.soft_deleted())
             .map_err(|error| ApiError::invalid_schema(format!("reference '{}': {}", reference.name, error.message)));
-        Ok(SchemaReference { version: self.readable(&target, search_result)?.version, ..reference })
+        let entry = self.readable(&target, search_result)?;
+        Ok(SchemaReference { version: entry.version, ..reference })
     }
 
     fn normalizes(&self, subject: &str) -> bool {
         self.request.flag("normalize") || self.state.effective_config(subject).normalize == Some(true)
     }
 
-    /// Parses a request's schema. Returns a copy of `new` with the text that would be stored, and the parsed schema.
-    pub(super) fn parse_new(&self, subject: &str, new: &NewSchema) -> Result<(NewSchema, Schema), ApiError> {
-        let sent_schema = &new.stored;
-        let referenced = self.state.referenced(subject, &sent_schema.references)?;
-        let referenced_bytes: usize = referenced.iter().map(|reference| reference.schema.text_len()).sum();
-        if referenced.len() > MAX_REFERENCES || referenced_bytes > MAX_REFERENCED_BYTES {
+    /// Parses a request's schema. Returns a copy of `new_schema` with the text that would be stored, and the parsed schema.
+    pub(super) fn parse_new(&self, subject: &str, new_schema: &NewSchema) -> Result<(NewSchema, Schema), ApiError> {
+        let sent_schema = &new_schema.stored;
+        let referenced_schemas = self.state.referenced(subject, &sent_schema.references)?;
+        let referenced_bytes: usize = referenced_schemas.iter().map(|reference| reference.schema.text_len()).sum();
+        if referenced_schemas.len() > MAX_REFERENCES || referenced_bytes > MAX_REFERENCED_BYTES {
             return Err(ApiError::too_large(format!(
                 "it may refer to {MAX_REFERENCES} schemas with {MAX_REFERENCED_BYTES} bytes"
             )));
         }
 
-        let mut stored_text: fn(&Schema) -> &str = Schema::text;
+        let is_normalized = self.normalizes(subject);
+        let text_to_store = if is_normalized { Schema::normalized } else { Schema::text };
         let mut references = sent_schema.references.to_vec();
-        if self.normalizes(subject) {
-            stored_text = Schema::normalized;
+        if is_normalized {
             references.sort();
         }
 
-        let latest = self.state.live_versions(subject).next_back();
-        let parsed = self.work.parse_next_version(
-            || latest.map(|latest| self.state.cost(latest, self.work)).unwrap_or_default(),
-            |text, budget| work::parse(sent_schema.kind, text.unwrap_or(&sent_schema.text()), &referenced, budget),
-            stored_text,
+        let parsed_schema = self.work.parse_next_version(
+            || self.cost_of_latest_version(subject),
+            |other_text, budget| match other_text {
+                Some(text) => work::parse(sent_schema.kind, text, &referenced_schemas, budget),
+                None => work::parse(sent_schema.kind, &sent_schema.text(), &referenced_schemas, budget),
+            },
+            text_to_store,
         )?;
 
-        let stored =
-            StoredSchema::new(sent_schema.kind, stored_text(&parsed), references, sent_schema.annotations.clone());
-        stored.normalized_hash.get_or_init(|| Some(hash(parsed.normalized())));
-        Ok((NewSchema { stored: Arc::new(stored), ..*new }, parsed))
+        let mut stored_schema = StoredSchema::new(
+            sent_schema.kind,
+            text_to_store(&parsed_schema),
+            references,
+            sent_schema.annotations.clone(),
+        );
+        let normalized_hash = hash(parsed_schema.normalized());
+        stored_schema.normalized_hash = OnceLock::from(Some(normalized_hash));
+        Ok((NewSchema { stored: Arc::new(stored_schema), ..*new_schema }, parsed_schema))
     }
 
-    /// Whether a stored version is equivalent to `new`, which must have been parsed.
-    pub(super) fn is_equivalent(&self, entry: Entry<'_>, new: &NewSchema) -> bool {
+    /// The cost of parsing the subject's latest version. Zero if there is none.
+    fn cost_of_latest_version(&self, subject: &str) -> Cost {
+        match self.state.live_versions(subject).next_back() {
+            Some(latest) => self.state.cost(latest, self.work),
+            None => Cost::default(),
+        }
+    }
+
+    /// Whether a stored version is equivalent to `new_schema`, which must come from [`Self::parse_new`]. Caches the version's hash.
+    pub(super) fn is_equivalent(&self, entry: Entry<'_>, new_schema: &NewSchema) -> bool {
         let stored_schema = &entry.value.schema;
-        if *stored_schema == new.stored {
+        if *stored_schema == new_schema.stored {
             return true;
         }
-        if !new.matches(stored_schema) {
+        if !new_schema.matches(stored_schema) {
             return false;
         }
 
         self.cache_normalized_hash(entry);
-        stored_schema.normalized_hash.get() == new.stored.normalized_hash.get()
+        stored_schema.normalized_hash.get() == new_schema.stored.normalized_hash.get()
     }
 
     /// Computes the `normalized_hash` of a stored version, unless it is known or the work has ended.
@@ -192,9 +211,10 @@ impl Handler<'_> {
 
         let normalized_hash = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
         // A failure to parse is not cached if cancellation or the budget may have caused it.
-        if normalized_hash.is_some() || !self.work.has_ended() {
-            cache.get_or_init(|| normalized_hash);
+        if normalized_hash.is_none() && self.work.has_ended() {
+            return;
         }
+        cache.get_or_init(|| normalized_hash);
     }
 
     /// Finds a Protobuf schema that release 0.1.0 has stored without Confluent's options, so that its producers keep working.
@@ -202,14 +222,15 @@ impl Handler<'_> {
     pub(super) fn find_without_options(
         &self,
         subject: &str,
-        new: &NewSchema,
-        parsed: &Schema,
-        with_deleted: bool,
+        new_schema: &NewSchema,
+        parsed_schema: &Schema,
+        soft_deleted: SoftDeleted,
     ) -> Option<Entry<'_>> {
-        let wanted_hash = Some(hash(parsed.normalized_without_meta()?));
-        self.state.versions(subject, with_deleted).rfind(|entry| {
+        let wanted_hash = hash(parsed_schema.normalized_without_meta()?);
+        self.state.versions(subject, soft_deleted).rfind(|entry| {
             let stored_schema = &entry.value.schema;
-            new.matches(stored_schema) && stored_schema.normalized_hash.get() == Some(&wanted_hash)
+            let stored_hash = stored_schema.normalized_hash.get().copied().flatten();
+            new_schema.matches(stored_schema) && stored_hash == Some(wanted_hash)
         })
     }
 
@@ -218,29 +239,31 @@ impl Handler<'_> {
         &self,
         subject: &str,
         sent_schema: &NewSchema,
-        with_deleted: bool,
+        soft_deleted: SoftDeleted,
     ) -> Result<Search<'_>, ApiError> {
-        let candidates = || self.state.versions(subject, with_deleted).filter(|entry| sent_schema.is_at(entry));
+        let candidates = self.state.versions(subject, soft_deleted).rev().filter(|entry| sent_schema.is_at(entry));
 
-        // Another registry may have given several ids to equivalent texts, so the same text comes first.
-        let with_same_text = |new: &NewSchema| candidates().rfind(|entry| entry.value.schema == new.stored);
-        if let Some(entry) = with_same_text(sent_schema)
+        // Another registry may have given different ids to equivalent texts, so an identical text is preferred.
+        if let Some(entry) = candidates.clone().find(|entry| entry.value.schema == sent_schema.stored)
             && !self.normalizes(subject)
         {
             return Ok(Search::Found(entry));
         }
 
-        match self.parse_new(subject, sent_schema) {
-            Ok((new, parsed)) => {
-                let matching_entry =
-                    with_same_text(&new).or_else(|| candidates().rfind(|entry| self.is_equivalent(*entry, &new)));
-                Ok(match matching_entry {
-                    Some(entry) => Search::Found(entry),
-                    None => Search::Missing(new, parsed),
-                })
-            }
-            Err(error) => self.find_unparsed(sent_schema, candidates().rev()).map(Search::Found).ok_or(error),
+        let (new_schema, parsed_schema) = match self.parse_new(subject, sent_schema) {
+            Ok(schemas) => schemas,
+            Err(error) => return self.find_unparsed(sent_schema, candidates).map(Search::Found).ok_or(error),
+        };
+
+        if let Some(entry) = candidates.clone().find(|entry| entry.value.schema == new_schema.stored) {
+            return Ok(Search::Found(entry));
         }
+        for entry in candidates {
+            if self.is_equivalent(entry, &new_schema) {
+                return Ok(Search::Found(entry));
+            }
+        }
+        Ok(Search::Missing(new_schema, parsed_schema))
     }
 
     /// Finds a schema that the parser refuses, by comparing plain JSON or text.
@@ -252,9 +275,9 @@ impl Handler<'_> {
         let mut cached_sent_value = None;
         for entry in candidates.filter(|entry| sent_schema.matches(&entry.value.schema)) {
             let stored_schema = &entry.value.schema;
-            let charge = self
-                .work
-                .run_on_stored(|budget| budget.spend(stored_schema.text_len() + sent_schema.stored.text_len()));
+            // A comparison costs one step of the budget for each byte, and is skipped if the budget does not allow it.
+            let compared_bytes = stored_schema.text_len() + sent_schema.stored.text_len();
+            let charge = self.work.run_on_stored(|budget| budget.spend(compared_bytes));
             if charge.is_err() {
                 continue;
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use lockgate_common::holdings::SharedLimit;
 use lockgate_schema_formats::framing::SchemaId;
-use lockgate_schema_formats::{CompatibilityLevel, Schema, SchemaError};
+use lockgate_schema_formats::{Schema, SchemaError};
 use serde_json::json;
 
 use super::new_schema::{NewSchema, Search};
@@ -16,7 +16,7 @@ use super::subjects::parse_version;
 use super::{Action, Answer, Handler, Response};
 use crate::limits::{MAX_IMPORTED_ID, MAX_VERSIONS};
 use crate::model::record::{Mode, SubjectConfig, SubjectVersion};
-use crate::model::state::{Entry, Referenced};
+use crate::model::state::{Entry, Referenced, SoftDeleted};
 use crate::model::stored_schema::StoredSchema;
 use crate::model::{ApiError, RegistryRecord, code, subject};
 
@@ -24,11 +24,12 @@ use crate::model::{ApiError, RegistryRecord, code, subject};
 /// registration with slow checks could be overtaken forever by changes to other subjects.
 #[derive(Debug)]
 pub struct CheckedSchema {
+    /// The schema with the text that will be stored.
     new: NewSchema,
     inputs: CheckInputs,
 }
 
-/// All that the checks of a registration depend on.
+/// The inputs of the checks of a registration.
 #[derive(Debug, PartialEq)]
 struct CheckInputs {
     subject: String,
@@ -50,19 +51,21 @@ enum Checks {
 impl Handler<'_> {
     pub(super) fn look_up(&self, subject: &str) -> Answer {
         let search_result = self.find_sent_schema(subject);
-        self.formatted(self.readable(subject, search_result)?).map(Into::into)
+        let entry = self.readable(subject, search_result)?;
+        self.formatted(entry).map(Into::into)
     }
 
     fn find_sent_schema(&self, subject: &str) -> Result<Entry<'_>, ApiError> {
-        let with_deleted = self.request.flag("deleted");
-        self.require_subject(subject, with_deleted)?;
+        let soft_deleted = self.request.soft_deleted();
+        self.require_subject(subject, soft_deleted)?;
 
+        // A lookup ignores the id and the version number in the request.
         let sent_schema = self.new_schema(subject)?.at_any_place();
-        match self.search(subject, &sent_schema, with_deleted)? {
+        match self.search(subject, &sent_schema, soft_deleted)? {
             Search::Found(entry) => Ok(entry),
-            Search::Missing(new, parsed) => {
-                self.find_without_options(subject, &new, &parsed, with_deleted).ok_or_else(ApiError::no_schema)
-            }
+            Search::Missing(new_schema, parsed_schema) => self
+                .find_without_options(subject, &new_schema, &parsed_schema, soft_deleted)
+                .ok_or_else(ApiError::no_schema),
         }
     }
 
@@ -77,65 +80,61 @@ impl Handler<'_> {
             return self.add_version(subject, &sent_schema, checked.new.clone(), Checks::AlreadyPassed);
         }
 
-        let with_deleted = false;
-        match self.search(subject, &sent_schema, with_deleted)? {
+        match self.search(subject, &sent_schema, SoftDeleted::Skip)? {
             Search::Found(entry) => self.formatted(entry).map(Into::into),
-            Search::Missing(new, parsed) => self.add_version(subject, &sent_schema, new, Checks::Pending(parsed)),
+            Search::Missing(new_schema, parsed_schema) => {
+                self.add_version(subject, &sent_schema, new_schema, Checks::Pending(parsed_schema))
+            }
         }
     }
 
-    /// Registers a schema that the subject lacks. `new` is `sent_schema` with the text that will be stored.
-    fn add_version(&self, subject: &str, sent_schema: &NewSchema, new: NewSchema, checks: Checks) -> Answer {
+    /// Registers a schema that the subject lacks. `new_schema` is `sent_schema` with the text that will be stored.
+    fn add_version(&self, subject: &str, sent_schema: &NewSchema, new_schema: NewSchema, checks: Checks) -> Answer {
         self.require_writable(subject)?;
         self.check_version_limit()?;
 
         // The numbers of soft-deleted versions are not reused.
-        let with_deleted = true;
-        let latest = self.state.versions(subject, with_deleted).next_back().map_or(0, |entry| entry.version);
+        let latest = self.state.all_versions(subject).next_back().map_or(0, |entry| entry.version);
         let next_version = latest.checked_add(1);
-        let Some(version) = new.version.or(next_version) else {
+        let Some(version) = new_schema.version.or(next_version) else {
             return Err(ApiError::not_permitted("The subject has run out of version numbers."));
         };
 
-        let value = match (self.state.effective_mode(subject), new.id) {
-            (Mode::Import, Some(id)) => self.imported(subject, version, id, &new)?,
-            (Mode::Import, None) => {
-                return Err(ApiError::not_permitted(format!("Subject {subject} is in import mode, which needs an id")));
+        let value = if self.state.effective_mode(subject) == Mode::Import {
+            self.imported(subject, version, &new_schema)?
+        } else {
+            if new_schema.id.is_some() {
+                return Err(ApiError::not_permitted(format!("Subject {subject} is not in import mode")));
             }
-            (_, Some(_)) => return Err(ApiError::not_permitted(format!("Subject {subject} is not in import mode"))),
-            (_, None) => {
-                if Some(version) != next_version {
-                    return Err(ApiError::invalid_schema(format!(
-                        "version {version} does not follow version {latest}"
-                    )));
-                }
-                if let Checks::Pending(parsed) = checks {
-                    self.check(subject, &new, &parsed)?;
-                }
-                self.with_id(subject, &new)?
+            if Some(version) != next_version {
+                return Err(ApiError::invalid_schema(format!("version {version} does not follow version {latest}")));
             }
+            if let Checks::Pending(parsed_schema) = checks {
+                self.check(subject, &new_schema, &parsed_schema)?;
+            }
+            self.with_id(subject, &new_schema)?
         };
 
         let body = self.formatted(Entry { subject, version, value: &value })?;
         let record = RegistryRecord::Version { subject: subject.to_owned(), version, value: Some(value) };
-        let checked = CheckedSchema { new, inputs: self.check_inputs(subject, sent_schema)? };
+        let checked = CheckedSchema { new: new_schema, inputs: self.check_inputs(subject, sent_schema)? };
         Ok(Response { checked: Some(Arc::new(checked)), ..Response::changing(body, vec![record]) })
     }
 
+    /// Counts the client's versions, up to `max_count`. Versions have no owner, so those of all subjects that the client may write
+    /// count as its own.
+    fn count_client_versions(&self, max_count: u64) -> u64 {
+        let writable_subjects =
+            self.state.subjects().filter(|subject| self.permissions.allows(Action::Register, subject));
+        let versions = writable_subjects.flat_map(|subject| self.state.all_versions(subject));
+        versions.take(max_count as usize).count() as u64
+    }
+
+    /// Fails if the registry is full. A client with few versions may still use the reserve of the [`SharedLimit`].
     fn check_version_limit(&self) -> Result<(), ApiError> {
         let limit = SharedLimit::fixed(MAX_VERSIONS);
-        let (_, versions) = self.state.counts();
-        let is_admitted = limit.admits(versions as u64, 1, || {
-            // The limit asks how many versions this client has. Versions have no owner, so those of all subjects that the client
-            // may write are counted, but no further than the limit needs to know.
-            let writable_subjects =
-                self.state.subjects().filter(|subject| self.permissions.allows(Action::Register, subject));
-            let with_deleted = true;
-            let client_versions = writable_subjects
-                .flat_map(|subject| self.state.versions(subject, with_deleted))
-                .take(limit.little() as usize);
-            Some(client_versions.count() as u64)
-        });
+        let (_, version_count) = self.state.counts();
+        let is_admitted = limit.admits(version_count as u64, 1, || Some(self.count_client_versions(limit.little())));
 
         if !is_admitted {
             return Err(ApiError::not_permitted(format!(
@@ -146,23 +145,24 @@ impl Handler<'_> {
     }
 
     /// Collects the current inputs of the checks.
-    fn check_inputs(&self, subject: &str, sent: &NewSchema) -> Result<CheckInputs, ApiError> {
+    fn check_inputs(&self, subject: &str, sent_schema: &NewSchema) -> Result<CheckInputs, ApiError> {
         Ok(CheckInputs {
             subject: subject.to_owned(),
-            sent: sent.stored.clone(),
-            referenced: self.state.referenced(subject, &sent.stored.references)?,
+            sent: sent_schema.stored.clone(),
+            referenced: self.state.referenced(subject, &sent_schema.stored.references)?,
             versions: self.state.live_versions(subject).map(|entry| entry.value.clone()).collect(),
             config: self.state.effective_config(subject),
             mode: self.state.effective_mode(subject),
         })
     }
 
-    fn check(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
-        self.validate(subject, new, parsed)?;
+    /// Checks that a new schema is valid, and compatible with the subject's versions.
+    fn check(&self, subject: &str, new_schema: &NewSchema, parsed_schema: &Schema) -> Result<(), ApiError> {
+        self.validate(subject, new_schema, parsed_schema)?;
 
-        let level_override = None;
+        let config = self.state.effective_config(subject);
         let problems =
-            self.incompatibilities(subject, &new.stored, parsed, level_override, self.state.live_versions(subject))?;
+            self.incompatibilities(&new_schema.stored, parsed_schema, &config, self.state.live_versions(subject))?;
         if !problems.is_empty() {
             let message =
                 format!("Schema being registered is incompatible with an earlier schema for subject \"{subject}\"");
@@ -173,11 +173,11 @@ impl Handler<'_> {
 
     /// Applies the stricter rules for new schemas. An earlier release or another registry may have accepted schemas that break
     /// them, so the rules are waived if the context has this schema already, or if the subject's latest version breaks them too.
-    fn validate(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
-        if self.same_schema(subject, new).is_some() {
+    fn validate(&self, subject: &str, new_schema: &NewSchema, parsed_schema: &Schema) -> Result<(), ApiError> {
+        if self.same_schema(subject, new_schema).is_some() {
             return Ok(());
         }
-        match self.work.run(|budget| parsed.validate(budget)) {
+        match self.work.run(|budget| parsed_schema.validate(budget)) {
             Err(SchemaError::Invalid(_)) if self.is_latest_invalid(subject) => Ok(()),
             result => Ok(result?),
         }
@@ -190,22 +190,31 @@ impl Handler<'_> {
     }
 
     /// A version with this schema in the subject's context.
-    fn same_schema(&self, subject: &str, new: &NewSchema) -> Option<Entry<'_>> {
-        self.state.with_schema_id(SchemaId::Guid(new.stored.guid)).find(|other| {
-            other.value.schema == new.stored && subject::context_of(other.subject) == subject::context_of(subject)
+    fn same_schema(&self, subject: &str, new_schema: &NewSchema) -> Option<Entry<'_>> {
+        self.state.with_schema_id(SchemaId::Guid(new_schema.stored.guid)).find(|other| {
+            other.value.schema == new_schema.stored
+                && subject::context_of(other.subject) == subject::context_of(subject)
         })
     }
 
     /// Gives a new version its id: the one that the same schema has in any subject of the context, or else the next free one.
-    fn with_id(&self, subject: &str, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
-        let id = self.same_schema(subject, new).map(|same| same.value.id).or(self.max_id.checked_add(1));
-        let id = id.ok_or_else(|| ApiError::not_permitted("The registry has run out of schema ids."))?;
-        Ok(SubjectVersion { id, deleted: false, schema: new.stored.clone() })
+    fn with_id(&self, subject: &str, new_schema: &NewSchema) -> Result<SubjectVersion, ApiError> {
+        let id = match self.same_schema(subject, new_schema) {
+            Some(entry) => entry.value.id,
+            None => self
+                .max_id
+                .checked_add(1)
+                .ok_or_else(|| ApiError::not_permitted("The registry has run out of schema ids."))?,
+        };
+        Ok(SubjectVersion { id, deleted: false, schema: new_schema.stored.clone() })
     }
 
     /// Builds a version with the id that the request names. Fails if the version or the id belongs to another schema.
-    fn imported(&self, subject: &str, version: i32, id: i32, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
-        if self.state.entry(subject, version).is_some_and(|known| known.value.id != id) {
+    fn imported(&self, subject: &str, version: i32, new_schema: &NewSchema) -> Result<SubjectVersion, ApiError> {
+        let Some(id) = new_schema.id else {
+            return Err(ApiError::not_permitted(format!("Subject {subject} is in import mode, which needs an id")));
+        };
+        if self.state.entry(subject, version).is_some_and(|entry| entry.value.id != id) {
             return Err(ApiError::not_permitted(format!("Version {version} of subject {subject} has another schema")));
         }
         if id > self.max_id.max(MAX_IMPORTED_ID) {
@@ -216,8 +225,8 @@ impl Handler<'_> {
 
         let context = subject::context_of(subject);
         let schema = match self.state.with_id(id).find(|other| subject::context_of(other.subject) == context) {
-            None => &new.stored,
-            Some(other) if self.is_equivalent(other, new) => &other.value.schema,
+            None => &new_schema.stored,
+            Some(other) if self.is_equivalent(other, new_schema) => &other.value.schema,
             Some(_) => {
                 return Err(ApiError::not_permitted(format!("Overwrite new schema with id {id} is not permitted.")));
             }
@@ -225,20 +234,19 @@ impl Handler<'_> {
         Ok(SubjectVersion { id, deleted: false, schema: schema.clone() })
     }
 
-    /// Compares a new schema with those of `versions` that the level selects, and returns its problems with the newest one that
-    /// has any. Without `level`, the subject's level applies.
+    /// Compares a new schema with `versions`, from the newest one back as far as the compatibility level requires. Returns the
+    /// problems with the first incompatible version, or an empty list if the schema is compatible.
     fn incompatibilities<'a>(
         &self,
-        subject: &str,
-        new: &StoredSchema,
-        parsed: &Schema,
-        level: Option<CompatibilityLevel>,
+        new_schema: &StoredSchema,
+        parsed_schema: &Schema,
+        config: &SubjectConfig,
         versions: impl DoubleEndedIterator<Item = Entry<'a>>,
     ) -> Result<Vec<String>, ApiError> {
-        let config = self.state.effective_config(subject);
-        let level = level.or(config.compatibility_level).unwrap_or_default();
+        let level = config.compatibility_level.unwrap_or_default();
+        // With a compatibility group, only versions with the same value of that metadata property are compared.
         let versions_in_group = versions.rev().filter(|entry| match &config.compatibility_group {
-            Some(key) => entry.value.schema.property(key) == new.property(key),
+            Some(key) => entry.value.schema.property(key) == new_schema.property(key),
             None => true,
         });
 
@@ -247,7 +255,8 @@ impl Handler<'_> {
                 let advice = "To register without comparing, delete that version or set the compatibility level NONE.";
                 ApiError { message: format!("{}. {advice}", error.message), ..error }
             })?;
-            let mut problems = self.work.run(|budget| level.check(parsed, &old_schema, entry.version, budget))?;
+            let mut problems =
+                self.work.run(|budget| level.check(parsed_schema, &old_schema, entry.version, budget))?;
             if !problems.is_empty() {
                 problems.push(format!("compatibility level: {}", level.name()));
                 return Ok(problems);
@@ -264,9 +273,8 @@ impl Handler<'_> {
             return Ok(self.state.live_versions(subject).rev().take(1).collect());
         };
 
-        let with_deleted = false;
         let entry =
-            self.find_version(subject, Some(version), with_deleted).map_err(|_| ApiError::no_version(version))?;
+            self.find_version(subject, Some(version), SoftDeleted::Skip).map_err(|_| ApiError::no_version(version))?;
         Ok(vec![entry])
     }
 
@@ -275,15 +283,17 @@ impl Handler<'_> {
         self.require(Action::Read, subject)?;
         let versions = self.versions_to_test(subject, version)?;
 
-        let (new, parsed) = self.parse_new(subject, &self.new_schema(subject)?)?;
-        self.validate(subject, &new, &parsed)?;
+        let sent_schema = self.new_schema(subject)?;
+        let (new_schema, parsed_schema) = self.parse_new(subject, &sent_schema)?;
+        self.validate(subject, &new_schema, &parsed_schema)?;
 
-        // This parameter is Lockgate's own, for plans that change a schema and its level together.
-        let level = match self.request.parameter("compatibility") {
-            Some(name) => Some(name.parse().map_err(|reason: String| ApiError::new(code::INVALID_LEVEL, reason))?),
-            None => None,
-        };
-        let problems = self.incompatibilities(subject, &new.stored, &parsed, level, versions.into_iter())?;
+        let mut config = self.state.effective_config(subject);
+        // This parameter is Lockgate's own, for Terraform plans that change a schema and its level together.
+        if let Some(name) = self.request.parameter("compatibility") {
+            let level = name.parse().map_err(|reason: String| ApiError::new(code::INVALID_LEVEL, reason))?;
+            config.compatibility_level = Some(level);
+        }
+        let problems = self.incompatibilities(&new_schema.stored, &parsed_schema, &config, versions.into_iter())?;
 
         let mut body = json!({"is_compatible": problems.is_empty()});
         if self.request.flag("verbose") {

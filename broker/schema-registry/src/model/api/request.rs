@@ -6,10 +6,12 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::{Answer, Response};
+use crate::model::state::SoftDeleted;
 use crate::model::{ApiError, subject};
 
 /// The length to which an error of the JSON parser is cut, because it may quote the body.
 const REASON_CHARS: usize = 300;
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -33,6 +35,7 @@ impl Request {
             segments.push(decoded.into_owned());
         }
 
+        // `/contexts/NAME/REST` is the request `/REST` within that context.
         let mut context = None;
         if segments.len() > 2 && segments[0] == "contexts" {
             context = Some(context_name(&segments[1]));
@@ -40,14 +43,8 @@ impl Request {
         }
 
         let query = url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();
-        Ok(Self {
-            method: if method == "HEAD" { "GET" } else { method }.to_owned(),
-            target: target.to_owned(),
-            segments,
-            context,
-            query,
-            body,
-        })
+        let method = if method == "HEAD" { "GET" } else { method };
+        Ok(Self { method: method.to_owned(), target: target.to_owned(), segments, context, query, body })
     }
 
     pub fn method(&self) -> &str {
@@ -68,11 +65,12 @@ impl Request {
         self.method == "POST" && self.segments == ["lockgate", "take-over"]
     }
 
-    /// Whether a successful answer stays true until the schema is deleted, so that an old state may give it.
+    /// Whether a successful answer stays true until the schema is deleted. Such a request may be answered from an outdated state.
     pub fn has_lasting_answer(&self) -> bool {
         match (self.method(), self.segments().as_slice()) {
             ("GET", ["schemas", "ids" | "guids", _] | ["associations", ..])
             | ("POST", ["subjects", _] | ["subjects", _, "versions"]) => true,
+            // The answer for "latest" or -1 changes with each new version.
             ("GET", ["subjects", _, "versions", version]) => version.parse::<u32>().is_ok(),
             _ => false,
         }
@@ -81,6 +79,11 @@ impl Request {
     /// The full name of a subject. It is in the path's context unless it names its own.
     pub(super) fn subject(&self, name: &str) -> String {
         subject::qualified(name, self.context.as_deref().unwrap_or(subject::DEFAULT_CONTEXT))
+    }
+
+    /// The scope of a setting whose path names no subject: the path's context, or else the whole registry.
+    pub(super) fn context_scope(&self) -> String {
+        subject::context_scope(self.context.as_deref().unwrap_or(subject::DEFAULT_CONTEXT))
     }
 
     /// The parameter `subjectPrefix`. Without it and without a context in the path, all subjects match.
@@ -101,6 +104,11 @@ impl Request {
 
     pub(super) fn flag(&self, name: &str) -> bool {
         self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// The parameter `deleted`.
+    pub(super) fn soft_deleted(&self) -> SoftDeleted {
+        if self.flag("deleted") { SoftDeleted::Include } else { SoftDeleted::Skip }
     }
 
     /// The items that the parameters `offset` and `limit` select. A negative limit means all.
@@ -126,10 +134,11 @@ impl Request {
 
     /// Parses the body. Unknown fields are ignored.
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
+        let body = self.body.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(&self.body);
         serde_json::from_slice(body).map_err(|error| {
             let reason: String = error.to_string().chars().take(REASON_CHARS).collect();
-            ApiError::new(if error.is_data() { 422 } else { 400 }, format!("The body cannot be read: {reason}"))
+            let status = if error.is_data() { 422 } else { 400 };
+            ApiError::new(status, format!("The body cannot be read: {reason}"))
         })
     }
 }
@@ -146,7 +155,7 @@ pub(super) fn json_list(items: impl Iterator<Item = impl Serialize>) -> Response
     Response { body: body + "]", ..Response::default() }
 }
 
-/// `.team` for `team`, `.team` and `:.team:`.
+/// Normalizes the name of a context: `team`, `.team` and `:.team:` all become `.team`.
 pub(super) fn context_name(text: &str) -> String {
     let name = text.trim_matches(':');
     format!(".{}", name.strip_prefix('.').unwrap_or(name))

@@ -36,22 +36,27 @@ fn context_meant<'a>(hint: &'a str, entries: &[Entry<'a>]) -> &'a str {
         return hinted_context;
     }
 
-    // The hint names no context. If there are subjects with its name, only their contexts are candidates.
-    let subjects = entries.iter().map(|entry| subject::split(entry.subject));
-    let has_hinted_name = subjects.clone().any(|(_, name)| name == hinted_name);
-    let mut candidates =
-        subjects.filter(|(_, name)| !has_hinted_name || *name == hinted_name).map(|(context, _)| context);
+    // The hint names no context. Prefer the contexts in which a subject with the hint's name has the id.
+    let entries_with_name = entries.iter().filter(|entry| subject::name_of(entry.subject) == hinted_name);
+    preferred_context(entries_with_name)
+        .or_else(|| preferred_context(entries.iter()))
+        .unwrap_or(subject::DEFAULT_CONTEXT)
+}
 
-    if candidates.clone().any(|context| context == subject::DEFAULT_CONTEXT) {
-        return subject::DEFAULT_CONTEXT;
+/// The default context if any of the versions is in it, or else the context of the first one. `None` if there are no versions.
+fn preferred_context<'a: 'e, 'e>(entries: impl Iterator<Item = &'e Entry<'a>> + Clone) -> Option<&'a str> {
+    let mut contexts = entries.map(|entry| subject::context_of(entry.subject));
+    if contexts.clone().any(|context| context == subject::DEFAULT_CONTEXT) {
+        return Some(subject::DEFAULT_CONTEXT);
     }
-    candidates.next().unwrap_or(subject::DEFAULT_CONTEXT)
+    contexts.next()
 }
 
 impl RegistryState {
     /// The versions with an id. `hint` is a subject, which selects the context if several have the id.
     fn find(&self, id: SchemaId, hint: &str) -> Vec<Entry<'_>> {
         let mut entries: Vec<_> = self.with_schema_id(id).collect();
+        // A GUID means the same schema in all contexts, so only a numeric id needs a choice.
         if let SchemaId::Id(_) = id {
             let context = context_meant(hint, &entries);
             entries.retain(|entry| subject::context_of(entry.subject) == context);
@@ -75,27 +80,25 @@ impl RegistryState {
 impl Handler<'_> {
     pub(super) fn list_schemas(&self) -> Answer {
         let prefix = self.request.subject_prefix();
-        let with_deleted = self.request.flag("deleted");
+        let soft_deleted = self.request.soft_deleted();
         let is_latest_only = self.request.flag("latestOnly");
 
         let subjects = self.state.subjects().filter(|name| subject::has_prefix(name, &prefix) && self.may_list(name));
         let entries = subjects.flat_map(|name| {
-            let skipped_count =
-                if is_latest_only { self.state.versions(name, with_deleted).count().saturating_sub(1) } else { 0 };
-            self.state.versions(name, with_deleted).skip(skipped_count)
+            let versions = self.state.versions(name, soft_deleted);
+            let skipped_count = if is_latest_only { versions.clone().count().saturating_sub(1) } else { 0 };
+            versions.skip(skipped_count)
         });
         Ok(json_list(self.request.select(entries)?.map(Entry::to_json)))
     }
 
-    /// The versions with an id that the client may read; at least one.
+    /// Returns the versions that have this id and that the client may read. Fails instead of returning an empty list.
     fn readable_uses(&self, id: SchemaId) -> Result<Vec<Entry<'_>>, ApiError> {
         let hint = self.request.subject(self.request.parameter("subject").unwrap_or_default());
         let mut entries = self.state.find(id, &hint);
         let first_subject = entries.first().ok_or_else(ApiError::no_schema)?.subject;
 
         entries.retain(|entry| self.state.is_readable(*entry, self.permissions));
-        // The versions of the hinted subject come first.
-        entries.sort_by_key(|entry| entry.subject != hint);
         if entries.is_empty() {
             // `deny` writes the audit log. Its message is not used, because it would tell the client the subject's name.
             self.permissions.deny(Action::Read, first_subject);
@@ -104,11 +107,16 @@ impl Handler<'_> {
                 "The user may read none of the subjects that have this schema.",
             ));
         }
+
+        // The versions of the hinted subject come first, since `false` sorts before `true`.
+        entries.sort_by_key(|entry| entry.subject != hint);
         Ok(entries)
     }
 
+    /// Answers the requests below `/schemas/ids/ID`. `rest` has the path's segments after the id.
     pub(super) fn by_id(&self, id: &str, rest: &[&str]) -> Answer {
-        let entries = self.readable_uses(SchemaId::Id(id.parse().map_err(|_| ApiError::no_route())?))?;
+        let id = id.parse().map_err(|_| ApiError::no_route())?;
+        let entries = self.readable_uses(SchemaId::Id(id))?;
         let listed_entries = entries.iter().filter(|entry| self.request.flag("deleted") || !entry.value.deleted);
 
         match rest {
@@ -142,7 +150,7 @@ impl Handler<'_> {
         }
     }
 
-    /// A version, with its text as the parameter `format` asks.
+    /// Returns a version as JSON. The parameter `format` may select another form of the schema's text.
     pub(super) fn formatted(&self, entry: Entry<'_>) -> Result<Value, ApiError> {
         let mut json = entry.to_json();
         if let Some(format) = self.request.parameter("format").filter(|format| !format.is_empty())
@@ -153,6 +161,7 @@ impl Handler<'_> {
         Ok(json)
     }
 
+    /// Answers with the schema's bare text, without the other fields of the version.
     pub(super) fn only_text(&self, entry: Entry<'_>) -> Answer {
         Ok(Response {
             body: self.formatted(entry)?["schema"].as_str().unwrap_or_default().to_owned(),

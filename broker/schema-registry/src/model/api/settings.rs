@@ -8,14 +8,22 @@ use super::{Action, Answer, Handler, Response, wrong_method};
 use crate::model::record::{Mode, SubjectConfig};
 use crate::model::{ApiError, RegistryRecord, code, subject};
 
-/// These settings are refused, because ignoring them could leave fields unencrypted without a notice.
+/// These settings are refused. They can carry rules for encryption, so ignoring them could silently leave fields unencrypted.
 const UNSUPPORTED: [&str; 4] = ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
+
+/// The parsed body of `PUT /config`.
+struct ConfigChange {
+    /// The settings to change. Those that are not set keep their values.
+    settings: SubjectConfig,
+    /// The response repeats the settings.
+    response_body: Value,
+}
 
 impl Handler<'_> {
     /// Checks the client's rights, and refuses all methods but GET, PUT and DELETE. All users may read the whole registry's settings.
     fn authorize_setting(&self, scope: &str) -> Result<(), ApiError> {
         match self.request.method() {
-            "GET" if scope.is_empty() => Ok(()),
+            "GET" if scope == subject::WHOLE_REGISTRY => Ok(()),
             "GET" => self.require(Action::Read, scope),
             "PUT" | "DELETE" => {
                 self.require(Action::Configure, scope)?;
@@ -27,35 +35,41 @@ impl Handler<'_> {
 
     /// Whether the response includes inherited settings and defaults.
     fn inherits(&self, scope: &str) -> bool {
-        scope.is_empty() || self.request.flag("defaultToGlobal")
+        scope == subject::WHOLE_REGISTRY || self.request.flag("defaultToGlobal")
     }
 
     pub(super) fn config(&self, scope: String) -> Answer {
         self.authorize_setting(&scope)?;
         match self.request.method() {
-            "GET" => {
-                let message = format!("Subject '{scope}' does not have subject-level compatibility configured");
-                let config = self.shown_config(&scope).ok_or(ApiError::new(code::NO_SUBJECT_CONFIG, message))?;
-                Ok(json!(config).into())
-            }
-            "PUT" => {
-                let (body, change) = self.config_change()?;
-                self.authorize_alias(&scope, &change)?;
-                let config = match self.state.configs.get(&scope) {
-                    Some(old_config) => change.or(old_config),
-                    None => change,
-                };
-                self.set_config(scope, Some(config), body)
-            }
-            // Only DELETE is left.
-            _ => {
-                let old_config = self.shown_config(&scope).ok_or_else(|| ApiError::no_subject(&scope))?;
-                let no_config = None;
-                self.set_config(scope, no_config, json!(old_config))
-            }
+            "GET" => self.get_config(&scope),
+            "PUT" => self.put_config(scope),
+            "DELETE" => self.delete_config(scope),
+            _ => Err(wrong_method()),
         }
     }
 
+    fn get_config(&self, scope: &str) -> Answer {
+        let message = format!("Subject '{scope}' does not have subject-level compatibility configured");
+        let config = self.shown_config(scope).ok_or(ApiError::new(code::NO_SUBJECT_CONFIG, message))?;
+        Ok(json!(config).into())
+    }
+
+    fn put_config(&self, scope: String) -> Answer {
+        let ConfigChange { settings, response_body } = self.config_change()?;
+        self.authorize_alias(&scope, &settings)?;
+        let config = match self.state.configs.get(&scope) {
+            Some(old_config) => settings.or(old_config),
+            None => settings,
+        };
+        self.set_config(scope, Some(config), response_body)
+    }
+
+    fn delete_config(&self, scope: String) -> Answer {
+        let old_config = self.shown_config(&scope).ok_or_else(|| ApiError::no_subject(&scope))?;
+        self.set_config(scope, None, json!(old_config))
+    }
+
+    /// The config for the response. `None` if the scope has no config of its own and inherited settings are not wanted.
     fn shown_config(&self, scope: &str) -> Option<SubjectConfig> {
         if self.inherits(scope) {
             Some(self.state.effective_config(scope))
@@ -64,7 +78,7 @@ impl Handler<'_> {
         }
     }
 
-    /// Answers with `body`, and sets or removes the scope's own config if that changes it.
+    /// Sets the scope's own config, or removes it with `None`, and answers with `body`. An unchanged config needs no record.
     fn set_config(&self, scope: String, value: Option<SubjectConfig>, body: Value) -> Answer {
         self.require_writable(&scope)?;
         if self.state.configs.get(&scope) == value.as_ref() {
@@ -73,7 +87,7 @@ impl Handler<'_> {
         Ok(Response::changing(body, vec![RegistryRecord::Config { subject: scope, value }]))
     }
 
-    /// A new alias needs the right to configure its target, because it leads the requests of all users there.
+    /// A new alias needs the right to configure its target, because the alias redirects the requests of all users to the target.
     fn authorize_alias(&self, scope: &str, change: &SubjectConfig) -> Result<(), ApiError> {
         let Some(alias) = change.alias.as_deref().filter(|alias| !alias.is_empty()) else { return Ok(()) };
         let target = subject::qualified(alias, subject::context_of(scope));
@@ -81,8 +95,8 @@ impl Handler<'_> {
         if is_unchanged { Ok(()) } else { self.require(Action::Configure, &target) }
     }
 
-    /// Parses the body of a PUT. Returns the body of the response, which repeats the settings, and the settings to change.
-    fn config_change(&self) -> Result<(Value, SubjectConfig), ApiError> {
+    /// Parses the body of a PUT.
+    fn config_change(&self) -> Result<ConfigChange, ApiError> {
         let request_body = Value::from(self.request.json::<Map<_, _>>()?);
         if let Some(name) = UNSUPPORTED.into_iter().find(|name| !request_body[name].is_null()) {
             return Err(ApiError::not_permitted(format!(
@@ -90,32 +104,33 @@ impl Handler<'_> {
             )));
         }
 
+        // The level is parsed on its own, because its field has another name here than in `SubjectConfig`.
         let level = match &request_body["compatibility"] {
             Value::Null => None,
             name => {
-                let parsed = name.as_str().unwrap_or_default().parse();
-                Some(parsed.map_err(|reason| {
+                let level = name.as_str().unwrap_or_default().parse().map_err(|reason| {
                     ApiError::new(code::INVALID_LEVEL, format!("Invalid compatibility level: {reason}"))
-                })?)
+                })?;
+                Some(level)
             }
         };
 
-        let other_settings = json!({
+        let other_fields = json!({
             "alias": request_body["alias"],
             "normalize": request_body["normalize"],
             "compatibilityGroup": request_body["compatibilityGroup"],
         });
-        let other_settings = SubjectConfig::deserialize(other_settings)
+        let other_settings = SubjectConfig::deserialize(other_fields)
             .map_err(|error| ApiError::new(422, format!("Invalid config: {error}")))?;
         if let Some(alias) = &other_settings.alias {
             subject::check(alias)?;
         }
 
-        let mut body = json!(other_settings);
+        let mut response_body = json!(other_settings);
         if level.is_some() {
-            body["compatibility"] = json!(level);
+            response_body["compatibility"] = json!(level);
         }
-        Ok((body, SubjectConfig { compatibility_level: level, ..other_settings }))
+        Ok(ConfigChange { settings: SubjectConfig { compatibility_level: level, ..other_settings }, response_body })
     }
 
     pub(super) fn mode(&self, scope: String) -> Answer {
@@ -130,12 +145,11 @@ impl Handler<'_> {
                 let mode = self.new_mode(&scope)?;
                 Ok(self.set_mode(scope, Some(mode), json!({"mode": mode})))
             }
-            // Only DELETE is left.
-            _ => {
+            "DELETE" => {
                 let old_mode = self.shown_mode(&scope).ok_or_else(|| ApiError::no_subject(&scope))?;
-                let no_mode = None;
-                Ok(self.set_mode(scope, no_mode, json!({"mode": old_mode})))
+                Ok(self.set_mode(scope, None, json!({"mode": old_mode})))
             }
+            _ => Err(wrong_method()),
         }
     }
 
@@ -143,7 +157,7 @@ impl Handler<'_> {
         if self.inherits(scope) { Some(self.state.effective_mode(scope)) } else { self.state.modes.get(scope).copied() }
     }
 
-    /// Answers with `body`, and sets or removes the scope's own mode if that changes it.
+    /// Sets the scope's own mode, or removes it with `None`, and answers with `body`. An unchanged mode needs no record.
     fn set_mode(&self, scope: String, value: Option<Mode>, body: Value) -> Response {
         if self.state.modes.get(&scope).copied() == value {
             return body.into();
@@ -162,16 +176,21 @@ impl Handler<'_> {
         })?;
 
         if mode == Mode::Import && self.state.modes.get(scope) != Some(&Mode::Import) {
-            // An import chooses ids, which all subjects share, so it needs the right for the whole registry. That holds even if the
-            // scope inherits the import mode now, because its own mode would stay when the registry's changes.
-            self.require(Action::Configure, subject::WHOLE_REGISTRY)?;
-            let may_have_versions = self.request.flag("force") || self.state.effective_mode(scope) == Mode::Import;
-            if !may_have_versions && self.state.entries_in(scope).any(|entry| !entry.value.deleted) {
-                return Err(ApiError::not_permitted(
-                    "Cannot import since found existing subjects; force=true allows it.",
-                ));
-            }
+            self.check_start_of_import(scope)?;
         }
         Ok(mode)
+    }
+
+    /// Checks that the scope may get the import mode as its own.
+    fn check_start_of_import(&self, scope: &str) -> Result<(), ApiError> {
+        // An import chooses ids, which all subjects share, so it needs the right for the whole registry. That holds even if the
+        // scope already inherits the import mode, because a mode of its own would outlast the inherited one.
+        self.require(Action::Configure, subject::WHOLE_REGISTRY)?;
+
+        let may_have_versions = self.request.flag("force") || self.state.effective_mode(scope) == Mode::Import;
+        if !may_have_versions && self.state.entries_in(scope).any(|entry| !entry.value.deleted) {
+            return Err(ApiError::not_permitted("Cannot import since found existing subjects; force=true allows it."));
+        }
+        Ok(())
     }
 }

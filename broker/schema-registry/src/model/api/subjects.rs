@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Action, Answer, Handler};
-use crate::model::state::Entry;
+use crate::model::state::{Entry, SoftDeleted};
 use crate::model::{ApiError, code, subject};
 
 /// Parses a version in a path. `None` stands for the latest version.
@@ -44,20 +44,21 @@ impl Handler<'_> {
 
     pub(super) fn list_versions(&self, subject: &str) -> Answer {
         self.require(Action::Read, subject)?;
-        let with_deleted = self.request.flag("deletedOnly") || self.request.flag("deleted");
-        self.require_subject(subject, with_deleted)?;
-        let entries = self.state.versions(subject, with_deleted).filter(|entry| self.is_selected(entry.value.deleted));
+        let soft_deleted =
+            if self.request.flag("deletedOnly") { SoftDeleted::Include } else { self.request.soft_deleted() };
+        self.require_subject(subject, soft_deleted)?;
+        let entries = self.state.versions(subject, soft_deleted).filter(|entry| self.is_selected(entry.value.deleted));
         self.request.page(entries.map(|entry| entry.version))
     }
 
     /// Fails with "subject not found" unless the subject has a version.
-    pub(super) fn require_subject(&self, subject: &str, with_deleted: bool) -> Result<(), ApiError> {
-        self.latest_version(subject, with_deleted)?;
+    pub(super) fn require_subject(&self, subject: &str, soft_deleted: SoftDeleted) -> Result<(), ApiError> {
+        self.latest_version(subject, soft_deleted)?;
         Ok(())
     }
 
-    pub(super) fn latest_version(&self, subject: &str, with_deleted: bool) -> Result<Entry<'_>, ApiError> {
-        self.state.versions(subject, with_deleted).next_back().ok_or_else(|| ApiError::no_subject(subject))
+    pub(super) fn latest_version(&self, subject: &str, soft_deleted: SoftDeleted) -> Result<Entry<'_>, ApiError> {
+        self.state.versions(subject, soft_deleted).next_back().ok_or_else(|| ApiError::no_subject(subject))
     }
 
     /// Finds a version by its number, or the latest one if `version` is `None`.
@@ -65,16 +66,16 @@ impl Handler<'_> {
         &self,
         subject: &str,
         version: Option<i32>,
-        with_deleted: bool,
+        soft_deleted: SoftDeleted,
     ) -> Result<Entry<'_>, ApiError> {
-        let latest = self.latest_version(subject, with_deleted)?;
+        let latest = self.latest_version(subject, soft_deleted)?;
         let Some(version) = version else { return Ok(latest) };
-        let entry = self.state.entry(subject, version).filter(|entry| with_deleted || !entry.value.deleted);
+        let entry = self.state.entry(subject, version).filter(|entry| soft_deleted.selects(entry));
         entry.ok_or_else(|| ApiError::no_version(version))
     }
 
     pub(super) fn get_version(&self, subject: &str, version: &str, rest: &[&str]) -> Answer {
-        let search_result = self.find_version(subject, parse_version(version)?, self.request.flag("deleted"));
+        let search_result = self.find_version(subject, parse_version(version)?, self.request.soft_deleted());
         let entry = self.readable(subject, search_result)?;
 
         match rest {
@@ -88,12 +89,13 @@ impl Handler<'_> {
         }
     }
 
+    /// Answers with the latest version whose metadata has all properties that the parameters `key` and `value` name.
     pub(super) fn latest_with_metadata(&self, subject: &str) -> Answer {
         self.require(Action::Read, subject)?;
-        let with_deleted = self.request.flag("deleted");
-        self.require_subject(subject, with_deleted)?;
+        let soft_deleted = self.request.soft_deleted();
+        self.require_subject(subject, soft_deleted)?;
 
-        let latest_match = self.state.versions(subject, with_deleted).rfind(|entry| {
+        let latest_match = self.state.versions(subject, soft_deleted).rfind(|entry| {
             let mut wanted_properties = self.request.parameters("key").zip(self.request.parameters("value"));
             wanted_properties.all(|(key, value)| entry.value.schema.property(key) == Some(value))
         });

@@ -3,10 +3,11 @@
 use lockgate_schema_formats::{Budget, Cost, Schema, SchemaError, SchemaType};
 
 use super::*;
+use crate::model::work::WorkSize;
 
 #[test]
 fn stored_versions_are_found_and_loaded_beyond_the_budget() {
-    let no_budget = || Work::new(Budget::with_limits(0, 0), false);
+    let no_budget = || Work::new(Budget::with_limits(0, 0), WorkSize::Large);
     let mut registry = Registry::default();
     registry.expect(json!([["POST /subjects/a/versions", avro("int"), {"id": 1}]]));
     let error =
@@ -32,7 +33,7 @@ fn version_beyond_the_budget_can_evolve_but_not_raise_the_budget() {
         let mut registry = Registry::default();
         registry.store("large", 1, 1, &with_fields(100));
         let mut register = |subject: &str, schema: Value| {
-            let work = Work::new(Budget::with_limits(steps, bytes), false);
+            let work = Work::new(Budget::with_limits(steps, bytes), WorkSize::Large);
             let response = registry.answer(&format!("POST /subjects/{subject}/versions"), &schema, &work, None)?;
             for record in &response.records {
                 registry.append(record.encode());
@@ -56,7 +57,9 @@ fn raised_budget_also_covers_the_text_that_would_be_stored() {
             budget.spend(stored.map_or(15_000, |_| stored_steps))?;
             work::parse(SchemaType::Avro, "\"int\"", &[], budget)
         };
-        Work::new(Budget::with_limits(10_000, usize::MAX), false).parse_next_version(latest, parse, Schema::text).err()
+        Work::new(Budget::with_limits(10_000, usize::MAX), WorkSize::Large)
+            .parse_next_version(latest, parse, Schema::text)
+            .err()
     };
     assert_eq!([15_000, 20_001].map(parse), [None, Some(SchemaError::TooMuchWork { steps: 20_000 })]);
 }
@@ -67,7 +70,7 @@ fn work_that_ends_early_leaves_no_wrong_result() {
     registry.store("a", 1, 1, &json!({"schema": r#"{"type": "int"}"#}));
     let mut limits = (0..).map(|power| 1 << power);
     let answer = limits.find_map(|limit| {
-        let work = Work::new(Budget::with_limits(limit, usize::MAX), true);
+        let work = Work::new(Budget::with_limits(limit, usize::MAX), WorkSize::Small);
         Some(registry.answer("POST /subjects/a", &avro("int"), &work, None)).filter(|_| !work.is_exceeded())
     });
     assert!(answer.is_some_and(|answer| answer.is_ok()));
@@ -80,7 +83,7 @@ fn checks_are_repeated_only_after_changes_that_concern_them() {
     registry.expect(json!([[line, avro("int"), {"id": 1}]]));
     let checked = registry.answer(line, &avro("long"), &Work::large(), None).expect("compatible").checked;
     registry.expect(json!([["POST /subjects/b/versions", avro("string"), {"id": 2}]]));
-    let no_budget = Work::new(Budget::with_limits(0, 0), true);
+    let no_budget = Work::new(Budget::with_limits(0, 0), WorkSize::Small);
     let again = registry.answer(line, &avro("long"), &no_budget, checked.as_deref()).expect("no work");
     assert_eq!(serde_json::from_str::<Value>(&again.body).expect("JSON")["id"], 3);
 
