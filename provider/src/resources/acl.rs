@@ -72,9 +72,11 @@ impl Resource for AclResource {
 
     fn schema(&self) -> Schema {
         Schema::new(
-            "The operations that a principal is allowed, or denied, on a resource. This resource owns the operations that it \
-             lists, and no others. Several of them may list the same operation: its ACL stays as long as one of them does. \
-             Types, operations and permissions may also be written as other tools do, such as `TRANSACTIONAL_ID` or `prefix`.",
+            "The operations that a principal is allowed, or denied, on a resource.\n\n\
+             A `lockgate_acl` owns the operations that it lists, and no others. If several list the same \
+             operation, its ACL stays until the last of them drops it.\n\n\
+             Types, operations and permissions may also be written as other tools do, such as `TRANSACTIONAL_ID` \
+             or `prefix`.",
             vec![
                 Attribute::required(
                     "principal",

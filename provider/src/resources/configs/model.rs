@@ -100,10 +100,12 @@ impl ConfigModel for GroupConfigModel {
 
     fn schema() -> Schema {
         Schema::new(
-            "Configs of a share group, or of a consumer group whose members have `group.protocol=consumer`. The resource owns the keys \
-             that it sets, and no others. Destroying it resets them, and leaves the group and its offsets. A dead letter topic needs \
-             Write on that topic, and copies of records need Read on the group's topics. Apache Kafka has group configs from version \
-             4.0.",
+            "Configs of a share group, or of a consumer group whose members have `group.protocol=consumer`. \
+             Apache Kafka has group configs from version 4.0.\n\n\
+             The resource owns the keys that it sets, and no others. Destroying it resets them, and leaves the \
+             group and its offsets.\n\n\
+             To set a dead letter topic, the provider's user needs Write on that topic. To have records copied \
+             there, it also needs Read on the group's topics.",
             vec![
                 Attribute::required("group", Type::String, "Id of the group. It does not have to exist yet.")
                     .replaces(),

@@ -117,9 +117,11 @@ pub(super) fn schema() -> Schema {
     attributes.extend(state_attributes());
 
     Schema::new(
-        "Brokers on machines of any provider: installs them over SSH, and restarts them one after the other when their version \
-         or settings change. The provider block of this resource needs no cluster; a second block for topics and users can \
-         name the `cluster` of this resource. Destroying the resource stops and disables the brokers, and leaves their data.",
+        "Brokers on machines that you already have. The resource installs them over SSH, and restarts them \
+         one after the other when their version or settings change.\n\n\
+         Its provider block needs no cluster. For topics and users, add a second block that names the \
+         `cluster` of this resource.\n\n\
+         Destroying the resource stops and disables the brokers, and leaves their data.",
         attributes,
     )
 }

@@ -6,9 +6,11 @@ use crate::config::optional_text;
 
 pub(super) fn schema() -> Schema {
     Schema::new(
-        "A mirror, which copies topics and the offsets of groups from another Kafka cluster into a Lockgate cluster and keeps \
-         every record's offset. `lockgate mirror promote` and `lockgate mirror failover` end it and make its topics writable; \
-         no apply resumes it afterwards. Destroying it keeps its topics, and makes them writable as they are.",
+        "A mirror, which copies topics and the offsets of groups from another Kafka cluster into a Lockgate \
+         cluster. Every record keeps its offset.\n\n\
+         `lockgate mirror promote` and `lockgate mirror failover` end the mirror and make its topics \
+         writable. No apply resumes it afterwards.\n\n\
+         Destroying the resource keeps the topics, and makes them writable as they are.",
         vec![
             Attribute::required("name", Type::String, "Name of the mirror: up to 64 letters, digits, `.`, `_` and `-`.")
                 .replaces(),

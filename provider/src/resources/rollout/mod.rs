@@ -91,10 +91,13 @@ impl Resource for RolloutResource {
 
     fn schema(&self) -> Schema {
         Schema::new(
-            "Waits until all brokers of a Lockgate cluster run a new package and new settings, and the cluster is balanced. \
-             Otherwise the apply fails, with the reason of a new broker that does not start, and the next plan is not empty. \
-             The modules for AWS, Azure and Google Cloud have its arguments in their output `rollout`, and keep their old \
-             package until it has succeeded. It changes nothing in the cluster, and destroying it needs no connection.",
+            "Waits until all brokers of a Lockgate cluster run a new package and new settings, and the cluster is \
+             balanced.\n\n\
+             If that does not happen, the apply fails, and the next plan is not empty. If a new broker does not \
+             start, the error has its reason.\n\n\
+             The modules for AWS, Azure and Google Cloud have the arguments of this resource in their output \
+             `rollout`. They keep their old package until it has succeeded.\n\n\
+             The resource changes nothing in the cluster, and destroying it needs no connection.",
             vec![
                 Attribute::optional(
                     "revision",
