@@ -285,7 +285,8 @@ pub(crate) fn now() -> i64 {
 /// By how many seconds the host's clock is certainly ahead; negative if it is behind. The host has read its clock at
 /// some moment between `asked_at` and `answered_at`, so any time in that range gives 0.
 fn clock_ahead(host_time: i64, asked_at: i64, answered_at: i64) -> i64 {
-    host_time - host_time.clamp(asked_at, answered_at)
+    // The local clock may have been set back between question and answer.
+    host_time - host_time.clamp(asked_at.min(answered_at), answered_at)
 }
 
 /// Where an upload is stored.
