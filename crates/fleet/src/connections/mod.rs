@@ -298,7 +298,7 @@ impl<'a> Run<'a> {
             problems.push(self.members[to].problem(format!(
                 "{} cannot be reached from {} ({reason}); allow TCP port {port} between all hosts, or correct `advertised`",
                 with_port(host, *port),
-source_hosts.join(", ")
+                source_hosts.join(", ")
             )));
         }
         problems
