@@ -6,6 +6,13 @@
 //!
 //! [`Holdings`] counts the use of one limit, with an *account* for each holder. Each object that uses the limit owns a
 //! [`Holding`], which adds to the total and to its holder's account until it is dropped.
+//!
+//! There are two rules for admitting more, and [`Holdings`] applies them to its counters:
+//!
+//! | Rule                                   | Small holders are admitted while    | Applied by                            |
+//! |----------------------------------------|-------------------------------------|---------------------------------------|
+//! | [`SharedLimit::admits`]                | the total fits into limit + reserve | `Holdings::admits`, and `admits_at`   |
+//! | [`SharedLimit::admits_after_failover`] | their own sum fits into the reserve | `admits_at`, if the first rule denies |
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -66,9 +73,11 @@ impl SharedLimit {
         held_amount().is_some_and(|amount| amount.saturating_add(increase) <= self.little())
     }
 
-    /// Whether a principal with `held_amount` may add `increase`, although a failover has pushed the total beyond limit
-    /// and reserve. The total is ignored: the principal has to stay a small holder, and all small holders together have
-    /// to fit into the reserve. `amounts` yields the amount of each principal.
+    /// Whether a principal with `held_amount` may add `increase`, whatever the total is. `amounts` yields the amount of each
+    /// principal.
+    ///
+    /// A broker that takes over the groups of a failed one may end up far beyond a limit, say at 1,800 of 1,000. A principal
+    /// is then still admitted if it stays at 10 or less, and all such small holders together stay at 100 or less.
     pub fn admits_after_failover(self, amounts: impl Iterator<Item = u64>, held_amount: u64, increase: u64) -> bool {
         if held_amount + increase > self.little() {
             return false;
@@ -100,10 +109,25 @@ struct Accounts {
     prune_at: usize,
 }
 
+impl Accounts {
+    /// Removes the accounts to which no [`Holding`] refers, so that the map has their only `Arc`.
+    fn remove_unused(&mut self) {
+        self.by_holder.retain(|_, account| Arc::strong_count(account) > 1);
+        self.prune_at = self.by_holder.len() * 2 + PRUNE_SLACK;
+    }
+}
+
+/// The sum of all holdings of one holder.
 #[derive(Debug)]
 struct Account {
     holder: Arc<str>,
     amount: AtomicU64,
+}
+
+impl Account {
+    fn amount(&self) -> u64 {
+        self.amount.load(Ordering::Relaxed)
+    }
 }
 
 impl Holdings {
@@ -119,7 +143,7 @@ impl Holdings {
     }
 
     pub fn held_by(&self, holder: &str) -> u64 {
-        self.accounts().by_holder.get(holder).map_or(0, |account| account.amount.load(Ordering::Relaxed))
+        self.accounts().by_holder.get(holder).map_or(0, |account| account.amount())
     }
 
     /// Whether the holder may add `increase`. This only checks, so concurrent requests can together exceed the limit.
@@ -136,13 +160,13 @@ impl Holdings {
         let Some(holder) = holder else { return false };
         let held_amount = self.held_by(holder);
         let accounts = self.accounts();
-        let amounts = accounts.by_holder.values().map(|account| account.amount.load(Ordering::Relaxed));
+        let amounts = accounts.by_holder.values().map(|account| account.amount());
         limit.admits_after_failover(amounts, held_amount, increase)
     }
 
     pub fn largest(&self) -> Vec<(String, u64)> {
         let accounts = self.accounts();
-        largest(accounts.by_holder.values().map(|account| (&account.holder, account.amount.load(Ordering::Relaxed))))
+        largest(accounts.by_holder.values().map(|account| (&account.holder, account.amount())))
     }
 
     fn accounts(&self) -> MutexGuard<'_, Accounts> {
@@ -157,9 +181,7 @@ impl Holdings {
         }
 
         if accounts.by_holder.len() >= accounts.prune_at {
-            // An account is unused if no `Holding` refers to it.
-            accounts.by_holder.retain(|_, account| Arc::strong_count(account) > 1);
-            accounts.prune_at = accounts.by_holder.len() * 2 + PRUNE_SLACK;
+            accounts.remove_unused();
         }
 
         let account = Arc::new(Account { holder: holder.into(), amount: AtomicU64::new(0) });
@@ -178,16 +200,22 @@ pub struct Holding {
     amount: u64,
 }
 
+/// Changes one summand of a shared counter from `old` to `new`.
+fn adjust(counter: &AtomicU64, old: u64, new: u64) {
+    if new >= old {
+        counter.fetch_add(new - old, Ordering::Relaxed);
+    } else {
+        counter.fetch_sub(old - new, Ordering::Relaxed);
+    }
+}
+
 impl Holding {
     pub fn set(&mut self, amount: u64) {
-        // If the amount shrinks, the difference wraps around. `fetch_add` wraps too, and so subtracts.
-        let difference = amount.wrapping_sub(self.amount);
-        self.amount = amount;
-
-        self.all.total.fetch_add(difference, Ordering::Relaxed);
+        adjust(&self.all.total, self.amount, amount);
         if let Some(account) = &self.account {
-            account.amount.fetch_add(difference, Ordering::Relaxed);
+            adjust(&account.amount, self.amount, amount);
         }
+        self.amount = amount;
     }
 
     pub fn holder(&self) -> Option<&str> {
@@ -196,12 +224,13 @@ impl Holding {
 
     /// The total of all holdings of the same holder, or `None` without a holder.
     pub fn held(&self) -> Option<u64> {
-        self.account.as_ref().map(|account| account.amount.load(Ordering::Relaxed))
+        self.account.as_ref().map(|account| account.amount())
     }
 
     /// Transfers the amount to another holder.
     pub fn assign(&mut self, holder: &str) {
         if self.holder() != Some(holder) {
+            // The assignment drops the old holding, which takes the amount off the old holder's account.
             *self = self.all.take(Some(holder), self.amount);
         }
     }

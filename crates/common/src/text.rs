@@ -83,6 +83,9 @@ fn invalid(reason: impl Into<String>) -> io::Error {
 
 /// Removes the byte order mark from the text of another reader, and converts UTF-16 to UTF-8.
 /// Input without a mark passes unchanged, and so may be binary.
+///
+/// UTF-16 goes through two buffers: `fill` reads from `inner` into `raw`, `convert` moves whole characters from `raw` to
+/// `ready`, and `read` hands out `ready`. Other input uses them only for the bytes that were read to look for a mark.
 pub struct Utf8Reader<R> {
     inner: R,
     encoding: Encoding,
@@ -108,6 +111,11 @@ enum Encoding {
 impl<R: Read> Utf8Reader<R> {
     pub fn new(inner: R) -> Self {
         Self { inner, encoding: Encoding::Unknown, raw: Vec::new(), ready: Vec::new(), at: 0 }
+    }
+
+    /// The converted bytes that the caller has not read yet.
+    fn unread(&self) -> &[u8] {
+        &self.ready[self.at..]
     }
 
     /// Sets `encoding` from the start of the input.
@@ -145,12 +153,7 @@ impl<R: Read> Utf8Reader<R> {
     fn fill(&mut self) -> io::Result<usize> {
         let old_length = self.raw.len();
         self.raw.resize(old_length + CHUNK, 0);
-        let result = loop {
-            match self.inner.read(&mut self.raw[old_length..]) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                result => break result,
-            }
-        };
+        let result = read_uninterrupted(&mut self.inner, &mut self.raw[old_length..]);
 
         // The unused space is removed after an error, too.
         let bytes_read = result.as_ref().copied().unwrap_or(0);
@@ -183,6 +186,16 @@ impl<R: Read> Utf8Reader<R> {
     }
 }
 
+/// Reads once, and repeats the read if a signal interrupts it.
+fn read_uninterrupted(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
+    loop {
+        match input.read(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            result => return result,
+        }
+    }
+}
+
 /// The UTF-16 code units in `bytes`. An odd byte at the end is ignored.
 fn code_units(bytes: &[u8], big_endian: bool) -> impl DoubleEndedIterator<Item = u16> {
     bytes.chunks_exact(UNIT_BYTES).map(move |pair| {
@@ -199,9 +212,13 @@ impl<R: Read> Read for Utf8Reader<R> {
             self.detect()?;
         }
 
-        // Refill `ready` if it is used up. Input that needs no conversion bypasses the buffers.
-        while self.at == self.ready.len() {
-            let Encoding::Utf16 { big_endian } = self.encoding else { return self.inner.read(into) };
+        // One round may convert nothing, if only a part of a character has arrived.
+        while self.unread().is_empty() {
+            let Encoding::Utf16 { big_endian } = self.encoding else {
+                // Input that needs no conversion bypasses the buffers.
+                return self.inner.read(into);
+            };
+
             let input_ended = self.fill()? == 0;
             if input_ended && self.raw.is_empty() {
                 return Ok(0);
@@ -209,8 +226,9 @@ impl<R: Read> Read for Utf8Reader<R> {
             self.convert(big_endian, input_ended)?;
         }
 
-        let length = into.len().min(self.ready.len() - self.at);
-        into[..length].copy_from_slice(&self.ready[self.at..self.at + length]);
+        let unread = self.unread();
+        let length = into.len().min(unread.len());
+        into[..length].copy_from_slice(&unread[..length]);
         self.at += length;
         Ok(length)
     }

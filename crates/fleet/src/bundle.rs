@@ -63,23 +63,17 @@ async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
 /// `Environment=A=(secret)`. The continuation lines of such a directive are left out.
 fn without_environment(unit: &str) -> String {
     let mut redacted = String::new();
-    let mut is_inside_secret = false;
-    for line in unit.lines() {
-        let continues_on_next_line = line.trim_end().ends_with('\\');
-        if is_inside_secret {
-            // systemd skips comments between the lines of a value, so a comment does not end the secret.
-            let is_comment = line.trim_start().starts_with(['#', ';']);
-            is_inside_secret = continues_on_next_line || is_comment;
-            continue;
-        }
-
+    let mut lines = unit.lines();
+    while let Some(line) = lines.next() {
         if let Some((key, value)) = line.split_once('=')
             && SECRET_DIRECTIVES.contains(&key.trim_matches(['#', ';', ' ', '\t']))
         {
             // Only the first name is kept. A variable has the form `NAME=value`, and a credential `NAME:value`.
             let name = value.split_once(['=', ':']).map_or("", |(name, _)| name.trim_matches(['"', '\'', ' ']));
             redacted.extend([key, "=", name, "=", REPLACED]);
-            is_inside_secret = continues_on_next_line;
+            if is_continued(line) {
+                skip_continuation_lines(&mut lines);
+            }
         } else {
             redacted.push_str(line);
         }
@@ -88,27 +82,52 @@ fn without_environment(unit: &str) -> String {
     redacted
 }
 
+/// Whether a line of a unit ends with a backslash, which continues its value on the next line.
+fn is_continued(line: &str) -> bool {
+    line.trim_end().ends_with('\\')
+}
+
+/// Consumes the remaining lines of a continued value, including its last one.
+fn skip_continuation_lines(lines: &mut std::str::Lines<'_>) {
+    for line in lines {
+        // systemd skips comments between the lines of a value, so a comment does not end it.
+        let is_comment = line.trim_start().starts_with(['#', ';']);
+        if !is_comment && !is_continued(line) {
+            break;
+        }
+    }
+}
+
 /// Redacts the variables that systemd could not parse, which it logs with their values.
 fn without_ignored_assignments(log: &str) -> String {
     let mut redacted = String::new();
-    let mut is_inside_secret = false;
-    for line in log.lines() {
-        // `journalctl` indents the continuation lines of a message, so an indented line is still part of the secret.
-        if is_inside_secret && line.starts_with(' ') {
-            continue;
-        }
-
-        let secret_start = QUOTING_MESSAGES.iter().find_map(|message| Some(line.find(message)? + message.len()));
-        is_inside_secret = secret_start.is_some();
-        match secret_start {
-            Some(start) => redacted.extend([&line[..start], " ", REPLACED]),
-            None => redacted.push_str(line),
+    let mut lines = log.lines().peekable();
+    while let Some(line) = lines.next() {
+        if let Some(message) = text_before_quoted_variable(line) {
+            redacted.extend([message, " ", REPLACED]);
+            // `journalctl` indents the continuation lines of a message, so an indented line is still part of the secret.
+            while lines.peek().is_some_and(|next_line| next_line.starts_with(' ')) {
+                lines.next();
+            }
+        } else {
+            redacted.push_str(line);
         }
         redacted.push('\n');
     }
     redacted
 }
 
+/// A line of the log up to the end of one of the [`QUOTING_MESSAGES`]. `None` if it has none of them.
+fn text_before_quoted_variable(line: &str) -> Option<&str> {
+    for message in QUOTING_MESSAGES {
+        if let Some(start) = line.find(message) {
+            return Some(&line[..start + message.len()]);
+        }
+    }
+    None
+}
+
+/// Redacts the text of `lockgate.toml`.
 fn without_secrets(config: &str) -> String {
     match config.parse::<Table>() {
         Ok(mut table) => {
@@ -121,6 +140,7 @@ fn without_secrets(config: &str) -> String {
     }
 }
 
+/// Redacts the value of the setting `name`, and all values nested in it.
 fn replace_secrets(name: &str, value: &mut Value) {
     let is_secret = SECRET_NAMES.iter().any(|word| name.contains(word)) && !name.ends_with("_file");
     match value {

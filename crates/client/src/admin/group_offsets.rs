@@ -112,28 +112,33 @@ impl Admin {
 
     /// Computes the new offsets for a target, and changes nothing. As in Kafka's tools, they are clamped to the log: a consumer
     /// with an offset out of range would follow its `auto.offset.reset`, which usually skips to the end.
+    ///
+    /// For example, if a log has the offsets 10 to 20 and the group is at 15, `Shift(-3)` moves it to 12. `Shift(-8)` moves it
+    /// to 10, and reports 7 as out of range.
     pub async fn plan_offsets(
         &self,
         partitions: &[TopicPartition],
         current_offsets: &BTreeMap<TopicPartition, i64>,
         target: OffsetTarget,
     ) -> Result<BTreeMap<TopicPartition, Result<OffsetMove>>> {
-        // Only an offset that the user has chosen can be out of range, and needs both bounds of the log.
-        let log_starts = if matches!(target, OffsetTarget::Offset(_) | OffsetTarget::Shift(_)) {
+        // An offset that the user has chosen may be outside the log, so the broker is asked for both bounds.
+        // For any other target, the broker looks up the new offset itself.
+        let is_chosen_by_user = matches!(target, OffsetTarget::Offset(_) | OffsetTarget::Shift(_));
+        let log_starts = if is_chosen_by_user {
             self.list_offsets(partitions, OffsetSpec::Earliest).await?
         } else {
             BTreeMap::new()
         };
 
-        // The broker looks up the new offset itself or, for an offset that the user has chosen, the end of the log.
         let spec = match target {
             OffsetTarget::Earliest => OffsetSpec::Earliest,
             OffsetTarget::Time(time_ms) => OffsetSpec::AtTime(time_ms),
             OffsetTarget::Latest | OffsetTarget::Offset(_) | OffsetTarget::Shift(_) => OffsetSpec::Latest,
         };
+        let listed_offsets = self.list_offsets(partitions, spec).await?;
 
         let mut moves = BTreeMap::new();
-        for (partition, listed_offset) in self.list_offsets(partitions, spec).await? {
+        for (partition, listed_offset) in listed_offsets {
             let log_start = match log_starts.get(&partition) {
                 Some(log_start) => log_start.clone(),
                 // The start was not looked up, so the only lower bound is that offsets are not negative.

@@ -3,6 +3,10 @@
 //! A *limit* is a config that bounds the life of records, such as `retention.ms`. A *reset* is a change that removes a
 //! value, so that a default applies. A config's *synonyms* are Kafka's list of its values at all levels, by precedence.
 //!
+//! A topic's config takes the first value that is set, in this order: on the topic, on its broker, for all brokers (the
+//! *default* in names here), in the broker's file, and Kafka's built-in one. For example, a topic keeps records for 30 days,
+//! and the broker's file says 7 days. A reset on the topic then lowers the limit to 7 days, and the older records are lost.
+//!
 //! The steps for each affected topic:
 //!
 //! 1. Compute its limits before and after the change (`limits_after`).
@@ -93,18 +97,20 @@ pub fn is_cleanup_config(key: &str) -> bool {
     CLEANUP_CONFIGS.iter().chain(&COMPACTION_CONFIGS).any(|config| config.name == topic_key(key))
 }
 
-/// The limits that a topic has now. `entries` are its configs.
-fn current_limits(entries: &[ConfigEntry]) -> Limits {
-    limits_after(entries, &[], &[])
-}
-
-/// The limits that a topic has after changes of its own configs and of those of all brokers.
+/// The limits that a topic has after changes of its own configs and of those of all brokers. `entries` are its configs now.
 fn limits_after(
     entries: &[ConfigEntry],
     topic_changes: &[(String, ConfigChange)],
     default_changes: &[(String, ConfigChange)],
 ) -> Limits {
-    let policies = config_after(CLEANUP_POLICY, entries, topic_changes, default_changes).unwrap_or_default();
+    let new_value_of = |config: TopicConfig| {
+        let entry = entries.iter().find(|entry| entry.name == config.name)?;
+        let topic_change = find_change(topic_changes, |key| key == config.name);
+        let default_change = find_change(default_changes, |key| topic_key(key) == config.name);
+        let value = value_after(entry, topic_change, default_change);
+        Some(value.unwrap_or_else(|| config.kafka_default.to_owned()))
+    };
+    let policies = new_value_of(CLEANUP_POLICY).unwrap_or_default();
 
     let mut limits = Limits::new();
     for policy in policies.split(',') {
@@ -115,7 +121,7 @@ fn limits_after(
         };
         for config in configs {
             // A negative number means that there is no limit.
-            if let Some(text) = config_after(config, entries, topic_changes, default_changes)
+            if let Some(text) = new_value_of(config)
                 && let Ok(limit) = text.trim().parse::<i64>()
                 && limit >= 0
             {
@@ -126,20 +132,10 @@ fn limits_after(
     limits
 }
 
-/// Finds a config's entry and its changes, and returns its new value. `None` if the broker has not reported the config.
-fn config_after(
-    config: TopicConfig,
-    entries: &[ConfigEntry],
-    topic_changes: &[(String, ConfigChange)],
-    default_changes: &[(String, ConfigChange)],
-) -> Option<String> {
-    let TopicConfig { name, kafka_default } = config;
-    let entry = entries.iter().find(|entry| entry.name == name)?;
-    let topic_change = topic_changes.iter().find(|(key, _)| key == name).map(|(_, change)| change);
-    let default_change = default_changes.iter().find(|(key, _)| topic_key(key) == name).map(|(_, change)| change);
-
-    let new_value = value_after(entry, topic_change, default_change);
-    Some(new_value.unwrap_or_else(|| kafka_default.to_owned()))
+/// The first change whose key matches.
+fn find_change(changes: &[(String, ConfigChange)], matches_key: impl Fn(&str) -> bool) -> Option<&ConfigChange> {
+    let (_key, change) = changes.iter().find(|(key, _)| matches_key(key))?;
+    Some(change)
 }
 
 /// The value of a topic's config after these changes. `None` stands for Kafka's default.
@@ -148,18 +144,16 @@ fn value_after(
     topic_change: Option<&ConfigChange>,
     default_change: Option<&ConfigChange>,
 ) -> Option<String> {
-    if let Some(ConfigChange::Set(value)) = topic_change {
-        return Some(value.clone());
-    }
-
-    // A topic's own value changes only if it is reset at the topic. An inherited value changes only with the default.
     let has_own_value = entry.source == ConfigSource::Topic;
-    let is_unchanged = if has_own_value { topic_change.is_none() } else { default_change.is_none() };
-    if is_unchanged {
-        return entry.value.clone();
-    }
+    match topic_change {
+        Some(ConfigChange::Set(value)) => Some(value.clone()),
+        Some(ConfigChange::Delete) if has_own_value => inherited_value(entry, default_change),
+        None if has_own_value => entry.value.clone(),
 
-    inherited_value(entry, default_change)
+        // The topic already inherits its value, so only a change of the default has an effect.
+        _ if default_change.is_some() => inherited_value(entry, default_change),
+        _ => entry.value.clone(),
+    }
 }
 
 /// The value that a topic without one of its own inherits from the brokers. `None` stands for Kafka's default.
@@ -219,7 +213,8 @@ impl RecordLoss {
     /// The effect of the changes on a topic, before its records are counted.
     fn new(topic: &str, entries: &[ConfigEntry], changes: &CombinedChanges) -> Self {
         let topic_changes = changes.topics.get(topic).cloned().unwrap_or_default();
-        let old_limits = current_limits(entries);
+        // With no changes, these are the limits that the topic has now.
+        let old_limits = limits_after(entries, &[], &[]);
         let new_limits = limits_after(entries, &topic_changes, &changes.defaults);
         let lowered_limits = lowered(&old_limits, new_limits);
 

@@ -4,21 +4,27 @@
 //! a check, a response of a few bytes could make it reserve gigabytes.
 //!
 //! The codec reads from a [`LengthCheckedBuf`], which checks each number before the codec sees it. The buffer does not know
-//! whether a number is the length of an array, the length of a byte string, or a plain value. It finds out in two ways:
+//! whether a number is the length of an array, the length of a byte string, or a plain value. To find out, it gives the codec
+//! a harmless substitute for each large number, in one of two ways:
 //!
-//! - It *hides* a 32-bit number that is larger than the rest of the message, by returning `i32::MIN`. The codec refuses that
-//!   as a length. So if the message decodes, the number was a plain value.
-//! - It *defers* a number that fits the message but exceeds the limit for arrays, by returning a length of zero. The codec's
-//!   next read then shows what the number was:
-//!   - If the codec asks for bytes, the number was the length of a byte string. The codec gets the whole string.
-//!   - If not, and the number is a varint, it was the length of an array. The message is refused.
-//!   - If not, and the number has 32 bits, it was an array's length or a plain value. A second pass hides it to find out.
+//! - It *hides* the number, by returning `i32::MIN`. The codec refuses that as a length. So if the message decodes, the
+//!   number was a plain value.
+//! - It *defers* the number, by returning a length of zero. If the codec next asks for zero bytes, the number was the length
+//!   of a string, and the codec gets the whole string.
 //!
-//! The message is decoded up to three times:
+//! A substitute for a plain value spoils the decoded message, so it is decoded again: see [`Pass`]. For example, with a limit
+//! of 100 elements, and 50,000 bytes left in the message:
 //!
-//! 1. The first pass hides and defers. If it hid nothing and deferred only lengths of strings, its result is correct.
-//! 2. The second pass runs only if some deferred 32-bit numbers were not lengths of strings. It hides those.
-//! 3. The last pass runs once all lengths are known to be valid, and gives the codec the real values.
+//! | 32-bit number           | `FindStrings`             | `FindLongArrays`   | `RealValues` |
+//! |-------------------------|---------------------------|--------------------|--------------|
+//! | 80, of any kind         | unchanged                 | unchanged          | unchanged    |
+//! | 9,092, a string's size  | deferred, found as string | deferred           | unchanged    |
+//! | 9,092, a port           | deferred                  | hidden             | unchanged    |
+//! | 9,092, an array's size  | deferred                  | hidden, so refused |              |
+//! | 60,000, a timeout       | hidden                    | hidden             | unchanged    |
+//! | 60,000, an array's size | hidden, so refused        |                    |              |
+//!
+//! A large varint is always a length, so one pass is enough for it: it is deferred, and refused unless a string follows.
 //!
 //! A *position* is counted from the end of the message: it is the number of bytes that remain.
 
@@ -83,12 +89,25 @@ pub fn decode_within<T: Decodable>(version: i16, bytes: Bytes, limits: DecodeLim
     Ok(message.expect("the last pass has succeeded"))
 }
 
+/// The purpose of one run of the codec over the message. The passes run in this order.
+#[derive(PartialEq)]
+enum Pass {
+    /// Finds out which large numbers are lengths of strings. If all are, its message is correct, and no other pass runs.
+    FindStrings,
+    /// Hides all other large numbers, and so fails if one is the length of an array. It runs only if the first pass has
+    /// deferred a number that no string followed.
+    FindLongArrays { known_strings: BTreeSet<usize> },
+    /// Gives the codec the real values, once all lengths are known to be valid.
+    RealValues,
+}
+
 /// Decodes a message in up to three passes. Even the last pass uses a [`LengthCheckedBuf`], because a second type of buffer
 /// would make the compiler generate the whole codec twice.
 fn run_passes(bytes: Bytes, limits: DecodeLimits, decode: &mut DecodeFn<'_>) -> Result<(), DecodeError> {
-    let mut first_pass = LengthCheckedBuf::new(bytes.clone(), limits);
+    let mut first_pass = LengthCheckedBuf::new(bytes.clone(), limits, Pass::FindStrings);
     run_pass(&mut first_pass, decode)?;
 
+    // A deferred number that no string followed is either a plain value or the length of an array.
     let has_unresolved_numbers = first_pass.deferred_numbers > first_pass.long_strings.len();
     let has_wrong_values = has_unresolved_numbers || first_pass.has_hidden_values;
     if !has_wrong_values {
@@ -96,16 +115,11 @@ fn run_passes(bytes: Bytes, limits: DecodeLimits, decode: &mut DecodeFn<'_>) -> 
     }
 
     if has_unresolved_numbers {
-        // Hide the deferred numbers that were not lengths of strings. The pass fails if one is the length of an array.
-        let mut second_pass = LengthCheckedBuf::new(bytes.clone(), limits);
-        second_pass.known_strings = Some(first_pass.long_strings);
-        run_pass(&mut second_pass, decode)?;
+        let pass = Pass::FindLongArrays { known_strings: first_pass.long_strings };
+        run_pass(&mut LengthCheckedBuf::new(bytes.clone(), limits, pass), decode)?;
     }
 
-    // All lengths are valid, so the last pass may see the real values.
-    let mut last_pass = LengthCheckedBuf::new(bytes, DecodeLimits::NONE);
-    last_pass.hides_values = false;
-    run_pass(&mut last_pass, decode)
+    run_pass(&mut LengthCheckedBuf::new(bytes, DecodeLimits::NONE, Pass::RealValues), decode)
 }
 
 /// Decodes the message once. An exceeded limit takes precedence over the codec's error, because the buffer enforces a limit
@@ -122,22 +136,23 @@ fn run_pass(buffer: &mut LengthCheckedBuf, decode: &mut DecodeFn<'_>) -> Result<
 struct LengthCheckedBuf {
     bytes: Bytes,
     limits: DecodeLimits,
-    /// The number of fields read so far.
-    fields: usize,
-    /// False in the last pass, when all lengths are known to be valid.
-    hides_values: bool,
-    /// Whether this pass has hidden a number, so that its message has a wrong value.
-    has_hidden_values: bool,
+    pass: Pass,
     /// The number that was just deferred, until the codec's next read shows what it was.
     deferred: Option<DeferredLength>,
+
+    // The findings that refuse the message.
+    /// The number of fields read so far.
+    fields: usize,
     /// Whether an array exceeds the limit of elements.
     has_long_array: bool,
+
+    // The findings that decide which further passes are needed.
+    /// Whether this pass has hidden a number, so that its message has a wrong value.
+    has_hidden_values: bool,
     /// How many 32-bit numbers were deferred.
     deferred_numbers: usize,
     /// The positions of the deferred 32-bit numbers that were lengths of byte strings.
     long_strings: BTreeSet<usize>,
-    /// In the second pass, the `long_strings` that the first pass has found. `None` in the other passes.
-    known_strings: Option<BTreeSet<usize>>,
 }
 
 /// A number for which the codec was given a length of zero.
@@ -158,18 +173,17 @@ struct Varint {
 }
 
 impl LengthCheckedBuf {
-    fn new(bytes: Bytes, limits: DecodeLimits) -> Self {
+    fn new(bytes: Bytes, limits: DecodeLimits, pass: Pass) -> Self {
         Self {
             bytes,
             limits,
-            fields: 0,
-            hides_values: true,
-            has_hidden_values: false,
+            pass,
             deferred: None,
+            fields: 0,
             has_long_array: false,
+            has_hidden_values: false,
             deferred_numbers: 0,
             long_strings: BTreeSet::new(),
-            known_strings: None,
         }
     }
 
@@ -237,14 +251,13 @@ impl Buf for LengthCheckedBuf {
         let position = self.bytes.len();
         let fits_message = length <= self.bytes.remaining();
         let is_valid_array_length = fits_message && length <= self.limits.elements;
-        if is_valid_array_length || !self.hides_values {
+        if is_valid_array_length || self.pass == Pass::RealValues {
             return Ok(value);
         }
 
-        let may_be_string = match &self.known_strings {
-            Some(string_positions) => string_positions.contains(&position),
-            // This is the first pass, which finds out where the strings are.
-            None => true,
+        let may_be_string = match &self.pass {
+            Pass::FindLongArrays { known_strings } => known_strings.contains(&position),
+            Pass::FindStrings | Pass::RealValues => true,
         };
         if fits_message && may_be_string {
             self.deferred = Some(DeferredLength { position, rest: length, is_varint: false });

@@ -67,6 +67,8 @@ impl<R: Request + Sync> AnyRequest for R {
 }
 
 /// A memory limit that many connections share, for servers that may send more bytes than they were asked for.
+///
+/// For example, if 1 MiB is expected, a response of 5 MiB is read only once 4 MiB of the shared budget are free.
 #[derive(Clone, Debug)]
 pub struct ResponseBudget {
     /// A response may be this long without using the budget (bytes).
@@ -163,12 +165,9 @@ impl MessageStream {
             self.socket.flush().await?;
 
             let mut response = self.read_frame().await?;
-            // A Lockgate broker that refuses the connection answers the first request with a text.
             let is_first_request = self.correlation_id == 1;
-            if is_first_request && response.starts_with(BrokerProblem::REFUSAL.as_bytes()) {
-                // The text is untrusted, so shorten and escape it.
-                response.truncate(MAX_HEADER);
-                return Err(io::Error::other(response.escape_ascii().to_string()).into());
+            if is_first_request {
+                check_not_refused(&response)?;
             }
 
             let header_version = request.response_header_version(version);
@@ -196,10 +195,7 @@ impl MessageStream {
         let mut frame = Vec::new();
         while frame.len() < length {
             if frame.len() == frame.capacity() {
-                // Reserve up to twice as much as this server has ever sent in a frame. Responses with records have similar
-                // lengths, so most need one allocation and no copy.
-                let most_received = frame.len().max(self.longest_response);
-                let capacity = (2 * most_received).max(MIN_RESERVED).min(length);
+                let capacity = self.justified_capacity(frame.len()).min(length);
                 frame.reserve_exact(capacity - frame.len());
             }
 
@@ -215,6 +211,16 @@ impl MessageStream {
         Ok(frame.into())
     }
 
+    /// How much memory a frame may have once `received_bytes` of it have arrived: twice as much as this server has ever
+    /// sent in a frame.
+    ///
+    /// The first response of 1 MiB grows from 64 KiB by doubling. After it, responses of up to 2 MiB need one allocation and
+    /// no copy. That is the usual case, because responses with records have similar lengths.
+    fn justified_capacity(&self, received_bytes: usize) -> usize {
+        let most_received = received_bytes.max(self.longest_response);
+        (2 * most_received).max(MIN_RESERVED)
+    }
+
     /// Waits until the budget, if there is one, has room for a response of this length, and keeps the permits.
     async fn acquire_budget(&mut self, length: usize) {
         if let Some(budget) = self.budget.clone()
@@ -224,6 +230,17 @@ impl MessageStream {
             self.excess = budget.excess.acquire_many_owned(excess_bytes).await.ok();
         }
     }
+}
+
+/// Fails if a Lockgate broker refuses the connection. It then sends the reason as text, in place of the first response.
+fn check_not_refused(first_response: &[u8]) -> io::Result<()> {
+    if !first_response.starts_with(BrokerProblem::REFUSAL.as_bytes()) {
+        return Ok(());
+    }
+
+    // The text is untrusted, so shorten and escape it.
+    let shown_length = first_response.len().min(MAX_HEADER);
+    Err(io::Error::other(first_response[..shown_length].escape_ascii().to_string()))
 }
 
 fn encode_frame(version: i16, correlation_id: i32, request: &dyn AnyRequest) -> Result<BytesMut, ConnectionError> {
@@ -277,8 +294,11 @@ fn throttle_time(key: i16, version: i16, response: &[u8]) -> Duration {
         _ => 0,
     };
     let field = response.get(field_offset..).unwrap_or_default();
-    let millis = field.first_chunk().map_or(0, |bytes| i32::from_be_bytes(*bytes));
-    Duration::from_millis(u64::try_from(millis).unwrap_or(0)).min(MAX_THROTTLE)
+    let Some(field_bytes) = field.first_chunk() else { return Duration::ZERO };
+    match u64::try_from(i32::from_be_bytes(*field_bytes)) {
+        Ok(millis) => Duration::from_millis(millis).min(MAX_THROTTLE),
+        Err(_negative) => Duration::ZERO,
+    }
 }
 
 /// Whether this version of a response has a throttle time at a fixed place.

@@ -145,8 +145,16 @@ impl SaslSettings {
     }
 
     /// Completes these settings with those of the environment, unless those are for another user or another kind of login.
+    ///
+    /// For example, if the environment has the user `alice` with a password:
+    ///
+    /// | These settings               | Taken from the environment |
+    /// |------------------------------|----------------------------|
+    /// | none, or the user `alice`    | everything                 |
+    /// | the mechanism PLAIN          | the user and the password  |
+    /// | the user `bob`               | nothing                    |
+    /// | a password, or a token file  | nothing                    |
     pub(crate) fn or(self, env: Self) -> Self {
-        // Settings with their own password, or for another user, take nothing from the environment.
         let is_other_user = match (&self.username, &env.username) {
             (Some(own), Some(from_env)) => own != from_env,
             _ => false,
@@ -156,25 +164,31 @@ impl SaslSettings {
         }
 
         let username = self.username.clone().or_else(|| env.username.clone());
-
-        // If these settings name at most a user and a matching mechanism, the environment supplies all the rest.
-        let other_settings = Self { mechanism: None, username: None, ..self.clone() };
-        let has_no_other_settings = other_settings == Self::default();
         let is_same_mechanism = self.mechanism.is_none_or(|own| own == env.mechanism());
-        if has_no_other_settings && is_same_mechanism {
-            return Self { mechanism: self.mechanism.or(env.mechanism), username, ..env };
+        if self.has_only_user_and_mechanism() && is_same_mechanism {
+            Self { mechanism: self.mechanism.or(env.mechanism), username, ..env }
+        } else if self.can_use_password_of(&env) {
+            Self { username, password: env.password, ..self }
+        } else {
+            self
         }
+    }
 
-        // Otherwise the environment supplies at most the user and the password.
-        let takes_env_password = match self.mechanism() {
+    /// Whether all fields other than `username` and `mechanism` are unset.
+    fn has_only_user_and_mechanism(&self) -> bool {
+        let other_settings = Self { mechanism: None, username: None, ..self.clone() };
+        other_settings == Self::default()
+    }
+
+    fn can_use_password_of(&self, env: &Self) -> bool {
+        match self.mechanism() {
             // With a token endpoint, the environment's password is an OAuth client secret, which must not go to a broker.
             LoginMechanism::Password(_) => env.token_endpoint.is_none(),
             // These mechanisms use a password only as the client secret for a token endpoint.
             LoginMechanism::OauthBearer | LoginMechanism::AwsMskIam | LoginMechanism::Gssapi => {
                 self.token_endpoint.is_some()
             }
-        };
-        if takes_env_password { Self { username, password: env.password, ..self } } else { self }
+        }
     }
 
     /// The mechanism that is set or implied.
@@ -215,15 +229,19 @@ impl SaslSettings {
 
     /// Fails if settings contradict each other. A missing setting is no error here, because the environment may supply it.
     pub fn check(&self) -> Result<()> {
-        let mechanism = self.mechanism();
+        self.check_token_source()?;
+        self.check_dependent_settings()?;
+        self.check_user_and_password()
+    }
+
+    /// Allows at most one source of tokens. It, and SASL extensions, need OAUTHBEARER.
+    fn check_token_source(&self) -> Result<()> {
         let origins = self.token_origins();
         if let [first, second, ..] = origins[..] {
             return Err(Error::Settings(format!("The SASL settings {first} and {second} are mutually exclusive.")));
         }
 
-        let is_oauth = mechanism == LoginMechanism::OauthBearer;
-        let is_kerberos = mechanism == LoginMechanism::Gssapi;
-        if !is_oauth {
+        if self.mechanism() != LoginMechanism::OauthBearer {
             let needed = "the mechanism OAUTHBEARER";
             if let Some(origin) = origins.first() {
                 return Err(unused(origin, needed));
@@ -232,8 +250,13 @@ impl SaslSettings {
                 return Err(unused("extensions", needed));
             }
         }
+        Ok(())
+    }
 
-        if !is_kerberos {
+    /// Refuses the options of a mechanism or token source that is not in use.
+    fn check_dependent_settings(&self) -> Result<()> {
+        let mechanism = self.mechanism();
+        if mechanism != LoginMechanism::Gssapi {
             refuse_if_set(&self.keytab_file, "keytab_file", "the mechanism GSSAPI")?;
             refuse_if_set(&self.service_name, "service_name", "the mechanism GSSAPI")?;
         }
@@ -249,10 +272,16 @@ impl SaslSettings {
         if !is_aws {
             refuse_if_set(&self.aws_region, "aws_region", "the mechanism AWS_MSK_IAM or the cloud identity aws")?;
         }
+        Ok(())
+    }
 
+    /// Refuses a user name or password that the login would ignore.
+    fn check_user_and_password(&self) -> Result<()> {
+        let mechanism = self.mechanism();
         // The environment may still add a token endpoint, for which the username is the client id.
-        let may_get_endpoint = is_oauth && origins.is_empty();
-        let uses_username = self.needs_password() || is_kerberos || may_get_endpoint;
+        let may_get_endpoint = mechanism == LoginMechanism::OauthBearer && self.token_origins().is_empty();
+        let uses_username = self.needs_password() || mechanism == LoginMechanism::Gssapi || may_get_endpoint;
+
         if !uses_username {
             refuse_if_set(&self.username, "username", "PLAIN, SCRAM, GSSAPI or token_endpoint")?;
         }

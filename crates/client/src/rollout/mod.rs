@@ -51,6 +51,15 @@ pub enum Timeout {
     WithoutProgress(Duration),
 }
 
+impl Timeout {
+    fn time_left(self, began: Instant, last_progress: Instant) -> Duration {
+        match self {
+            Self::Total(limit) => limit.saturating_sub(began.elapsed()),
+            Self::WithoutProgress(limit) => limit.saturating_sub(last_progress.elapsed()),
+        }
+    }
+}
+
 impl fmt::Display for Timeout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -102,6 +111,8 @@ impl fmt::Display for TimeoutAdvice {
 
 /// The furthest that the rollout has come. Only a new best counts as progress, so that a broker that keeps joining and
 /// crashing does not extend the timeout.
+///
+/// For example, if the number of new brokers goes 1, 2, 1, 2, 3, the second 2 is no progress, but the 3 is.
 struct Progress {
     /// The highest number of brokers that ran the target.
     most_current: usize,
@@ -132,6 +143,13 @@ impl Progress {
 struct Report {
     reason: String,
     at: Instant,
+}
+
+impl Report {
+    /// Whether the user has recently been told this reason, so that another message would only repeat it.
+    fn has_recently_told(&self, reason: &str) -> bool {
+        self.reason == reason && self.at.elapsed() < REPORT_INTERVAL
+    }
 }
 
 /// Polls the cluster, and returns the first status in which the target is reached. After any other status, it looks for
@@ -169,16 +187,14 @@ pub async fn wait(
         let lacks_brokers = last_status.as_ref().is_none_or(|status| target.lacks_brokers(status));
         if lacks_brokers {
             let failures = cluster.start_failures().await;
+            // The history remembers this reading, to tell new failures from those whose cause may be fixed already.
             let fatal_failure = failure_history.observe(failures, target, last_status.as_ref());
             if let Some(failure) = fatal_failure {
                 return Err(RolloutError::StartFailed { failure: Box::new(failure), missing });
             }
         }
 
-        let time_left = match timeout {
-            Timeout::Total(limit) => limit.saturating_sub(began.elapsed()),
-            Timeout::WithoutProgress(limit) => limit.saturating_sub(progress.at.elapsed()),
-        };
+        let time_left = timeout.time_left(began, progress.at);
         if time_left.is_zero() {
             let advice = if lacks_brokers {
                 TimeoutAdvice::new(cluster.cluster_name(), failure_history.newest().cloned())
@@ -192,11 +208,8 @@ pub async fn wait(
             Some(failure) if lacks_brokers => format!("{missing} Last failed start of a broker: {failure}"),
             _ => missing,
         };
-        let is_report_due = match &last_report {
-            Some(last) => last.reason != reason || last.at.elapsed() >= REPORT_INTERVAL,
-            None => true,
-        };
-        if is_report_due {
+        let is_repetition = last_report.as_ref().is_some_and(|report| report.has_recently_told(&reason));
+        if !is_repetition {
             cluster.report(began.elapsed(), &reason);
             last_report = Some(Report { reason, at: Instant::now() });
         }

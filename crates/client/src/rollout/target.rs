@@ -2,6 +2,9 @@
 //!
 //! A *version* is a release of Lockgate, and a *revision* identifies a broker's settings. A broker is *outdated* if either
 //! differs from the target's. An *incarnation* is one run of a broker's process.
+//!
+//! A *shard* is a set of partitions that one broker serves. Its *journal members* are the brokers that hold its writes until
+//! these are in the bucket. After a failover, the shard's next owner may have to wait for them.
 
 use std::collections::BTreeSet;
 
@@ -33,33 +36,35 @@ pub enum WithoutRevision {
     CurrentExcept(BTreeSet<String>),
 }
 
+impl WithoutRevision {
+    fn counts_as_current(&self, broker: &BrokerStatus) -> bool {
+        match (self, &broker.incarnation) {
+            (Self::Outdated, _) => false,
+            (Self::CurrentExcept(old_incarnations), Some(incarnation)) => !old_incarnations.contains(incarnation),
+            (Self::CurrentExcept(_), None) => true,
+        }
+    }
+}
+
 impl Target {
     /// The brokers that still have to be replaced, draining ones included.
     pub fn outdated<'a>(&'a self, status: &'a ClusterStatus) -> impl Iterator<Item = &'a BrokerStatus> {
-        let is_revision_running = self.is_revision_running(status);
+        let any_broker_reports_revision = self.is_revision_running(status);
         status.brokers.iter().filter(move |broker| {
             let has_version = self.version.as_ref().is_none_or(|version| *version == broker.release);
-            !has_version || !self.has_revision(broker, is_revision_running)
+            let is_current = has_version && self.has_revision(broker, any_broker_reports_revision);
+            !is_current
         })
     }
 
-    /// Whether the broker counts as running the target's revision. `is_revision_running` says whether any broker reports it.
-    fn has_revision(&self, broker: &BrokerStatus, is_revision_running: bool) -> bool {
-        if self.revision.is_none() {
-            return true;
-        }
-        if broker.revision.is_some() {
-            return broker.revision == self.revision;
-        }
-
-        match &self.without_revision {
-            WithoutRevision::Outdated => false,
-            // Another broker reports the target's revision, so new brokers do report one. This broker must be an old one.
-            WithoutRevision::CurrentExcept(_) if is_revision_running => false,
-            WithoutRevision::CurrentExcept(old_incarnations) => match &broker.incarnation {
-                Some(incarnation) => !old_incarnations.contains(incarnation),
-                None => true,
-            },
+    /// Whether the broker counts as running the target's revision.
+    fn has_revision(&self, broker: &BrokerStatus, any_broker_reports_revision: bool) -> bool {
+        let Some(wanted_revision) = &self.revision else { return true };
+        match &broker.revision {
+            Some(revision) => revision == wanted_revision,
+            // New brokers evidently report the target's revision, so one that reports none must be old.
+            None if any_broker_reports_revision => false,
+            None => self.without_revision.counts_as_current(broker),
         }
     }
 
@@ -77,31 +82,40 @@ impl Target {
 
     /// Why the target is not reached, as a sentence; `None` if it is.
     pub fn missing(&self, status: &ClusterStatus) -> Option<String> {
-        // A journal member is a broker that holds a shard's unflushed writes. If a shard waits for one, report that first.
-        // If the member were listed as outdated instead, the user might stop it, and lose those writes.
-        if let Some(reason) = awaited_running_member(status) {
-            return Some(reason);
-        }
+        // An awaited journal member comes first. If it were listed as outdated instead, the user might stop it, and lose the
+        // writes that it holds.
+        awaited_running_member(status)
+            .or_else(|| self.outdated_problem(status))
+            .or_else(|| self.broker_count_problem(status))
+            .or_else(|| balance_problem(status))
+    }
 
+    /// A sentence that lists the outdated brokers; `None` if there are none.
+    fn outdated_problem(&self, status: &ClusterStatus) -> Option<String> {
         let outdated_brokers: Vec<String> = self.outdated(status).map(describe_broker).collect();
-        if !outdated_brokers.is_empty() {
-            let count = outdated_brokers.len();
-            let total = status.brokers.len();
-            let target = self.describe();
-            return Some(format!("{count} of {total} brokers do not run {target}: {}.", outdated_brokers.join(", ")));
+        if outdated_brokers.is_empty() {
+            return None;
         }
 
+        let count = outdated_brokers.len();
+        let total = status.brokers.len();
+        let target = self.describe();
+        Some(format!("{count} of {total} brokers do not run {target}: {}.", outdated_brokers.join(", ")))
+    }
+
+    /// A sentence that says that too few brokers accept shards; `None` if enough do.
+    fn broker_count_problem(&self, status: &ClusterStatus) -> Option<String> {
         let accepting_brokers = accepting(status);
         let required_brokers = self.brokers;
-        if accepting_brokers < required_brokers {
-            let mut reason = format!("{accepting_brokers} brokers accept shards, but {required_brokers} are required.");
-            for broker in status.brokers.iter().filter(|broker| has_wrong_clock(broker)) {
-                reason += &format!(" Broker {} has a wrong clock ({:+} s).", broker.id, broker.clock_ahead_ms / 1_000);
-            }
-            return Some(reason);
+        if accepting_brokers >= required_brokers {
+            return None;
         }
 
-        balance_problem(status)
+        let mut reason = format!("{accepting_brokers} brokers accept shards, but {required_brokers} are required.");
+        for broker in status.brokers.iter().filter(|broker| has_wrong_clock(broker)) {
+            reason += &format!(" Broker {} has a wrong clock ({:+} s).", broker.id, broker.clock_ahead_ms / 1_000);
+        }
+        Some(reason)
     }
 
     /// Whether further brokers have to start.

@@ -6,6 +6,9 @@
 //! 1. Start a temporary listener on each host where no broker uses that port yet.
 //! 2. Probe each peer from each other host, and retry the failed probes until a deadline.
 //! 3. Stop the temporary listeners.
+//!
+//! An [`Inspection`] is the state that was read from a host. `Run::call_each` calls many hosts in parallel, and returns the
+//! `results` of those that succeeded and the `problems` of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -72,11 +75,7 @@ impl Peer {
         let (host, port) = split_port(files::setting(config, "cluster", "advertised")?)?;
         let bind = files::setting(config, "cluster", "bind")?;
 
-        let is_port_open = split_port(bind).is_some_and(|(_, port)| inspection.listening.contains(&port));
-        // After an interrupted run, the config on disk may be newer than the one that the broker has read.
-        let has_read_config = !inspection.is_unread(files::CONFIG);
-        let broker_listens = is_port_open && has_read_config && running_bind(inspection).as_deref() == Some(bind);
-        let listener = if broker_listens { Listener::Broker } else { Listener::Missing };
+        let listener = if broker_listens_at(bind, inspection) { Listener::Broker } else { Listener::Missing };
         Some(Self { host: host.to_owned(), port, bind: bind.to_owned(), listener })
     }
 
@@ -101,6 +100,39 @@ impl Peer {
             ProbeResult::Failed(reason) => Some(reason),
         }
     }
+}
+
+/// Whether the host's running broker is known to accept connections at `bind`.
+fn broker_listens_at(bind: &str, inspection: &Inspection) -> bool {
+    let is_port_open = split_port(bind).is_some_and(|(_, port)| inspection.listening.contains(&port));
+    // After an interrupted run, the config on disk may be newer than the one that the broker has read.
+    let has_read_config = !inspection.is_unread(files::CONFIG);
+    is_port_open && has_read_config && running_bind(inspection).as_deref() == Some(bind)
+}
+
+/// The connections from each host to each other one.
+fn all_pairs<'a>(peers: &Peers<'a>) -> BTreeSet<Pair<'a>> {
+    let mut pairs = BTreeSet::new();
+    for from in peers.keys() {
+        for to in peers.keys() {
+            if from != to {
+                pairs.insert(Pair { from, to });
+            }
+        }
+    }
+    pairs
+}
+
+/// The addresses that each host has to probe for these pairs, by the name of that host.
+fn targets_by_source<'a>(peers: &Peers<'a>, pairs: &BTreeSet<Pair<'a>>) -> BTreeMap<&'a str, Vec<ProbeTarget>> {
+    let mut targets: BTreeMap<&'a str, Vec<ProbeTarget>> = BTreeMap::new();
+    for Pair { from, to } in pairs {
+        let Peer { host, port, listener, .. } = &peers[to];
+        let greets = *listener == Listener::Temporary;
+        let target = ProbeTarget { name: (*to).to_owned(), host: host.clone(), port: *port, greets };
+        targets.entry(*from).or_default().push(target);
+    }
+    targets
 }
 
 /// The setting `cluster.bind` on a host, if its broker is running.
@@ -136,6 +168,7 @@ impl<'a> Run<'a> {
     ) -> Result<Vec<String>, FleetError> {
         self.stop_left_listeners(inspections).await?;
         let mut peers: Peers<'a> = match scope {
+            // An upgrade changes no config, so the brokers keep their addresses.
             Scope::Version => running_peers(inspections),
             Scope::Everything => self.planned_peers(inspections),
         };
@@ -212,15 +245,7 @@ impl<'a> Run<'a> {
     /// Probes from each host to each other one, and retries the pairs that fail for up to `limit`.
     async fn test_peers(&self, peers: &Peers<'a>, limit: Duration) -> Connections {
         let deadline = Instant::now() + limit;
-        let mut pending_pairs = BTreeSet::new();
-        for from in peers.keys() {
-            for to in peers.keys() {
-                if from != to {
-                    pending_pairs.insert(Pair { from, to });
-                }
-            }
-        }
-
+        let mut pending_pairs = all_pairs(peers);
         let mut outcome = Connections::default();
         loop {
             let failures = self.probe(peers, &pending_pairs, &mut outcome).await;
@@ -246,21 +271,14 @@ impl<'a> Run<'a> {
         pairs: &BTreeSet<Pair<'a>>,
         outcome: &mut Connections,
     ) -> BTreeMap<Pair<'a>, String> {
-        let mut targets: BTreeMap<&'a str, Vec<ProbeTarget>> = BTreeMap::new();
-        for Pair { from, to } in pairs {
-            let Peer { host, port, listener, .. } = &peers[to];
-            let greets = *listener == Listener::Temporary;
-            let target = ProbeTarget { name: (*to).to_owned(), host: host.clone(), port: *port, greets };
-            targets.entry(*from).or_default().push(target);
-        }
-
-        let targets = &targets;
+        let targets = &targets_by_source(peers, pairs);
         let sources = targets.keys().map(|name| &self.members[*name]);
         let probes = self.call_each(sources, |member| member.host.probe(&targets[member.name.as_str()])).await;
         outcome.problems.extend(probes.problems);
 
         let mut failures = BTreeMap::new();
         for (from, mut results) in probes.results {
+            // Each of these hosts had a target, so no result at all means that it could not run the probes.
             let lacks_bash = results.is_empty();
             if lacks_bash {
                 outcome

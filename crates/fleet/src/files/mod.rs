@@ -94,12 +94,14 @@ impl HostFile {
         self.bytes().map(|content| sha256(&content))
     }
 
-    /// The input line that tells the shell function `write_files` to write this file, or to remove it.
+    /// The input line for the shell function `write_files` on the host: `PATH MODE GROUP BASE64` writes this file, and
+    /// `PATH - - -` removes it.
     pub(crate) fn line(&self) -> String {
         let mut permissions = self.permissions.split(' ');
         let mode = permissions.next().unwrap_or_default();
         let _owner = permissions.next();
         let group = permissions.next().unwrap_or_default();
+
         match self.bytes() {
             Some(content) => file_line(&self.path, mode, group, &content),
             None => format!("{} - - -\n", self.path),
@@ -162,9 +164,11 @@ impl HostFiles {
             HostFile::secret(METRICS_TOKEN, common.metrics_token.clone()),
         ];
         if definition.cluster.is_none() && definition.data() != DEFAULT_DATA {
+            // systemd lets the service write to the default data folder. Another one needs a drop-in that allows it.
             let content = format!("[Service]\nReadWritePaths={}\n", definition.data().display());
             files.push(HostFile::public(DATA_DROP_IN, &content));
         }
+        // The files of the scheduled backup.
         files.extend(schedule::files(definition, name, &common.backup_environment));
 
         // If `config` names the keytab but the fleet has none, the operator has installed it: do not remove it.
@@ -204,22 +208,25 @@ type Settings = Vec<(String, Value)>;
 fn config_text(definition: &FleetDefinition, host_name: &str, secrets: HostSecrets) -> String {
     let mut settings = fleet_settings(definition, host_name, secrets);
     let mut clients = clients_listener(definition, host_name, secrets.has_keytab);
-    let mut listeners = Vec::new();
+    let mut other_listeners: Vec<Settings> = Vec::new();
     for (name, value) in flatten(&definition.config) {
         match value {
             Value::Array(user_listeners) if name == "listeners" => {
                 for listener in user_listeners.iter().filter_map(Value::as_table) {
-                    add_listener(listener, &mut clients, &mut listeners);
+                    if is_clients(listener) {
+                        merge_listener(&mut clients, listener);
+                    } else {
+                        other_listeners.push(listener_settings(listener));
+                    }
                 }
             }
             value => replace(&mut settings, name, value.clone()),
         }
     }
-    listeners.push(clients);
 
     let mut text = HEADER.to_owned();
     append_settings(&mut text, &settings);
-    for listener in &listeners {
+    for listener in other_listeners.iter().chain([&clients]) {
         text.push_str("\n[[listeners]]\n");
         append_settings(&mut text, listener);
     }
@@ -232,16 +239,15 @@ fn append_settings(text: &mut String, settings: &Settings) {
     }
 }
 
-/// Adds a listener of the user's `config`. One named `clients` is merged into `clients`; any other is added to `others`.
-fn add_listener(listener: &Table, clients: &mut Settings, others: &mut Vec<Settings>) {
-    let keys = listener.iter().map(|(key, value)| (quote_key(key), value.clone()));
-    if is_clients(listener) {
-        for (key, value) in keys {
-            replace(clients, key, value);
-        }
-    } else {
-        others.push(keys.collect());
+/// Overrides or extends the settings of a listener with those that the user has given for it.
+fn merge_listener(settings: &mut Settings, user_listener: &Table) {
+    for (name, value) in listener_settings(user_listener) {
+        replace(settings, name, value);
     }
+}
+
+fn listener_settings(listener: &Table) -> Settings {
+    listener.iter().map(|(key, value)| (quote_key(key), value.clone())).collect()
 }
 
 /// The address that binds all interfaces, in the IP version of the advertised host.
@@ -319,8 +325,10 @@ pub(crate) fn conflict(definition: &FleetDefinition) -> Option<String> {
     let host_name = definition.hosts.keys().next()?;
     // Assume both secrets, so that the settings which they add are checked for conflicts too.
     let secrets = HostSecrets { has_metrics_token: true, has_keytab: true };
-    let error = config_text(definition, host_name, secrets).parse::<Table>().err()?;
-    Some(error.message().replace('\n', ", "))
+    match config_text(definition, host_name, secrets).parse::<Table>() {
+        Ok(_) => None,
+        Err(error) => Some(error.message().replace('\n', ", ")),
+    }
 }
 
 /// Whether this is the listener that every broker has.
