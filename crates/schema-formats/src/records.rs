@@ -3,6 +3,12 @@
 //! The libraries for JSON Schema and Protobuf see numbers as doubles, in which 12345678901234567.89 is an integer. So a record with
 //! such a number is checked a second time, as a *probe*: a copy in which the number is replaced by a double that has a fraction.
 //! The libraries refuse the probe if the schema needs an integer there.
+//!
+//! | The number                | Its value             | Passes as an integer |
+//! |---------------------------|-----------------------|----------------------|
+//! | as written                | 12345678901234567.89  | should not           |
+//! | as the nearest double     | 12345678901234568     | yes                  |
+//! | in the probe (not stored) | 4503599627370495.5    | no                   |
 
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -57,7 +63,7 @@ impl Schema {
             }
             Format::Protobuf(schema) => {
                 let bytes = schema.encode(&record.to_value(&mut exact_or_nearest), message)?;
-                if let Some(probe) = with_fractions(&record, |text| exact_integer(text).is_none()) {
+                if let Some(probe) = with_fractions(&record, is_not_64_bit_integer) {
                     let reason = "an integer field has a number with a fraction, or beyond 64 bits";
                     schema.encode(&probe, message).map_err(|_| SchemaError::new(reason))?;
                 }
@@ -102,6 +108,10 @@ fn has_fraction(text: &str) -> bool {
     Decimal::parse(text).is_some_and(|number| number.normalized().scale() > 0)
 }
 
+fn is_not_64_bit_integer(text: &str) -> bool {
+    exact_integer(text).is_none()
+}
+
 /// Converts the text of a number: exactly if it is an integer of 64 bits, and otherwise to the nearest double.
 fn exact_or_nearest(text: &str) -> Value {
     exact_integer(text).unwrap_or_else(|| nearest_number(text))
@@ -129,14 +139,15 @@ fn with_fractions(record: &Json<'_>, is_non_integer: impl Fn(&str) -> bool) -> O
     let mut replaced_count = 0u32;
     let probe = record.to_value(&mut |text| {
         let rounded_value = nearest_number(text);
-        match rounded_value.as_f64() {
-            Some(double) if double.fract() == 0.0 && is_non_integer(text) => {
-                let replacement = double_with_fraction(double, replaced_count);
-                replaced_count += 1;
-                replacement.into()
-            }
-            _ => rounded_value,
+        let Some(double) = rounded_value.as_f64() else { return rounded_value };
+        let only_looks_like_integer = double.fract() == 0.0 && is_non_integer(text);
+        if !only_looks_like_integer {
+            return rounded_value;
         }
+
+        let replacement = double_with_fraction(double, replaced_count);
+        replaced_count += 1;
+        replacement.into()
     });
 
     if replaced_count == 0 { None } else { Some(probe) }
@@ -144,6 +155,7 @@ fn with_fractions(record: &Json<'_>, is_non_integer: impl Fn(&str) -> bool) -> O
 
 /// A double that has a fraction and the sign of `integer`, and that is close to `integer` where doubles allow that.
 fn double_with_fraction(integer: f64, earlier_replacements: u32) -> f64 {
+    // A tiny number, such as 1e-999, has been rounded to zero.
     if integer == 0.0 {
         return f64::MIN_POSITIVE.copysign(integer);
     }

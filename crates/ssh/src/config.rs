@@ -27,14 +27,16 @@ const DEFAULT_IDENTITY_FILES: [&str; 3] = ["~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "
 
 /// An option that makes `ssh -G` reveal the values of three tokens. OpenSSH expands the tokens in `ControlPath` before
 /// printing it, and we have no other use for that keyword.
+///
+/// The answer looks like `controlpath 3f2a…:alice:/home/alice`.
 const TOKEN_QUERY: &str = "controlpath %C:%u:%d";
 
-/// The values that [`TOKEN_QUERY`] asks for.
-#[derive(Clone, Copy)]
-enum Queried {
-    ConnectionHash,
-    LocalUser,
-    HomeFolder,
+/// OpenSSH's answer to [`TOKEN_QUERY`]. All values are missing if there is none.
+#[derive(Default)]
+struct QueriedTokens<'a> {
+    connection_hash: Option<&'a str>,
+    local_user: Option<&'a str>,
+    home_folder: Option<&'a str>,
 }
 
 /// The config of one host.
@@ -92,6 +94,7 @@ impl HostConfig {
         let overrides = Self::set(address, settings);
         let lines = match openssh(address, &overrides, file).await? {
             Some(lines) => lines,
+            // The overrides go in front, because the first line of a keyword applies.
             None => overrides + &config_file::lines_for(&address.host, file)?,
         };
         Lines { text: &lines, address }.config()
@@ -240,29 +243,22 @@ impl<'a> Lines<'a> {
         })
     }
 
-    /// Picks one value from OpenSSH's answer to [`TOKEN_QUERY`].
-    fn queried(&self, value: Queried) -> Option<&'a str> {
-        let values = self.first("controlpath")?;
+    fn queried(&self) -> QueriedTokens<'a> {
+        let Some(answer) = self.first("controlpath") else { return QueriedTokens::default() };
         // Old releases of OpenSSH print the tokens without expanding them.
-        if values.starts_with('%') {
-            return None;
+        if answer.starts_with('%') {
+            return QueriedTokens::default();
         }
 
-        let mut values = values.splitn(3, ':');
-        let connection_hash = values.next();
-        let local_user = values.next();
-        let home_folder = values.next();
-        match value {
-            Queried::ConnectionHash => connection_hash,
-            Queried::LocalUser => local_user,
-            Queried::HomeFolder => home_folder,
-        }
+        let mut values = answer.splitn(3, ':');
+        QueriedTokens { connection_hash: values.next(), local_user: values.next(), home_folder: values.next() }
     }
 
     /// The values of `%h`, `%p` and the other tokens that `man ssh_config` lists under TOKENS.
     fn tokens(&self, host_name: &str, port: u16, user: &str) -> Tokens {
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let local_user = self.queried(Queried::LocalUser).map(str::to_owned).or_else(config_file::local_user);
+        let queried = self.queried();
+        let local_user = queried.local_user.map(str::to_owned).or_else(config_file::local_user);
 
         let tokens = Tokens::default()
             .with('d', std::env::home_dir().unwrap_or_default().display().to_string())
@@ -276,7 +272,7 @@ impl<'a> Lines<'a> {
             .with('p', port.to_string())
             .with('r', user)
             .with('u', local_user.unwrap_or_default());
-        match self.queried(Queried::ConnectionHash) {
+        match queried.connection_hash {
             Some(hash) => tokens.with('C', hash),
             None => tokens,
         }
@@ -285,7 +281,7 @@ impl<'a> Lines<'a> {
     /// Expands the names of key files, both with `HOME` and with the account's home folder. OpenSSH uses the latter, and
     /// the two often differ in containers and under `sudo`.
     fn key_files<'b>(&self, names: impl Iterator<Item = &'b str>, tokens: &Tokens) -> Vec<PathBuf> {
-        let account_tokens = self.queried(Queried::HomeFolder).map(|home| tokens.clone().with('d', home));
+        let account_tokens = self.queried().home_folder.map(|home| tokens.clone().with('d', home));
         let mut files = Vec::new();
         for name in names {
             files.push(path(name, tokens));
@@ -368,6 +364,8 @@ fn path(name: &str, tokens: &Tokens) -> PathBuf {
 
 /// Splits a list of files at spaces. `ssh -G` prints the list without quotes, so a space may also be part of a name:
 /// a word is appended to the absolute path before it, unless the word is itself an absolute path or an existing file.
+///
+/// For example, `/home/Jo Doe/hosts /etc/hosts` gives `/home/Jo Doe/hosts` and `/etc/hosts`.
 fn file_names(list: &str) -> Vec<String> {
     let is_absolute = |name: &str| name.starts_with(['/', '~', '%', '$']);
     let mut names: Vec<String> = Vec::new();

@@ -7,6 +7,10 @@
 //!
 //! A jump host is connected by the same steps, recursively. `jump_chain` lists the jump hosts that this recursion has
 //! entered so far, so that a loop is detected. It is empty for the final host.
+//!
+//! A [`Link`] is the finished, logged-in connection. A [`Connection`] is only its shared state, which exists before the
+//! handshake, and an [`SshSession`] has one or more links. The *settings* come from the caller, the *config* from
+//! `~/.ssh/config`.
 
 use std::borrow::Cow;
 use std::io::ErrorKind;
@@ -68,6 +72,16 @@ impl Connection {
         };
         let messages = self.proxy.as_ref().map(ProxyReport::messages).unwrap_or_default();
         SshError::Disconnected(format!("the SSH connection to {} was lost{reason}{messages}", self.host))
+    }
+
+    /// The text of the key that the handshake has accepted, or the reason why the key was refused. The text is empty if the
+    /// handshake failed before a key was checked.
+    fn accepted_host_key(&self) -> Result<String, SshError> {
+        match self.host_key.get() {
+            Some(Ok(key)) => Ok(host_key_text(key)),
+            Some(Err(refusal)) => Err(refusal.clone()),
+            None => Ok(String::new()),
+        }
     }
 
     /// Explains a failed handshake. A proxy command gets the blame, unless an SSH server has clearly answered.
@@ -141,12 +155,8 @@ pub(crate) async fn link(
     settings: &SshSettings,
     jump_chain: &[SshAddress],
 ) -> Result<Link, SshError> {
-    let mut address = address.clone();
-    address.user = address.user.or_else(|| settings.user.clone());
-    address.check().map_err(|problem| {
-        SshError::Settings(format!("the SSH address {:?} is invalid: {problem}", address.to_string()))
-    })?;
-
+    // Step 1: read the config and the keys.
+    let address = checked_address(address, settings)?;
     let mut config = HostConfig::read(&address, settings).await?;
     if let Some(file) = &settings.known_hosts_file {
         config.known_hosts_files = vec![with_home(file)];
@@ -160,10 +170,13 @@ pub(crate) async fn link(
     let step_timeout = settings.connect_timeout.or(config.connect_timeout).unwrap_or(STEP_TIMEOUT);
     let russh_config = Arc::new(library_config(&config, &check.before_handshake().await?));
 
+    // Step 2: reach the SSH port.
     let jump_host = jump_host(settings, &config, jump_chain).await?;
     let (stream, proxy) = open_transport(&host, &config, jump_host.as_deref(), step_timeout).await?;
     let connection = Arc::new(Connection { host, check, host_key: OnceLock::new(), end: Mutex::new(None), proxy });
 
+    // Step 3: the handshake. The watched stream fails unless `is_logged_in` is set in time. Otherwise russh would keep
+    // reading from a silent host.
     let is_logged_in = Arc::new(AtomicBool::new(false));
     let handshake_and_login_time = step_timeout * 2 + DISCONNECT_TIMEOUT;
     let stream = WatchedTransport::new(stream, WRITE_TIMEOUT, handshake_and_login_time, is_logged_in.clone());
@@ -171,18 +184,14 @@ pub(crate) async fn link(
     let handshake_result = tokio::time::timeout(step_timeout, handshake).await;
 
     // If the host key was refused, report that rather than the handshake error that it caused.
-    let host_key = match connection.host_key.get() {
-        Some(Err(error)) => return Err(error.clone()),
-        Some(Ok(key)) => host_key_text(key),
-        // The handshake failed before the host presented a key. That error is returned below.
-        None => String::new(),
-    };
+    let host_key = connection.accepted_host_key()?;
     let mut handle = match handshake_result {
         Ok(Ok(handle)) => handle,
         Ok(Err(error)) => return Err(connection.handshake_failure(error).await),
         Err(_) => return Err(connection.handshake_timeout(step_timeout).await),
     };
 
+    // Step 4: log in.
     let login = log_in(&mut handle, &config.user, &keys, &connection);
     match tokio::time::timeout(step_timeout, login).await {
         Ok(login_result) => login_result?,
@@ -191,6 +200,7 @@ pub(crate) async fn link(
     is_logged_in.store(true, Ordering::Relaxed);
     tracing::debug!(host = connection.host, user = config.user, "SSH session opened");
 
+    // A proxy command may connect anywhere, so behind one the host's real name is unknown.
     let host_name = if connection.proxy.is_none() { Some(config.host_name) } else { None };
     Ok(Link {
         handle: Arc::new(handle),
@@ -201,6 +211,16 @@ pub(crate) async fn link(
         commands: 0.into(),
         _jump_host: jump_host,
     })
+}
+
+/// Completes an address that has no user with the user of the settings, and checks it.
+fn checked_address(address: &SshAddress, settings: &SshSettings) -> Result<SshAddress, SshError> {
+    let mut address = address.clone();
+    address.user = address.user.or_else(|| settings.user.clone());
+    address.check().map_err(|problem| {
+        SshError::Settings(format!("the SSH address {:?} is invalid: {problem}", address.to_string()))
+    })?;
+    Ok(address)
 }
 
 /// Reaches the host's SSH port through the jump host, or else through a proxy command, or else directly.
@@ -230,6 +250,7 @@ fn host_key_policy<'a>(settings: &'a SshSettings, config: &HostConfig) -> &'a Ho
     let is_trusted =
         config.trusts_loopback && is_loopback && config.is_direct(settings) && config.host_key_alias.is_none();
     match &settings.host_key {
+        // `First` accepts the key that the host presents, even if it is unknown.
         HostKeyPolicy::KnownHosts if is_trusted && settings.known_hosts_file.is_none() => &HostKeyPolicy::First,
         policy => policy,
     }
@@ -276,6 +297,8 @@ fn library_config(config: &HostConfig, check: &HostKeyCheck) -> client::Config {
 }
 
 /// Connects to the last jump host before this host, if there is one. That connection goes through the earlier ones.
+///
+/// With the jump hosts `a,b,c`, this connects to `c` with the jump hosts `a,b`, which in turn connects to `b` through `a`.
 async fn jump_host(
     settings: &SshSettings,
     config: &HostConfig,

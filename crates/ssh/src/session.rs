@@ -117,7 +117,7 @@ impl SshSession {
 
     pub(crate) fn new(first: Link, address: &SshAddress, settings: &SshSettings) -> Self {
         let mut settings = settings.clone();
-        // Further connections must reach the same machine as the first one.
+        // `First` accepts an unknown key. Further connections must reach the same machine, so they require that very key.
         if settings.host_key == HostKeyPolicy::First {
             settings.host_key = HostKeyPolicy::Exactly(first.host_key.clone());
         }
@@ -155,24 +155,22 @@ impl SshSession {
     }
 
     /// Opens a channel on the connection with the fewest commands. If the server refuses, it waits or adds a connection.
+    ///
+    /// For example, a server allows two commands per connection, and refuses a third:
+    ///
+    /// 1. The command is retried for [`RETRY_INTERVAL`], in case one of the two ends.
+    /// 2. Then a link is added, and the command starts over on it.
+    /// 3. If no link can be added, the command is retried until [`SLOT_TIMEOUT`], and then fails.
+    ///
+    /// If the server refuses although a link is idle, no link is added, and the command fails after [`IDLE_SLOT_TIMEOUT`].
     fn command_channel(&self) -> SshFuture<'_, (Channel<Msg>, RunningCommand<'_>)> {
         Box::pin(async move {
             let mut first_refused_at = None;
             loop {
-                let mut links = self.links.lock().clone();
-                if let Some(closed_link) = links.iter().find(|link| link.handle.is_closed()) {
-                    return Err(closed_link.connection.lost());
-                }
-
-                links.sort_by_cached_key(|link| link.commands.load(Ordering::Acquire));
+                let links = self.links_by_load()?;
                 let least_busy_link = &links[0];
                 let reason = match least_busy_link.open_command_channel().await? {
-                    ChannelAnswer::Opened(channel) => {
-                        least_busy_link.commands.fetch_add(1, Ordering::AcqRel);
-                        let command_guard =
-                            RunningCommand { link: least_busy_link.clone(), ended: &self.command_ended };
-                        return Ok((channel, command_guard));
-                    }
+                    ChannelAnswer::Opened(channel) => return Ok((channel, self.count_command_on(least_busy_link))),
                     ChannelAnswer::Refused(reason) => reason,
                 };
 
@@ -194,6 +192,23 @@ impl SshSession {
                 let _ = tokio::time::timeout(RETRY_INTERVAL, self.command_ended.notified()).await;
             }
         })
+    }
+
+    /// All links, the least busy one first. Fails if any of them is closed.
+    fn links_by_load(&self) -> Result<Vec<Arc<Link>>, SshError> {
+        let mut links = self.links.lock().clone();
+        if let Some(closed_link) = links.iter().find(|link| link.handle.is_closed()) {
+            return Err(closed_link.connection.lost());
+        }
+
+        links.sort_by_cached_key(|link| link.commands.load(Ordering::Acquire));
+        Ok(links)
+    }
+
+    /// Counts a command as running on `link`, until the result is dropped.
+    fn count_command_on(&self, link: &Arc<Link>) -> RunningCommand<'_> {
+        link.commands.fetch_add(1, Ordering::AcqRel);
+        RunningCommand { link: link.clone(), ended: &self.command_ended }
     }
 
     async fn refusal_error(&self, reason: ChannelOpenFailure) -> SshError {

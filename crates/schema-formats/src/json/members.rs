@@ -2,6 +2,13 @@
 //!
 //! A *member* is a property of an object or an item of an array. It is not always known which patterns a property's name matches,
 //! so the writer's subschemas for a member are split into [`Case`]s. The reader has to accept the member in each case.
+//!
+//! For example, a writer allows strings for names that match `^a`, and integers as `additionalProperties`. The property
+//! `age` has one case: it is a string. A property of unknown name has two: it matches `^a` and is a string, or it is an
+//! integer.
+//!
+//! The checks return the problems that they find, so an empty list means "compatible". Calls of `spend` and `hold` only
+//! charge the request's budget for work and memory, and `scoped` gives the held memory back.
 
 use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, any_of};
 use super::node::Node;
@@ -10,10 +17,14 @@ use super::unevaluated::Guard;
 use crate::SchemaError;
 use crate::budget::{BYTES_PER_HASH_STEP, BYTES_PER_LOOKUP_STEP};
 
+/// The work of finding a property's subschemas, apart from the length of its name and from patterns.
+const PROPERTY_LOOKUP_STEPS: usize = 4;
+
 /// One member, or a class of members that the schemas treat alike.
 #[derive(Clone, Copy)]
 pub(super) enum Member<'a, 'm> {
     Property(Name<'a, 'm>),
+    /// The item at this index.
     Item(usize),
 }
 
@@ -90,13 +101,18 @@ impl<'a> Comparison<'a> {
             Member::Property(name) => self.applying_to_property(schema, name),
             Member::Item(index) => {
                 self.hold(1)?;
-                Ok(Applying { certain: Vec::from_iter(item_schema(schema, index)), ..Applying::default() })
+                let mut applying = Applying::default();
+                if let Some(subschema) = item_schema(schema, index) {
+                    applying.certain = vec![subschema];
+                }
+                Ok(applying)
             }
         }
     }
 
     fn applying_to_property(&mut self, schema: Node<'a>, name: Name<'a, '_>) -> Result<Applying<'a>, SchemaError> {
-        self.budget.spend(4 + name.text.unwrap_or_default().len() / BYTES_PER_LOOKUP_STEP)?;
+        let name_bytes = name.text.map_or(0, str::len);
+        self.budget.spend(PROPERTY_LOOKUP_STEPS + name_bytes / BYTES_PER_LOOKUP_STEP)?;
 
         let mut certain = Vec::new();
         if let Some(text) = name.text
@@ -118,14 +134,19 @@ impl<'a> Comparison<'a> {
         Ok(Applying { certain, possible, additional })
     }
 
+    /// Whether a name matches a pattern. The assumptions about the name decide first, and then its text.
     fn matches(&mut self, name: Name<'a, '_>, pattern: &'a str) -> Result<Match, SchemaError> {
         // The pattern is compared with `name.matches`, and looked up in each of `name.misses`.
         let comparisons = 1 + name.misses.len();
         self.budget.spend(comparisons * (1 + pattern.len() / BYTES_PER_HASH_STEP))?;
-        if name.matches == Some(pattern) {
+
+        let is_assumed_to_match = name.matches == Some(pattern);
+        if is_assumed_to_match {
             return Ok(Match::Yes);
         }
-        if name.misses.iter().any(|schema| schema.keyword("patternProperties").get(pattern).is_some()) {
+        let is_assumed_to_miss =
+            name.misses.iter().any(|schema| schema.keyword("patternProperties").get(pattern).is_some());
+        if is_assumed_to_miss {
             return Ok(Match::No);
         }
 
@@ -133,7 +154,7 @@ impl<'a> Comparison<'a> {
             return self.patterns.matches(pattern, text);
         }
 
-        // An unknown name is sure to miss the pattern only if it matches another one that has no name in common with it.
+        // The text is unknown. But a name that is assumed to match `^a`, for example, cannot also match `^b`.
         if let Some(assumed_pattern) = name.matches
             && !self.patterns.may_overlap(assumed_pattern, pattern)?
         {
@@ -142,7 +163,7 @@ impl<'a> Comparison<'a> {
         Ok(Match::Maybe)
     }
 
-    /// Whether every value that the writer allows for a member satisfies `reader_schema`.
+    /// Checks that every value that the writer allows for a member satisfies `reader_schema`.
     pub(super) fn member(
         &mut self,
         reader_schema: Node<'a>,
@@ -150,19 +171,19 @@ impl<'a> Comparison<'a> {
         member: Member<'a, '_>,
         path: &str,
     ) -> Checked {
-        if *reader_schema.value == true {
+        let reader_accepts_anything = *reader_schema.value == true;
+        if reader_accepts_anything {
             return Ok(Problems::new());
         }
         self.each_case(writer, member, |this, case| this.case(reader_schema, case, path))
     }
 
-    /// Checks that `reader_schema` follows from one of the writer's subschemas in this case.
+    /// Checks one case. The member satisfies all of the case's subschemas, so it is enough if one of them fits the reader.
     pub(super) fn case(&mut self, reader_schema: Node<'a>, case: &Case<'a>, path: &str) -> Checked {
         any_of(case.schemas.iter().map(|writer_schema| self.schemas(reader_schema, *writer_schema, path)))
     }
 
-    /// Checks each case in which the writer's own keywords allow the member. If that fails, and a schema with `unevaluatedProperties`
-    /// or `unevaluatedItems` encloses the writer, it checks the cases of that closing schema instead.
+    /// Runs `check` for each case in which the writer allows the member.
     pub(super) fn each_case(
         &mut self,
         writer: Constraint<'a>,
@@ -171,15 +192,18 @@ impl<'a> Comparison<'a> {
     ) -> Checked {
         self.scoped(|this| {
             // The writer allows any value for a member for which it has no subschema.
-            let own_cases = this.applying(writer.node, member)?.cases(Some(writer.node.anything()));
+            let any_value = writer.node.anything();
+            let own_cases = this.applying(writer.node, member)?.cases(Some(any_value));
             let problems = all_of(own_cases.iter().map(|case| check(this, case)))?;
-            match writer.closing {
-                Some(closing) if !problems.is_empty() => {
-                    let cases = this.cases_within(closing, writer.node, member)?;
-                    all_of(cases.iter().map(|case| check(this, case)))
-                }
-                _ => Ok(problems),
+            if problems.is_empty() {
+                return Ok(problems);
             }
+
+            // A schema with `unevaluatedProperties` or `unevaluatedItems`, a *closing* schema, may apply to the same value
+            // and forbid what has just failed. Then its cases decide.
+            let Some(closing) = writer.closing else { return Ok(problems) };
+            let cases = this.cases_within(closing, writer.node, member)?;
+            all_of(cases.iter().map(|case| check(this, case)))
         })
     }
 }

@@ -1,4 +1,8 @@
 //! Compatibility of the keywords without subschemas: types, listed values (`enum` and `const`) and limits.
+//!
+//! [`compare`] checks that the *reader's* schema accepts all values that the *writer's* schema allows. A reader with
+//! `"maximum": 5` is stricter than a writer with `"maximum": 10`, so it is incompatible. [`accepts`] and
+//! [`is_within_limits`] check a single value against one schema.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -29,6 +33,7 @@ impl Types {
     pub(super) const ARRAY: Self = Self(1 << 5);
     pub(super) const OBJECT: Self = Self(1 << 6);
 
+    /// The types that the schema's `type` allows and, if it lists its values, that one of those values has.
     pub(super) fn of_schema(schema: Node<'_>) -> Self {
         if *schema.value == false {
             return Self::NONE;
@@ -103,8 +108,12 @@ impl fmt::Display for Types {
         if *self == Self::ALL {
             return formatter.write_str("any value");
         }
-        let names: Vec<_> =
-            self.each().map(|single_type| TYPE_NAMES[single_type.0.trailing_zeros() as usize]).collect();
+        let mut names = Vec::new();
+        for (bit, name) in TYPE_NAMES.into_iter().enumerate() {
+            if self.has(Self(1 << bit)) {
+                names.push(name);
+            }
+        }
         formatter.write_str(&names.join(", "))
     }
 }
@@ -122,19 +131,38 @@ const SIZES: [SizeKeywords; 3] = [
     SizeKeywords { min: "minProperties", max: "maxProperties", json_type: Types::OBJECT },
 ];
 
-/// The keywords that limit numbers from one side.
+/// The side from which numbers are limited.
 #[derive(Clone, Copy)]
-struct BoundKeywords {
-    inclusive: &'static str,
-    exclusive: &'static str,
-    /// The factor that turns a limit into a [`Bound`]: 1 for a minimum, and -1 for a maximum.
-    sign: i8,
+enum Side {
+    Minimum,
+    Maximum,
 }
 
-const BOUNDS: [BoundKeywords; 2] = [
-    BoundKeywords { inclusive: "minimum", exclusive: "exclusiveMinimum", sign: 1 },
-    BoundKeywords { inclusive: "maximum", exclusive: "exclusiveMaximum", sign: -1 },
-];
+impl Side {
+    fn inclusive_keyword(self) -> &'static str {
+        match self {
+            Self::Minimum => "minimum",
+            Self::Maximum => "maximum",
+        }
+    }
+
+    fn exclusive_keyword(self) -> &'static str {
+        match self {
+            Self::Minimum => "exclusiveMinimum",
+            Self::Maximum => "exclusiveMaximum",
+        }
+    }
+
+    /// Whether `limit` allows fewer numbers than `other`.
+    fn is_tighter<T: PartialOrd>(self, limit: T, other: T) -> bool {
+        match self {
+            Self::Minimum => limit > other,
+            Self::Maximum => limit < other,
+        }
+    }
+}
+
+const BOUNDS: [Side; 2] = [Side::Minimum, Side::Maximum];
 
 /// The keywords that restrict values, apart from [`SIZES`], references, `allOf`, `anyOf` and `oneOf`.
 const ASSERTIONS: [&str; 25] = [
@@ -178,7 +206,7 @@ pub(super) fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
     schema.get("const").map(std::slice::from_ref).or(schema.keyword("enum").as_array().map(Vec::as_slice))
 }
 
-/// Work (steps) for hashing, comparing or printing a value.
+/// The work of hashing, comparing or printing a value, in the steps that a [`Budget`](crate::Budget) counts.
 pub(super) fn weight(value: &Value) -> usize {
     1 + match value {
         Value::String(text) => text.len() / BYTES_PER_HASH_STEP,
@@ -214,7 +242,9 @@ pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &s
     }
 
     for keyword in ["const", "enum"] {
-        problems.extend(compare_listed(reader, writer, keyword, types, path));
+        if let Some(problem) = compare_listed(reader, writer, keyword, types, path) {
+            problems.push(problem);
+        }
     }
     problems
 }
@@ -245,8 +275,10 @@ fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'
     if types.has(Types::NUMBER) {
         for side in BOUNDS {
             let reader_bound = bound(reader, side);
-            if reader_bound > bound(writer, side) {
-                keywords.push(if reader_bound.is_exclusive { side.exclusive } else { side.inclusive });
+            if reader_bound.is_stricter_than(bound(writer, side), side) {
+                let keyword =
+                    if reader_bound.is_exclusive { side.exclusive_keyword() } else { side.inclusive_keyword() };
+                keywords.push(keyword);
             }
         }
     }
@@ -255,7 +287,7 @@ fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'
 
 /// Whether a value satisfies the keywords without subschemas, apart from `type`. `None` if that is not certain.
 pub(super) fn accepts(schema: Node<'_>, value: &Value) -> Option<bool> {
-    // Other numbers may be rounded in a comparison, and the keywords for arrays and objects are not checked here.
+    // Large or fractional numbers may be rounded in a comparison. The keywords for arrays and objects are not checked here.
     let is_small_integer = value.as_i64().is_some_and(|integer| i32::try_from(integer).is_ok());
     let is_exact = is_small_integer || matches!(value, Value::Null | Value::Bool(_) | Value::String(_));
     if !is_exact {
@@ -289,9 +321,10 @@ pub(super) fn is_within_limits(schema: Node<'_>, value: &Value) -> bool {
         && schema.keyword("enum").as_array().is_none_or(|choices| choices.iter().any(|choice| is_same(choice, value)))
 }
 
-/// A number is within a bound if the number itself, taken as an inclusive bound, is at least as strict.
-fn is_within_bound(schema: Node<'_>, side: BoundKeywords, number: f64) -> bool {
-    bound(schema, side) <= Bound::inclusive(number * f64::from(side.sign))
+fn is_within_bound(schema: Node<'_>, side: Side, number: f64) -> bool {
+    // For example, a schema refuses 5 if its maximum is stricter than "at most 5".
+    let is_refused = bound(schema, side).is_stricter_than(Bound::inclusive(number), side);
+    !is_refused
 }
 
 /// Compares two values. Unlike with `==`, 1 and 1.0 are the same.
@@ -299,43 +332,61 @@ pub(super) fn is_same(left: &Value, right: &Value) -> bool {
     left == right || (left.is_number() && left.as_f64() == right.as_f64())
 }
 
-/// A limit of numbers. A maximum is negated, so that the greater of two bounds is always the stricter one.
-/// Bounds are ordered by their fields: first by value, and at equal values an exclusive bound is stricter.
-#[derive(Clone, Copy, PartialEq, PartialOrd)]
+/// A minimum or a maximum.
+#[derive(Clone, Copy)]
 struct Bound {
-    float: f64,
-    /// The exact limit minus `float`. It orders large integers that round to the same float.
-    difference: i128,
+    /// The limit, rounded to the nearest float.
+    rounded: f64,
+    /// The exact limit minus `rounded`. Only large integers have one: 2^53 + 1 is rounded to 2^53, with an error of 1.
+    rounding_error: i128,
     is_exclusive: bool,
 }
 
 impl Bound {
-    fn inclusive(float: f64) -> Self {
-        Self { float, difference: 0, is_exclusive: false }
+    fn inclusive(limit: f64) -> Self {
+        Self { rounded: limit, rounding_error: 0, is_exclusive: false }
+    }
+
+    /// The bound that allows every number.
+    fn unlimited(side: Side) -> Self {
+        match side {
+            Side::Minimum => Self::inclusive(f64::MIN),
+            Side::Maximum => Self::inclusive(f64::MAX),
+        }
     }
 
     /// The inclusive bound for a keyword's value. `None` if that is not a number.
-    fn of(limit: &Value, sign: i8) -> Option<Self> {
+    fn of(limit: &Value) -> Option<Self> {
         let number = limit.as_number()?;
-        let float = number.as_f64()?;
-        let difference = number.as_i128().map_or(0, |integer| integer - float as i128);
-        Some(Self { float: float * f64::from(sign), difference: difference * i128::from(sign), is_exclusive: false })
+        let rounded = number.as_f64()?;
+        let rounding_error = number.as_i128().map_or(0, |integer| integer - rounded as i128);
+        Some(Self { rounded, rounding_error, is_exclusive: false })
+    }
+
+    fn is_stricter_than(self, other: Self, side: Side) -> bool {
+        if self.rounded != other.rounded {
+            side.is_tighter(self.rounded, other.rounded)
+        } else if self.rounding_error != other.rounding_error {
+            side.is_tighter(self.rounding_error, other.rounding_error)
+        } else {
+            self.is_exclusive && !other.is_exclusive
+        }
     }
 }
 
 /// The stricter of a schema's inclusive and exclusive limit on one side.
-fn bound(schema: Node<'_>, side: BoundKeywords) -> Bound {
-    let exclusive_value = schema.keyword(side.exclusive);
-    let plain_bound = match Bound::of(schema.keyword(side.inclusive), side.sign) {
+fn bound(schema: Node<'_>, side: Side) -> Bound {
+    let exclusive_value = schema.keyword(side.exclusive_keyword());
+    let plain_bound = match Bound::of(schema.keyword(side.inclusive_keyword())) {
         // In draft 4 the exclusive keyword is a boolean, which makes `minimum` or `maximum` exclusive.
         Some(bound) => Bound { is_exclusive: *exclusive_value == true, ..bound },
-        // Without a limit, the bound is the weakest one.
-        None => Bound::inclusive(f64::MIN),
+        None => Bound::unlimited(side),
     };
 
-    let Some(bound) = Bound::of(exclusive_value, side.sign) else { return plain_bound };
+    // In later drafts the exclusive keyword is a limit of its own.
+    let Some(bound) = Bound::of(exclusive_value) else { return plain_bound };
     let exclusive_bound = Bound { is_exclusive: true, ..bound };
-    if exclusive_bound > plain_bound { exclusive_bound } else { plain_bound }
+    if exclusive_bound.is_stricter_than(plain_bound, side) { exclusive_bound } else { plain_bound }
 }
 
 /// Whether `number` is a multiple of `factor`. It calculates with decimal digits, because floats such as 0.1 are not exact.
@@ -345,6 +396,7 @@ fn is_multiple(number: &Value, factor: &Value) -> bool {
     let Some(Scientific { digits, exponent }) = decimal(number) else { return false };
 
     // The side with the greater exponent gets zeros appended, so that two integers can be divided.
+    // For example, 1.5 (15e-1) is a multiple of 0.25 (25e-2), because 150 is a multiple of 25.
     if divisor_exponent >= exponent {
         // A scaled divisor that overflows is greater than `digits`, so it cannot divide them.
         let power = 10u128.checked_pow(divisor_exponent.abs_diff(exponent));
@@ -392,21 +444,28 @@ fn compare_listed(
     types: Types,
     path: &str,
 ) -> Option<Incompatibility> {
-    let reader_list = reader.get(keyword)?;
-    let reader_values: HashSet<_> =
-        if keyword == "const" { HashSet::from([reader_list]) } else { reader_list.as_array()?.iter().collect() };
-
-    let reason = match listed_values(writer) {
-        None => "the reader accepts only listed values, and the writer has no list".to_owned(),
-        Some(writer_values) => {
-            // If the writer has both keywords, it allows its `const` only if its `enum` has that value too.
-            let has_both = writer.get("const").is_some() && writer.get("enum").is_some();
-            let missing_value = writer_values
-                .iter()
-                .filter(|value| types.has(Types::of_value(value)) && !reader_values.contains(value))
-                .find(|value| !has_both || writer.items_of("enum").contains(value))?;
-            format!("the reader lacks the writer's value {missing_value}")
-        }
+    let reader_values: HashSet<&Value> = match reader.get(keyword) {
+        Some(constant) if keyword == "const" => HashSet::from([constant]),
+        Some(Value::Array(choices)) => choices.iter().collect(),
+        // The reader lists no values under this keyword, so it refuses none.
+        _ => return None,
     };
-    Some(Incompatibility::new(&format!("{path}/{keyword}"), reason))
+    let problem = |reason: String| Incompatibility::new(&format!("{path}/{keyword}"), reason);
+
+    let Some(writer_values) = listed_values(writer) else {
+        return Some(problem("the reader accepts only listed values, and the writer has no list".to_owned()));
+    };
+    for value in writer_values {
+        let reader_lacks_it = types.has(Types::of_value(value)) && !reader_values.contains(&value);
+        if reader_lacks_it && allows_listed_value(writer, value) {
+            return Some(problem(format!("the reader lacks the writer's value {value}")));
+        }
+    }
+    None
+}
+
+/// Whether a schema really allows one of its [`listed_values`]. `{"const": 1, "enum": [2]}` lists 1, but does not allow it.
+fn allows_listed_value(schema: Node<'_>, value: &Value) -> bool {
+    let has_const_and_enum = schema.get("const").is_some() && schema.get("enum").is_some();
+    if has_const_and_enum { schema.items_of("enum").contains(value) } else { true }
 }

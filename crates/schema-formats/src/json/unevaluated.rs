@@ -1,16 +1,28 @@
 //! Compatibility of `unevaluatedProperties` and `unevaluatedItems`.
 //!
-//! A schema with one of these keywords is a *closing* schema. The keyword applies to the members (properties or items) that no
-//! *evaluator* has a subschema for. The evaluators are the closing schema itself, and the schemas *nested* in it that apply to the
-//! same value, through `allOf`, `$ref`, `if` and the like. A nested evaluator counts only if its *guards* hold: for `then`, the
-//! guard is that `if` holds.
+//! These keywords apply to the *members* (properties or items) for which no other keyword has a subschema. This schema
+//! allows the property `a`, and allows `b` only together with `a`:
 //!
-//! For example, `{"allOf": [{"properties": {"a": true}}], "unevaluatedProperties": false}` allows only the property `a`. It has two
-//! evaluators without guards: itself, and the schema in `allOf`.
+//! ```json
+//! {
+//!   "allOf": [{"properties": {"a": true}}],
+//!   "if": {"required": ["a"]},
+//!   "then": {"properties": {"b": true}},
+//!   "unevaluatedProperties": false
+//! }
+//! ```
+//!
+//! - The *closing* schema is the one with the `unevaluated…` keyword.
+//! - Its *evaluators* are the schemas for the same value: itself, and here those in `allOf`, `if` and `then`.
+//! - An evaluator *evaluates* the members for which it has a subschema: `then` evaluates `b`.
+//! - It does so only if its *guards* hold. `then` has the guard that `if` holds, and `allOf` has none.
 //!
 //! The *reader's* schema has to accept all values that the *writer's* schema allows. This is checked member by member. The writer may
 //! allow a member in several ways, its [`Case`]s. In each case, either the member satisfies the subschema of the reader's keyword,
 //! or one of the reader's evaluators is sure to evaluate it.
+//!
+//! Calls of `spend`, `reserve` and `hold` only charge the request's budget, and `scoped` gives held memory back. A subschema
+//! is identified by its `address` in memory.
 
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
@@ -22,6 +34,8 @@ use super::node::Node;
 use crate::SchemaError;
 use crate::limits::MAX_COMPARISON_DEPTH;
 
+/// The path for a check whose problems are not reported.
+const UNREPORTED_PATH: &str = "#";
 /// Searching the list of enclosing schemas costs one step for this many of them.
 const ANCESTORS_PER_STEP: usize = 16;
 /// The memory that is reserved for an evaluator, and for each of its guards and subschemas.
@@ -97,7 +111,7 @@ struct EvaluatorWalk<'a> {
 }
 
 pub(super) fn is_closing(schema: Node<'_>) -> bool {
-    schema.get("unevaluatedProperties").or(schema.get("unevaluatedItems")).is_some()
+    schema.get("unevaluatedProperties").is_some() || schema.get("unevaluatedItems").is_some()
 }
 
 impl<'a> Comparison<'a> {
@@ -109,8 +123,7 @@ impl<'a> Comparison<'a> {
 
         let mut names = BTreeSet::new();
         for evaluator in reader_evaluators.iter().chain(writer_evaluators.iter()) {
-            self.hold(1 + evaluator.node.entries("properties").count())?;
-            names.extend(evaluator.node.entries("properties").map(|(name, _)| name));
+            self.add_declared_names(evaluator.node, &mut names)?;
         }
 
         let declared_names = names.into_iter().map(|text| Name { text: Some(text), ..Name::default() });
@@ -132,10 +145,8 @@ impl<'a> Comparison<'a> {
 
         // From this index on, both sides treat all items alike. So checking it covers all later items.
         let rest_index = longest_prefix(&reader_evaluators).max(self.written_prefix(writer)?);
-        all_of(
-            (0..=rest_index)
-                .map(|index| self.unevaluated(reader_schema, &reader_evaluators, writer, Member::Item(index), &path)),
-        )
+        let items = (0..=rest_index).map(Member::Item);
+        all_of(items.map(|item| self.unevaluated(reader_schema, &reader_evaluators, writer, item, &path)))
     }
 
     /// The index from which the writer treats all items alike.
@@ -150,10 +161,16 @@ impl<'a> Comparison<'a> {
         let mut names = Vec::new();
         let Some(closing) = writer.closing else { return Ok(names) };
         for evaluator in self.evaluators(closing)?.iter() {
-            self.hold(1 + evaluator.node.entries("properties").count())?;
-            names.extend(evaluator.node.entries("properties").map(|(name, _)| name));
+            self.add_declared_names(evaluator.node, &mut names)?;
         }
         Ok(names)
+    }
+
+    /// Adds the keys of the schema's `properties` to `names`.
+    fn add_declared_names(&mut self, schema: Node<'a>, names: &mut impl Extend<&'a str>) -> Result<(), SchemaError> {
+        self.hold(1 + schema.entries("properties").count())?;
+        names.extend(schema.entries("properties").map(|(name, _)| name));
+        Ok(())
     }
 
     /// Checks one member against `reader_schema`, which is the subschema of the reader's `unevaluated…` keyword. A mismatch does not
@@ -195,7 +212,7 @@ impl<'a> Comparison<'a> {
         member: Member<'a, '_>,
         case: &Case<'a>,
     ) -> Result<bool, SchemaError> {
-        if !self.covers_member(evaluator, member, case)? {
+        if !self.evaluates_if_guards_hold(evaluator, member, case)? {
             return Ok(false);
         }
         if evaluator.guards.is_empty() {
@@ -218,7 +235,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Whether the reader's evaluator evaluates the member, provided that the evaluator's guards hold.
-    fn covers_member(
+    fn evaluates_if_guards_hold(
         &mut self,
         evaluator: &Evaluator<'a>,
         member: Member<'a, '_>,
@@ -229,6 +246,7 @@ impl<'a> Comparison<'a> {
         if evaluator.is_open {
             return Ok(true);
         }
+        // A nested `unevaluated…` keyword evaluates all members that are left.
         if evaluator.is_nested && node.get(member.unevaluated_keyword()).is_some() {
             return Ok(true);
         }
@@ -241,7 +259,7 @@ impl<'a> Comparison<'a> {
         if matches!(member, Member::Item(_))
             && let Some(contains_schema) = node.evaluating_contains()
         {
-            let problems = self.case(contains_schema, case, "#")?;
+            let problems = self.case(contains_schema, case, UNREPORTED_PATH)?;
             return Ok(problems.is_empty());
         }
         Ok(false)
@@ -277,6 +295,9 @@ impl<'a> Comparison<'a> {
     }
 
     /// The ways in which `closing` allows a member, given that the value satisfies `nested_schema`, which is one of its evaluators.
+    ///
+    /// In the module's example, `b` has two cases: `then` evaluates it and allows any value, or nothing evaluates it and
+    /// the subschema `false` applies. `a` has only one, because the schema in `allOf` always evaluates it.
     pub(super) fn cases_within(
         &mut self,
         closing: Node<'a>,
@@ -293,20 +314,21 @@ impl<'a> Comparison<'a> {
             let Evaluator { node, guards, .. } = evaluator;
             self.budget.spend(1 + guards.len() * known_guards.len())?;
             // Only one branch of a `oneOf` holds, so evaluators in another branch than `nested_schema` do not count.
-            if guards.iter().any(|guard| known_guards.iter().any(|other| are_exclusive(*guard, *other))) {
+            if are_in_different_branches(guards, known_guards) {
                 continue;
             }
 
             let applying = self.applying(*node, member)?;
+            let has_subschema = applying.is_total();
             // An evaluator without guards counts in every case.
             if guards.is_empty() {
                 certain_schemas.extend(&applying.certain);
-                if applying.is_total() {
+                if has_subschema {
                     is_always_evaluated = true;
                 }
             }
 
-            let other_cases = if applying.is_total() { Vec::new() } else { evaluator.other_cases(member) };
+            let other_cases = if has_subschema { Vec::new() } else { evaluator.other_cases(member) };
             for case in applying.cases(None).into_iter().chain(other_cases) {
                 self.hold(1 + guards.len())?;
                 cases.push(Case { guards: guards.clone(), ..case });
@@ -416,6 +438,10 @@ fn guarded_parts(node: Node<'_>) -> Vec<(Node<'_>, Guard<'_>)> {
     }
     parts.extend(node.entries("dependentSchemas").map(|(name, part)| (part, Guard::HasProperty(name))));
     parts
+}
+
+fn are_in_different_branches(left_guards: &[Guard<'_>], right_guards: &[Guard<'_>]) -> bool {
+    left_guards.iter().any(|left| right_guards.iter().any(|right| are_exclusive(*left, *right)))
 }
 
 /// Whether the guards choose different branches of one `oneOf`, so that they cannot both hold.

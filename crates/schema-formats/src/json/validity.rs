@@ -1,6 +1,9 @@
 //! Checks of a new schema: against the meta-schema of its draft, and for the targets of `$ref`.
 //!
 //! The `jsonschema` crate does the validation. Its work is estimated here, and charged to the request's [`Budget`] in *steps*.
+//!
+//! Asked why a schema is invalid, that crate would collect all errors of the whole schema. So [`check_each_subschema`] gives
+//! it small copies instead: [`without_subschemas`] replaces nested schemas by placeholders, and [`pruned`] cuts long lists.
 
 use jsonschema::meta::MetaValidator;
 use serde_json::{Value, json};
@@ -14,9 +17,8 @@ use crate::{Budget, SchemaError};
 
 /// Work of the meta-schema's validator for one subschema (steps).
 const SUBSCHEMA_STEPS: usize = 40;
-/// To find duplicates, the validator compares each array or object in a list with all other items. This many such passes over
-/// the list are charged as one [`weight`] of the list.
-const COMPARISONS_PER_WEIGHT: usize = 8;
+/// How many passes of the validator over a list are charged as much as reading the list once.
+const PASSES_PER_READING: usize = 8;
 /// The search for the cause of an error looks only at this many items of each list.
 const MAX_SEARCHED_ITEMS: usize = 1_000;
 
@@ -28,18 +30,23 @@ pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result
     visit(root, ROOT_POINTER, budget, &mut |node, _| budget.spend(validation_steps(node.value)))?;
 
     if !meta_validator(dialect).is_valid(root.value) {
-        // Asked for the reason, the validator would collect all errors of the whole schema. So it gets one subschema at a time.
-        visit(root, ROOT_POINTER, budget, &mut |node, pointer| {
-            budget.spend(validation_steps(node.value))?;
-            match first_error(&without_subschemas(node.value), dialect) {
-                Some(error) => Err(SchemaError::new(format!("#{pointer}{error}"))),
-                None => Ok(()),
-            }
-        })?;
+        check_each_subschema(root, dialect, budget)?;
+        // No single subschema shows the fault. It may be in a part of a list that was cut off.
         return Err(SchemaError::new("the schema is not valid for its draft of JSON Schema"));
     }
 
     visit(root, ROOT_POINTER, budget, &mut |node, pointer| check_reference(node, pointer, budget))
+}
+
+/// Validates one subschema at a time, and fails with the place and the reason of the first error.
+fn check_each_subschema(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result<(), SchemaError> {
+    visit(root, ROOT_POINTER, budget, &mut |node, pointer| {
+        budget.spend(validation_steps(node.value))?;
+        match first_error(&without_subschemas(node.value), dialect) {
+            Some(error) => Err(SchemaError::new(format!("#{pointer}{error}"))),
+            None => Ok(()),
+        }
+    })
 }
 
 /// Refuses a `$ref` without a target, unless it refers to a meta-schema.
@@ -75,11 +82,13 @@ fn validation_steps(schema: &Value) -> usize {
     steps
 }
 
-/// The work of comparing the items of a list with each other.
+/// The work of finding duplicates in a list. The validator reads the list once, and passes over it again for each array
+/// or object in it. So a list of 16 strings is charged as one reading, and a list of 16 objects as three.
 fn list_steps(list: &Value) -> usize {
     let Value::Array(items) = list else { return 0 };
-    let containers = items.iter().filter(|item| item.is_array() || item.is_object()).count();
-    weight(list) * (1 + containers / COMPARISONS_PER_WEIGHT)
+    let further_passes = items.iter().filter(|item| item.is_array() || item.is_object()).count();
+    let steps_per_reading = weight(list);
+    steps_per_reading * (1 + further_passes / PASSES_PER_READING)
 }
 
 fn meta_validator(dialect: Dialect) -> MetaValidator<'static> {
@@ -99,38 +108,40 @@ fn first_error(schema: &Value, dialect: Dialect) -> Option<String> {
 }
 
 /// A copy of the schema in which each subschema is `{}`, so that only the schema's own keywords are validated.
+///
+/// For example, `{"minItems": -1, "items": {"type": "string"}}` becomes `{"minItems": -1, "items": {}}`.
 fn without_subschemas(schema: &Value) -> Value {
     let Value::Object(keywords) = schema else { return json!({}) };
-    keywords.iter().map(|(keyword, value)| (keyword.clone(), pruned_keyword(keyword, value))).collect()
-}
 
-/// Copies the value of a keyword without its subschemas.
-fn pruned_keyword(keyword: &str, value: &Value) -> Value {
-    match value {
-        // A keyword with named subschemas, such as `properties`.
-        Value::Object(entries) if SCHEMA_MAPS.contains(&keyword) => {
-            entries.iter().map(|(key, entry)| (key.clone(), emptied(entry))).collect()
-        }
-        // A keyword with one subschema or a list of them, such as `not` or `allOf`.
-        _ if APPLICATORS.contains(&keyword) => emptied(value),
-        _ => pruned(value),
+    let mut copy = serde_json::Map::new();
+    for (keyword, value) in keywords {
+        let copied_value: Value = match value {
+            // A keyword with named subschemas, such as `properties`.
+            Value::Object(subschemas) if SCHEMA_MAPS.contains(&keyword.as_str()) => {
+                subschemas.iter().map(|(name, subschema)| (name.clone(), placeholder_for(subschema))).collect()
+            }
+            // A keyword with one subschema or a list of them, such as `not` or `allOf`.
+            _ if APPLICATORS.contains(&keyword.as_str()) => placeholder_for(value),
+            // A keyword with plain data, such as `enum`.
+            _ => pruned(value),
+        };
+        copy.insert(keyword.clone(), copied_value);
     }
+    Value::Object(copy)
 }
 
-/// Replaces a subschema, or each one in a list, by `{}`.
-fn emptied(value: &Value) -> Value {
-    match value {
-        Value::Array(items) => items.iter().take(MAX_SEARCHED_ITEMS).map(without_content).collect(),
-        other => without_content(other),
-    }
-}
-
-/// Empties an array or an object. The type stays, so that the validator still finds a value of a wrong type.
-fn without_content(value: &Value) -> Value {
-    match value {
+/// Returns `{}` for a subschema, and `[{}, {}, …]` for a list of them. Each value keeps its JSON type, so that the
+/// validator still refuses a wrong one, such as the number in `"allOf": [3]`.
+fn placeholder_for(subschema_or_list: &Value) -> Value {
+    let empty_of_same_type = |value: &Value| match value {
         Value::Array(_) => json!([]),
         Value::Object(_) => json!({}),
         scalar => scalar.clone(),
+    };
+
+    match subschema_or_list {
+        Value::Array(list) => list.iter().take(MAX_SEARCHED_ITEMS).map(empty_of_same_type).collect(),
+        subschema => empty_of_same_type(subschema),
     }
 }
 

@@ -10,8 +10,11 @@
 //!
 //! The constants are allowances, not exact counts. The tests compare the estimated memory with the real allocations.
 //!
-//! [`Count`] first walks the file and counts its definitions, names and uses of types. [`Count::charge`] then turns these counts
-//! into steps and bytes.
+//! [`Sizes::charge`] is the entry point. It walks the file to fill a [`Count`], and then charges five estimates: the steps
+//! for reading, for lookups and for searches, the memory that stays in use, and the memory that is needed only meanwhile.
+//!
+//! For example, take the field `Item item = 1;` of the message `shop.Order`. It is one definition, whose full name
+//! `shop.Order.item` has 15 bytes and a depth of 3. It is also one use, of `Item`, which counts as 3 lookups: one per level.
 
 use prost::Message;
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto};
@@ -28,21 +31,25 @@ const DEFINITION_BYTES: usize = 1_000;
 const DEFINITION_PEAK_BYTES: usize = 800;
 /// The memory for an error that the pool collects, apart from its file name and path.
 const ERROR_BYTES: usize = 600;
+
 /// The work and the temporary memory for resolving one token of an option.
 const OPTION_TOKEN_STEPS: usize = 10;
 const OPTION_TOKEN_BYTES: usize = 256;
 /// Of this many tokens in options, one is assumed to be a name, which is looked up in all enclosing scopes.
 const OPTION_TOKENS_PER_NAME: usize = 4;
+
 /// Comparisons of numbers or names in one step.
 const SEARCHES_PER_STEP: usize = 16;
 /// The bytes of a name or default that count as one more lookup or search.
 const TEXT_BYTES_PER_UNIT: usize = 64;
 /// Entries of a sorted list that are moved in one step.
 const MOVES_PER_STEP: usize = 256;
+
 /// The path to an element of a descriptor has two 32-bit numbers for each level.
 const PATH_BYTES_PER_LEVEL: usize = 8;
 /// This many ranges or reserved names cost as much as one definition.
 const SMALL_PARTS_PER_DEFINITION: usize = 4;
+
 /// The copies of each definition's name, and of each used type's name, that the estimate allows the pool to keep.
 const KEPT_NAME_COPIES: usize = 3;
 const KEPT_TYPE_NAME_COPIES: usize = 2;
@@ -110,19 +117,7 @@ impl Sizes {
         let file = &source.descriptor;
         self.longest_name = self.longest_name.max(file.name().len());
         let scope = Scope { name_bytes: file.package().len(), depth: file.package().split('.').count() };
-        let mut count = Count {
-            sizes: self,
-            budget,
-            // Each part of the package's name is a definition.
-            definitions: scope.depth,
-            name_bytes: scope.depth * scope.name_bytes,
-            uses: 0,
-            lookups: 0,
-            defaults: 0,
-            extensions: 0,
-            errors: 0,
-            deepest: scope.depth,
-        };
+        let mut count = Count::of_package(scope, self, budget);
 
         count.members(scope, &file.message_type, &file.enum_type, &file.extension)?;
         for service in &file.service {
@@ -134,13 +129,30 @@ impl Sizes {
             }
         }
 
-        count.charge(source)
+        count.charge_estimates(source)
     }
 }
 
-impl Count<'_> {
+impl<'a> Count<'a> {
+    /// The counts for a file that has nothing but its package.
+    fn of_package(scope: Scope, sizes: &'a mut Sizes, budget: &'a Budget) -> Self {
+        Self {
+            sizes,
+            budget,
+            // Each part of the package's name is a definition.
+            definitions: scope.depth,
+            name_bytes: scope.depth * scope.name_bytes,
+            uses: 0,
+            lookups: 0,
+            defaults: 0,
+            extensions: 0,
+            errors: 0,
+            deepest: scope.depth,
+        }
+    }
+
     /// Turns the counts into work and memory. Returns the memory that is needed only while the file is added.
-    fn charge(self, source: &SourceFile) -> Result<usize, SchemaError> {
+    fn charge_estimates(self, source: &SourceFile) -> Result<usize, SchemaError> {
         let file_bytes = source.descriptor.encoded_len();
 
         self.budget.spend(self.reading_steps(source.option_tokens, file_bytes))?;
@@ -265,8 +277,10 @@ impl Count<'_> {
         // Each field is compared with each range. That is charged now, because the loop below makes such comparisons too.
         self.budget.spend(message.field.len() * range_count / SEARCHES_PER_STEP)?;
         for field in &message.field {
-            self.errors +=
-                message.reserved_range.iter().filter(|range| (range.start..range.end).contains(&field.number)).count();
+            // The ranges of a message exclude their end, unlike those of an enum.
+            let violated_ranges =
+                message.reserved_range.iter().filter(|range| (range.start..range.end).contains(&field.number));
+            self.errors += violated_ranges.count();
         }
 
         self.members(scope, &message.nested_type, &message.enum_type, &message.extension)
@@ -274,6 +288,7 @@ impl Count<'_> {
 
     fn field(&mut self, scope: Scope, field: &FieldDescriptorProto) {
         let field_scope = self.define(scope, field.name());
+        // An extension names the message that it extends.
         if field.extendee.is_some() {
             self.use_types(field_scope, 1);
         }
@@ -300,7 +315,8 @@ impl Count<'_> {
 
         for value in &enumeration.value {
             self.define(scope, value.name());
-            self.errors += ranges.iter().filter(|range| (range.start..=range.end).contains(&value.number)).count();
+            let violated_ranges = ranges.iter().filter(|range| (range.start..=range.end).contains(&value.number));
+            self.errors += violated_ranges.count();
         }
         Ok(())
     }
@@ -312,7 +328,7 @@ impl Count<'_> {
     }
 }
 
-/// The number of an enum's values that are not greater than all before them.
+/// The number of an enum's values that are not greater than all before them. In 0, 5, 2, 3, these are the last two.
 fn count_out_of_order(enumeration: &EnumDescriptorProto) -> usize {
     let mut greatest: Option<i32> = None;
     let mut count = 0;

@@ -3,6 +3,9 @@
 //! Linking adds the files to a [`DescriptorPool`], imports first. The pool is stricter than other registries, which do not check
 //! options. So if it refuses the schema's own file, the *main file*, linking starts over with a lower [`Fidelity`].
 //!
+//! For example, the pool refuses a file with `option java_package = 5;`. The last attempt drops the option and succeeds.
+//! The schema can then encode and decode records, and the pool's error is kept as its defect.
+//!
 //! The *meta* options are Confluent's custom options, which [`META_FILE`] defines.
 //! A *defect* is a fault for which `protoc` would refuse a file, although the file is usable. Linking records it and goes on.
 
@@ -132,12 +135,8 @@ impl<'a> Linker<'a> {
             if fidelity == Fidelity::Complete { self.import_meta(&mut source, &own_extensions)? } else { false };
 
         // A custom option is defined by an extension. Options without a definition are dropped.
-        let extension_names: HashSet<_> = match fidelity {
-            Fidelity::Complete => {
-                let imported_names = self.pool.all_extensions().map(|extension| extension.name().to_owned());
-                let own_names = own_extensions.into_iter().filter_map(|extension| extension.name);
-                imported_names.chain(own_names).collect()
-            }
+        let extension_names = match fidelity {
+            Fidelity::Complete => self.all_extension_names(own_extensions),
             Fidelity::WithoutCustomOptions | Fidelity::Repaired => HashSet::new(),
         };
         let kept_all_options =
@@ -160,6 +159,13 @@ impl<'a> Linker<'a> {
         let file = self.pool.get_file_by_name(MAIN_FILE).expect("the file was added just now");
         let longest_name = self.sizes.longest_name;
         Ok(LinkedFile { file, header, is_complete, lacks_meta_import, declares_map_entries, defect, longest_name })
+    }
+
+    /// The short names of the extensions in the loaded files and in the main file.
+    fn all_extension_names(&self, own_extensions: Vec<FieldDescriptorProto>) -> HashSet<String> {
+        let imported_names = self.pool.all_extensions().map(|extension| extension.name().to_owned());
+        let own_names = own_extensions.into_iter().filter_map(|extension| extension.name);
+        imported_names.chain(own_names).collect()
     }
 
     /// Adds the import of the meta options, which Kafka Connect uses without importing them. Returns whether it was added.
@@ -218,6 +224,9 @@ impl<'a> Linker<'a> {
 
     /// Loads a file's imports, and rewrites the file to import every visible file directly, because the pool does not follow
     /// chains of public imports correctly.
+    ///
+    /// If A imports B, and B has `import public "C"`, then B *exports* B and C. Both are *visible* in A, which is rewritten
+    /// to import both. A exports only itself, because its import is not public.
     fn load_imports(&mut self, source: &mut SourceFile) -> Result<(), SchemaError> {
         let file = &mut source.descriptor;
         // The rewritten file needs no public imports, so their list is removed from it.
@@ -231,9 +240,7 @@ impl<'a> Linker<'a> {
             self.budget.spend(IMPORT_STEPS)?;
             let is_duplicate = !seen_imports.insert(name);
             if is_duplicate {
-                if source.defect.is_none() {
-                    source.defect = Some(SchemaError::new(format!("{name:?} is imported twice")));
-                }
+                keep_first_error(&mut source.defect, || SchemaError::new(format!("{name:?} is imported twice")));
                 continue;
             }
 
@@ -241,32 +248,38 @@ impl<'a> Linker<'a> {
             if !exists {
                 let error =
                     SchemaError::new(format!("import {name:?} was not found; add it to the schema's references"));
-                if self.missing_import.is_none() {
-                    self.missing_import = Some(error.clone());
-                }
-                if source.defect.is_none() {
-                    source.defect = Some(error);
-                }
+                keep_first_error(&mut self.missing_import, || error.clone());
+                keep_first_error(&mut source.defect, || error);
                 continue;
             }
 
-            // After a successful `load`, the file is always `Loaded`. Its exports become visible here, and a public import passes them on.
+            // After a successful `load`, the file is always `Loaded`.
             let Exports::Loaded(exported_files) = &self.exports[name] else { continue };
-            for exported_file in exported_files {
-                self.budget.spend(VISIBLE_FILE_STEPS + exported_file.len() / BYTES_PER_HASH_STEP)?;
-                let is_new = visible_files.insert(exported_file.clone());
-                if is_new {
-                    self.budget.reserve(NAME_COPIES * (NAME_OVERHEAD_BYTES + exported_file.len()))?;
-                }
-                if public_indexes.contains(&index) {
-                    exports.insert(exported_file.clone());
-                }
+            self.make_visible(exported_files, &mut visible_files)?;
+            if public_indexes.contains(&index) {
+                exports.extend(exported_files.iter().cloned());
             }
         }
 
         file.dependency = visible_files.into_iter().collect();
         file.weak_dependency = Vec::new();
         self.exports.insert(file.name().to_owned(), Exports::Loaded(exports));
+        Ok(())
+    }
+
+    /// Adds the files that an import exports to `visible_files`, and charges the budget for them.
+    fn make_visible(
+        &self,
+        exported_files: &BTreeSet<String>,
+        visible_files: &mut BTreeSet<String>,
+    ) -> Result<(), SchemaError> {
+        for exported_file in exported_files {
+            self.budget.spend(VISIBLE_FILE_STEPS + exported_file.len() / BYTES_PER_HASH_STEP)?;
+            let is_new = visible_files.insert(exported_file.clone());
+            if is_new {
+                self.budget.reserve(NAME_COPIES * (NAME_OVERHEAD_BYTES + exported_file.len()))?;
+            }
+        }
         Ok(())
     }
 
@@ -281,6 +294,7 @@ impl<'a> Linker<'a> {
 
         let name = source.descriptor.name().to_owned();
         let source_bytes = source.reserved_bytes;
+        // The memory for the parsed source, and a part of what `charge` reserves, are needed only until the file is added.
         let temporary_bytes = self.sizes.charge(&source, self.budget)?;
         let result = source.add_to(&mut self.pool);
         self.budget.release(source_bytes + temporary_bytes);
@@ -302,6 +316,12 @@ impl<'a> Linker<'a> {
             return parser::error_at_path(name, text, path, &reason, self.budget);
         }
         if name == MAIN_FILE { SchemaError::new(reason) } else { SchemaError::new(format!("{name}: {reason}")) }
+    }
+}
+
+fn keep_first_error(first_error: &mut Option<SchemaError>, new_error: impl FnOnce() -> SchemaError) {
+    if first_error.is_none() {
+        *first_error = Some(new_error());
     }
 }
 

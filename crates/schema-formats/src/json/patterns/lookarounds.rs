@@ -1,7 +1,9 @@
 //! Splits a regular expression at its lookarounds, which automata cannot express. There are two ways:
 //!
-//! - [`without_lookaheads`] returns *parts*: patterns that each apply to the whole property name.
-//! - [`pieces`] returns *pieces*: the lookarounds and the texts between them, which are matched one after the other.
+//! - [`without_lookaheads`] returns *parts*, which each apply to the whole property name. `^(?!x-)\w+` has two: the name
+//!   must not match `^x-`, and must match `^\w+`.
+//! - [`pieces`] returns *pieces*, which are matched one after the other. `a(?!b)\w` has three: the text `a`, a check that
+//!   no `b` follows, and the text `\w`.
 
 use std::iter::Enumerate;
 use std::str::Bytes;
@@ -47,17 +49,23 @@ fn split_lookaheads(pattern: &str) -> Option<Vec<Part>> {
     while rest.starts_with("(?=") || rest.starts_with("(?!") {
         // The first `)` that leaves no group open closes this lookahead.
         let (end, _) = outside_groups(rest).find(|(_, byte)| *byte == b')')?;
+        // Both kinds of opening have the same length.
         let content = &rest["(?=".len()..end];
         parts.push(Part { text: format!("^(?:{content})"), must_match: rest.starts_with("(?=") });
         rest = &rest[end + 1..];
     }
     parts.push(Part { text: format!("^{rest}"), must_match: true });
 
-    // A quantifier would apply to the last lookahead, and an alternative would bypass all of them.
-    if rest.starts_with(['*', '+', '?', '{']) || outside_groups(rest).any(|(_, byte)| byte == b'|') {
+    // In `^(?=a)?b` and in `^(?=a)b|c`, a name can match without satisfying the lookahead.
+    let has_quantifier = rest.starts_with(['*', '+', '?', '{']);
+    if has_quantifier || has_top_level_alternative(rest) {
         return None;
     }
     Some(parts)
+}
+
+fn has_top_level_alternative(pattern: &str) -> bool {
+    outside_groups(pattern).any(|(_, byte)| byte == b'|')
 }
 
 /// Splits a pattern at the lookarounds that are in no group, and returns the kind and the text of each piece. `None` if there is no
@@ -73,6 +81,7 @@ pub(super) fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
             // Alternatives reach across pieces.
             b'|' => return None,
             b')' => {
+                // The iterator has skipped the inside of the group. For `a(?!b)c`, this is `(?!b`.
                 let group = pattern.get(element_start..offset)?;
                 if let Some(lookaround) = as_lookaround(group) {
                     pieces.push((Piece::Plain, &pattern[plain_start..element_start]));

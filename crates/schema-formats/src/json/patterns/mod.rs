@@ -2,10 +2,15 @@
 //!
 //! Patterns are compiled to automata, so matching never backtracks. Automata cannot express lookarounds, so a pattern is split:
 //!
-//! - into *parts*, if its only lookarounds are lookaheads at the start, as in `^(?!x-)`. Each part has an automaton, and all
-//!   of them read the whole name side by side. Parts can answer questions about all possible names.
-//! - otherwise into *pieces*: its lookarounds outside of groups and alternatives, and the texts between them. Pieces are
-//!   matched one after the other, and only against a given name.
+//! | Split into | If the lookarounds are       | Example                             | Can answer for |
+//! |------------|------------------------------|-------------------------------------|----------------|
+//! | *parts*    | lookaheads after `^`, if any | `^(?!x-)\w`: not `^x-`, and `^\w`   | all names      |
+//! | *pieces*   | elsewhere outside of groups  | `a(?!b)\w`: `a`, no `b` ahead, `\w` | one given name |
+//!
+//! Each part or piece has an automaton. Those of parts read the whole name side by side, and those of pieces take turns.
+//!
+//! Questions about all names are answered by a search: begin in the `start` states, try every byte with `next`, and ask
+//! `accepts` in each new set of states. All work is charged to the request's [`Budget`], in *steps*.
 //!
 //! If neither works, or if an automaton runs out of memory, the answer is [`Match::Maybe`].
 
@@ -136,6 +141,9 @@ impl<'a> Patterns<'a> {
 
     /// Matches piece by piece, and tracks the offsets in the name at which the next piece may begin. A plain piece advances
     /// these offsets, and a lookaround filters them. The name matches if an offset is left at the end.
+    ///
+    /// For `a(?!b)` and the name `abac`, the offsets begin as 0 to 4. The piece `a` leaves 1 and 3, where its matches end.
+    /// The lookahead removes 1, where a `b` starts. Offset 3 is left, so the name matches.
     fn matches_pieces(&mut self, pattern: &'a str, name: &str) -> Result<Match, SchemaError> {
         let Some(pieces) = self.compile_pieces(pattern)? else { return Ok(Match::Maybe) };
 
@@ -158,8 +166,10 @@ impl<'a> Patterns<'a> {
 
             match piece {
                 Piece::Plain => reached_offsets = ends,
-                Piece::Ahead { must_match } => reached_offsets.retain(|offset| starts.contains(offset) == must_match),
-                Piece::Behind { must_match } => reached_offsets.retain(|offset| ends.contains(offset) == must_match),
+                Piece::Ahead { must_match: true } => reached_offsets.retain(|offset| starts.contains(offset)),
+                Piece::Ahead { must_match: false } => reached_offsets.retain(|offset| !starts.contains(offset)),
+                Piece::Behind { must_match: true } => reached_offsets.retain(|offset| ends.contains(offset)),
+                Piece::Behind { must_match: false } => reached_offsets.retain(|offset| !ends.contains(offset)),
             }
         }
         Ok(if reached_offsets.is_empty() { Match::No } else { Match::Yes })
@@ -197,10 +207,7 @@ impl<'a> Patterns<'a> {
         let mut bytes = self.distinct_bytes(&parts)?;
         let Some(start) = self.start(&parts) else { return Ok(None) };
 
-        // Each variant tries the bytes in another order, but always those of ASCII first.
-        let rotation = variant * ROTATION_PER_VARIANT % bytes.len();
-        bytes.rotate_left(rotation);
-        bytes.sort_by_key(|byte| !byte.is_ascii());
+        order_for_variant(&mut bytes, variant);
 
         let mut seen = HashSet::new();
         let mut pending = VecDeque::from([Candidate { text: Vec::new(), states: start }]);
@@ -246,6 +253,8 @@ impl<'a> Patterns<'a> {
     }
 
     /// Lists the sets of patterns that one name can match, each as one flag for each pattern. In doubt, a set is listed.
+    ///
+    /// For `^a` and `^ab`, these are `[false, false]`, `[true, false]` and `[true, true]`: no name matches only `^ab`.
     pub(super) fn combinations(&mut self, patterns: &[&'a str]) -> Result<Vec<Vec<bool>>, SchemaError> {
         let parts_by_pattern = patterns.iter().map(|pattern| self.compile(pattern)).collect::<Result<Vec<_>, _>>()?;
         let mut combinations = match self.reachable(&parts_by_pattern)? {
@@ -270,7 +279,8 @@ impl<'a> Patterns<'a> {
     /// Visits all states that a UTF-8 name can lead to, and collects their combinations. `None` if there are too many states.
     /// In `parts_by_pattern`, a pattern that could not be compiled has `None`.
     fn reachable(&mut self, parts_by_pattern: &[Option<Parts>]) -> Result<Option<Vec<Combination>>, SchemaError> {
-        let parts: Vec<_> = parts_by_pattern.iter().flatten().flatten().copied().collect();
+        let compiled_patterns = parts_by_pattern.iter().flatten();
+        let parts: Vec<AutomatonId> = compiled_patterns.flatten().copied().collect();
         let bytes = self.distinct_bytes(&parts)?;
         let mut combinations = BTreeSet::new();
         let Some(start) = self.start(&parts) else { return Ok(None) };
@@ -288,16 +298,7 @@ impl<'a> Patterns<'a> {
             }
 
             for byte in &bytes {
-                let mut character = with_byte(&partial_character, *byte);
-                match str::from_utf8(&character) {
-                    // The character is complete.
-                    Ok(_) => character.clear(),
-                    // No character begins with these bytes.
-                    Err(error) if error.error_len().is_some() => continue,
-                    // The character needs more bytes.
-                    Err(_) => {}
-                }
-
+                let Some(character) = partial_character_after(&partial_character, *byte) else { continue };
                 let Some(next) = self.next(&parts, &states, *byte) else { return Ok(None) };
                 if seen.len() > MAX_SEARCHED_STATES {
                     return Ok(None);
@@ -335,7 +336,8 @@ impl<'a> Patterns<'a> {
         let mut bytes = vec![0];
         for byte in 1..=u8::MAX {
             let mut classes = parts.iter().map(|part| self.automata[*part].dfa.byte_classes());
-            if classes.any(|class| class.get(byte) != class.get(byte - 1)) {
+            let starts_new_range = classes.any(|class| class.get(byte) != class.get(byte - 1));
+            if starts_new_range {
                 bytes.push(byte);
             }
         }
@@ -485,6 +487,26 @@ impl<'a> Patterns<'a> {
         let steps = TRANSITION_STEPS + dfa.get_nfa().states().len() / NFA_STATES_PER_STEP;
         self.automata.push(Automaton { dfa, cache, must_match, steps });
         Ok(Some(self.automata.len() - 1))
+    }
+}
+
+/// Gives each variant of an example its own order in which to try the bytes. Those of ASCII always come first.
+fn order_for_variant(bytes: &mut [u8], variant: usize) {
+    let rotation = variant * ROTATION_PER_VARIANT % bytes.len();
+    bytes.rotate_left(rotation);
+    bytes.sort_by_key(|byte| if byte.is_ascii() { 0 } else { 1 });
+}
+
+/// The [`Position::partial_character`] after one more byte. `None` if UTF-8 does not allow that byte here.
+fn partial_character_after(partial_character: &[u8], byte: u8) -> Option<Vec<u8>> {
+    let bytes = with_byte(partial_character, byte);
+    match str::from_utf8(&bytes) {
+        // The character is complete.
+        Ok(_) => Some(Vec::new()),
+        // No character begins with these bytes.
+        Err(error) if error.error_len().is_some() => None,
+        // The character needs more bytes.
+        Err(_) => Some(bytes),
     }
 }
 

@@ -3,7 +3,16 @@
 //! A map or a group is written as one field, but also defines a message: the map's *entry*, or the group's body. That message is
 //! added beside the field, so the functions for fields also take the list of messages of the enclosing scope.
 //!
-//! The parent module has the basic steps, such as `take`, `append` and `block`, and explains the *path* of a definition.
+//! The basic steps are in the parent module:
+//!
+//! - `take` consumes a given token if it comes next, and `expect` fails if it does not.
+//! - `block` parses `{ … }`, and calls its closure for each statement.
+//! - `tolerate` records a fault that `protoc` would refuse, and goes on.
+//! - `append` parses a definition and adds it to a list. Meanwhile it extends `self.path` by one *step*: the list's tag and
+//!   the new index. For example, `[4, 0, 2, 1]` is the second field (tag 2) of the first message (tag 4).
+//!
+//! Paths serve to locate errors: the file is parsed again with the faulty definition's path in `self.sought`, and the
+//! parser stores that definition's offset in `self.found`.
 
 use std::collections::HashSet;
 
@@ -76,14 +85,9 @@ impl Parser<'_> {
         self.block(|parser| parser.member(&mut message))?;
         self.add_optional_oneofs(&mut message)?;
 
-        // Only now is it known whether this is a message set, so ranges were parsed with the higher limit. In an ordinary message,
-        // cut them to the ordinary limit. The end of a range is exclusive.
+        // Ranges were parsed with the higher limit of a message set, because its option may come after them.
         if !has_option(&message, "message_set_wire_format") {
-            let reserved_ends = message.reserved_range.iter_mut().map(|range| &mut range.end);
-            let extension_ends = message.extension_range.iter_mut().map(|range| &mut range.end);
-            for end in reserved_ends.chain(extension_ends).flatten() {
-                *end = (*end).min(MAX_FIELD_NUMBER + 1);
-            }
+            limit_ranges_to_field_numbers(&mut message);
         }
         Ok(message)
     }
@@ -155,7 +159,8 @@ impl Parser<'_> {
             })
         })?;
 
-        if message.field[fields_before..].iter().any(|field| field.oneof_index.is_some()) {
+        let oneof_has_fields = message.field[fields_before..].iter().any(|field| field.oneof_index.is_some());
+        if oneof_has_fields {
             message.oneof_decl.push(oneof)
         } else {
             self.tolerate(start, "a oneof needs at least one field")
@@ -366,6 +371,15 @@ impl Parser<'_> {
         self.expect(">")?;
 
         Ok(vec![entry_field(key, "key", 1), entry_field(value, "value", 2)])
+    }
+}
+
+/// Cuts the reserved and extension ranges off after [`MAX_FIELD_NUMBER`]. The end of a range is exclusive.
+fn limit_ranges_to_field_numbers(message: &mut DescriptorProto) {
+    let reserved_ends = message.reserved_range.iter_mut().map(|range| &mut range.end);
+    let extension_ends = message.extension_range.iter_mut().map(|range| &mut range.end);
+    for end in reserved_ends.chain(extension_ends).flatten() {
+        *end = (*end).min(MAX_FIELD_NUMBER + 1);
     }
 }
 
