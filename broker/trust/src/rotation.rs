@@ -11,6 +11,12 @@
 //! | finish | `Settled` | new | new |
 //!
 //! The *path* of an authority is its certificate, followed by its issuers up to the root.
+//!
+//! Brokers learn of a step by polling the files, so the next step has to wait for them. In a cluster that takes 90 s:
+//! a switch 20 s after the begin changes nothing, and returns `Begun` with a wait of 70 s.
+//!
+//! Other brokers may write the same files. The closures that change a file are then called again with its new content,
+//! so they return `None` if their change is no longer needed.
 
 use std::time::Duration;
 
@@ -48,6 +54,37 @@ struct AuthorityRotation {
     /// The next authority.
     /// It also exists in the stage `Settled` if a certificate was requested for it, or if "begin" was interrupted.
     next: Option<ClusterAuthority>,
+}
+
+/// What a requested step amounts to in the current stage.
+enum RotationAction {
+    TrustNext,
+    SignWithNext,
+    DistrustFormer,
+    /// A switch without a rotation in progress is either a repetition or a mistake.
+    CheckRepeatedSwitch,
+    AlreadyDone,
+}
+
+impl RotationAction {
+    fn for_step(step: AuthorityStep, stage: AuthorityStage) -> Result<Self, TrustError> {
+        match step {
+            AuthorityStep::Begin => match stage {
+                AuthorityStage::Settled => Ok(Self::TrustNext),
+                AuthorityStage::Begun | AuthorityStage::Switched => Ok(Self::AlreadyDone),
+            },
+            AuthorityStep::Switch => match stage {
+                AuthorityStage::Begun => Ok(Self::SignWithNext),
+                AuthorityStage::Switched => Ok(Self::AlreadyDone),
+                AuthorityStage::Settled => Ok(Self::CheckRepeatedSwitch),
+            },
+            AuthorityStep::Finish => match stage {
+                AuthorityStage::Begun => Err(refusal("the former authority still signs: switch first")),
+                AuthorityStage::Switched => Ok(Self::DistrustFormer),
+                AuthorityStage::Settled => Ok(Self::AlreadyDone),
+            },
+        }
+    }
 }
 
 /// The certificate with which the next authority enters the bundle.
@@ -98,24 +135,16 @@ impl ClusterTrust {
             wait_ms = wait_ms.max(SINGLE_BROKER_DELAY_MS);
         }
 
-        match (step, rotation.stage) {
-            (AuthorityStep::Begin, AuthorityStage::Settled) => self.trust_next(NextCertificate::Own).await?,
-            (AuthorityStep::Switch, AuthorityStage::Begun) | (AuthorityStep::Finish, AuthorityStage::Switched)
-                if wait_ms > 0 =>
-            {
+        match RotationAction::for_step(step, rotation.stage)? {
+            RotationAction::TrustNext => self.trust_next(NextCertificate::Own).await?,
+            RotationAction::SignWithNext | RotationAction::DistrustFormer if wait_ms > 0 => {
                 let wait_seconds = u64::try_from(wait_ms).unwrap_or(0).div_ceil(1000);
                 return Ok(AuthorityProgress { stage: rotation.stage, wait_seconds });
             }
-            (AuthorityStep::Switch, AuthorityStage::Begun) => self.sign_with_next().await?,
-            (AuthorityStep::Finish, AuthorityStage::Switched) => self.trust_only(&rotation.signing).await?,
-            (AuthorityStep::Switch, AuthorityStage::Settled) => self.check_switch_is_repeated(&rotation)?,
-            (AuthorityStep::Finish, AuthorityStage::Begun) => {
-                return Err(refusal("the former authority still signs: switch first"));
-            }
-            // The step is done already.
-            (AuthorityStep::Begin, AuthorityStage::Begun | AuthorityStage::Switched)
-            | (AuthorityStep::Switch, AuthorityStage::Switched)
-            | (AuthorityStep::Finish, AuthorityStage::Settled) => {}
+            RotationAction::SignWithNext => self.sign_with_next().await?,
+            RotationAction::DistrustFormer => self.trust_only(&rotation.signing).await?,
+            RotationAction::CheckRepeatedSwitch => self.check_switch_is_repeated(&rotation)?,
+            RotationAction::AlreadyDone => {}
         }
 
         let stage = self.read_rotation().await?.stage;
@@ -186,7 +215,9 @@ impl ClusterTrust {
             // One interval is for the next read, and two are for clocks that differ.
             TrustStorage::Bucket(_) => 3 * Self::authority_check_interval().as_millis() as i64,
         };
-        changed_ms.saturating_add(delay_ms).saturating_sub(self.clock.now_ms()).clamp(0, delay_ms)
+        let known_to_all_at_ms = changed_ms.saturating_add(delay_ms);
+        let remaining_ms = known_to_all_at_ms.saturating_sub(self.clock.now_ms());
+        remaining_ms.clamp(0, delay_ms)
     }
 
     async fn read_rotation(&self) -> Result<AuthorityRotation, TrustError> {
@@ -199,22 +230,7 @@ impl ClusterTrust {
         let next = file.next(&place)?;
 
         let bundle = self.trusted_certificates().await?;
-        let next_certificate = next.as_ref().map(ClusterAuthority::certificate);
-        let trusts_next =
-            next.as_ref().is_some_and(|next| next.path().iter().all(|certificate| bundle.contains(certificate)));
-        // An authority in the bundle that is neither the signing one nor the next one has signed before the switch.
-        let trusts_former = bundle
-            .iter()
-            .filter(|certificate| is_cluster_authority(certificate))
-            .any(|authority| authority != signing.certificate() && Some(authority) != next_certificate);
-
-        let stage = if trusts_next {
-            AuthorityStage::Begun
-        } else if trusts_former {
-            AuthorityStage::Switched
-        } else {
-            AuthorityStage::Settled
-        };
+        let stage = stage_shown_by_bundle(&bundle, &signing, next.as_ref());
         Ok(AuthorityRotation { stage, changed_ms: file.changed_ms, signing, next })
     }
 
@@ -314,35 +330,48 @@ impl ClusterTrust {
         let _guard = self.rotating.lock().await;
         let name = credential_file(user);
 
-        // First the file gets the new password beside the current one.
-        // An interrupted attempt may have left a password that is already in the catalog, so that one is used.
+        self.add_next_password(&name).await?;
+        let new_credential = self.install_next_password(&name, catalog).await?;
+        self.forget_old_password(&name, new_credential).await?;
+        tracing::info!(user, "password replaced");
+
+        self.rewrite_client_config().await
+    }
+
+    /// Writes a new password beside the current one in the credential file `name`.
+    /// If an interrupted attempt has left one there, it stays, because the catalog may have it already.
+    async fn add_next_password(&self, name: &str) -> Result<(), TrustError> {
         let new_password = new_password();
-        self.change_credential(&name, move |credential| {
+        self.change_credential(name, move |credential| {
             if credential.next.is_some() {
                 return None;
             }
             Some(AdminCredential { next: Some(new_password.clone()), ..credential })
         })
-        .await?;
+        .await
+    }
 
-        // Then the catalog gets the new password, regardless of the password that it has now.
-        let text = self.layout.read(&name, FileAccess::Secret).await?.unwrap_or_default();
-        let credential: AdminCredential = parse_json(&self.layout, &name, &text)?;
+    /// Writes the file's next password to the catalog. Returns the credential that has only this password.
+    async fn install_next_password(&self, name: &str, catalog: &Catalog) -> Result<AdminCredential, TrustError> {
+        let text = self.layout.read(name, FileAccess::Secret).await?.unwrap_or_default();
+        let credential: AdminCredential = parse_json(&self.layout, name, &text)?;
         let Some(next_password) = credential.next.clone() else {
             return Err(refusal("another rotation has changed it in the meantime"));
         };
-        let new_credential = AdminCredential { current: next_password, next: None, pending: false, ..credential };
-        set_passwords(catalog, vec![new_credential.clone()], |_image, _user| true).await?;
 
-        // Only now does the file forget the old password.
-        self.change_credential(&name, move |credential| {
+        let new_credential = AdminCredential { current: next_password, next: None, pending: false, ..credential };
+        // Whichever password the catalog has now counts as outdated.
+        set_passwords(catalog, vec![new_credential.clone()], |_image, _user| true).await?;
+        Ok(new_credential)
+    }
+
+    /// Replaces the file's content with `new_credential`, unless another rotation has changed its next password.
+    async fn forget_old_password(&self, name: &str, new_credential: AdminCredential) -> Result<(), TrustError> {
+        self.change_credential(name, move |credential| {
             let is_same_rotation = credential.next.as_ref() == Some(&new_credential.current);
             if is_same_rotation { Some(new_credential.clone()) } else { None }
         })
-        .await?;
-        tracing::info!(user, "password replaced");
-
-        self.rewrite_client_config().await
+        .await
     }
 
     /// Writes the client config again, since it contains a password. Does nothing in a bucket, which has no such file.
@@ -368,6 +397,30 @@ impl ClusterTrust {
                 Ok(change(credential).as_ref().map(to_json))
             })
             .await
+    }
+}
+
+/// Derives the stage from the authority that the bundle has besides the signing one.
+fn stage_shown_by_bundle(
+    bundle: &[CertificateDer<'static>],
+    signing: &ClusterAuthority,
+    next: Option<&ClusterAuthority>,
+) -> AuthorityStage {
+    let trusts_next = next.is_some_and(|next| next.path().iter().all(|certificate| bundle.contains(certificate)));
+
+    let next_certificate = next.map(ClusterAuthority::certificate);
+    // An authority in the bundle that is neither the signing one nor the next one has signed before the switch.
+    let trusts_former = bundle
+        .iter()
+        .filter(|certificate| is_cluster_authority(certificate))
+        .any(|authority| authority != signing.certificate() && Some(authority) != next_certificate);
+
+    if trusts_next {
+        AuthorityStage::Begun
+    } else if trusts_former {
+        AuthorityStage::Switched
+    } else {
+        AuthorityStage::Settled
     }
 }
 

@@ -3,6 +3,12 @@
 //!
 //! Not all stores know that checksum, and a bucket's policy may demand signed payloads. So the first write, which for a broker is
 //! its probe of the bucket, tries the [`PayloadMode`]s in order. Requests without a payload are always signed.
+//!
+//! An example with a store that does not know the checksum:
+//!
+//! 1. The first write gets "400 Bad Request" as `UnsignedWithChecksum`, and succeeds as `Unsigned`.
+//! 2. That *confirms* the mode. Later writes begin with `Unsigned`, and a "400 Bad Request" is passed to their caller.
+//! 3. A new bucket policy denies an unsigned write. It is repeated as `Signed`, with which all later writes begin.
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,6 +38,7 @@ enum PayloadMode {
 const MODES: [PayloadMode; 3] = [PayloadMode::UnsignedWithChecksum, PayloadMode::Unsigned, PayloadMode::Signed];
 
 /// A mode that concurrent writes share. It only ever moves on to a later mode.
+/// The number is the mode's index in [`MODES`].
 struct SharedMode(AtomicUsize);
 
 impl SharedMode {
@@ -60,9 +67,16 @@ pub(super) fn may_be_unsigned(builder: &AmazonS3Builder, variables: &Variables) 
     uses_tls && !is_signing_configured
 }
 
+/// Clients of the same bucket that differ only in their [`PayloadMode`].
+struct ClientsByMode {
+    unsigned_with_checksum: AmazonS3,
+    unsigned: AmazonS3,
+    signed: AmazonS3,
+}
+
+/// An S3 store that writes in the first [`PayloadMode`] that the bucket accepts.
 pub(super) struct UnsignedPayloadStore {
-    /// One client for each of [`MODES`].
-    clients: [AmazonS3; MODES.len()],
+    clients: ClientsByMode,
     /// The mode that a write tries first. The store has refused the modes before it.
     mode: SharedMode,
     /// Whether any write has succeeded yet.
@@ -83,7 +97,11 @@ impl UnsignedPayloadStore {
         };
 
         Ok(Arc::new(Self {
-            clients: [with_checksum.build()?, unsigned.build()?, builder.build()?],
+            clients: ClientsByMode {
+                unsigned_with_checksum: with_checksum.build()?,
+                unsigned: unsigned.build()?,
+                signed: builder.build()?,
+            },
             mode: SharedMode::new(PayloadMode::UnsignedWithChecksum),
             is_confirmed: AtomicBool::new(false),
             multipart_mode: OnceCell::new(),
@@ -92,7 +110,11 @@ impl UnsignedPayloadStore {
     }
 
     fn client(&self, mode: PayloadMode) -> &AmazonS3 {
-        &self.clients[mode as usize]
+        match mode {
+            PayloadMode::UnsignedWithChecksum => &self.clients.unsigned_with_checksum,
+            PayloadMode::Unsigned => &self.clients.unsigned,
+            PayloadMode::Signed => &self.clients.signed,
+        }
     }
 
     fn signed(&self) -> &AmazonS3 {
@@ -120,7 +142,8 @@ impl UnsignedPayloadStore {
     /// Notes that a write has worked in `mode`, so that later writes skip the modes before it.
     fn confirm(&self, mode: PayloadMode) {
         let previous_mode = self.mode.advance_to(mode);
-        if previous_mode < mode {
+        let has_advanced = previous_mode < mode;
+        if has_advanced {
             tracing::info!(?mode, "bucket needs another payload mode");
         }
         self.is_confirmed.store(true, Ordering::Release);
@@ -132,9 +155,10 @@ impl UnsignedPayloadStore {
         let nanos = chrono::Utc::now().timestamp_nanos_opt().unwrap_or_default();
         let location = self.probes.clone().join(format!("multipart-{}-{nanos}", std::process::id()));
 
-        let first_mode = self.mode.get();
+        let plain_write_mode = self.mode.get();
         for mode in [PayloadMode::UnsignedWithChecksum, PayloadMode::Unsigned] {
-            if mode < first_mode {
+            let is_refused_already = mode < plain_write_mode;
+            if is_refused_already {
                 continue;
             }
 
@@ -218,7 +242,7 @@ impl ObjectStore for UnsignedPayloadStore {
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
         let probed_mode = *self.multipart_mode.get_or_try_init(|| self.probe_multipart()).await?;
-        // Since the probe, the store may have refused that mode for a plain write.
+        // Since the probe, the store may have refused that mode for a plain write. So the later of the two modes is used.
         let mode = probed_mode.max(self.mode.get());
         self.client(mode).put_multipart_opts(location, options).await
     }

@@ -5,6 +5,7 @@
 //!
 //! The store keeps that state as key-value *entries*, as of its last checkpoint. Opening a handle *restores* these entries, and
 //! then *replays* the batches that were appended after the checkpoint.
+//! For example, with a checkpoint at offset 900 and a log that ends at 1000, the batches in 900..1000 are replayed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -47,22 +48,28 @@ pub(super) struct PartitionHandle {
     pub(super) leader_epoch: i32,
     /// A number that no other handle of this process has.
     pub(super) opening_id: u64,
+
     opened_at: Instant,
     /// Whether the partition may have been open just before, here or at another broker. Clients may then still wait for
     /// responses to requests that went to the earlier handle.
     pub(super) is_takeover: bool,
     /// Whether this process has created the partition.
     pub(super) is_new: AtomicBool,
+
     /// The offsets whose lz4 batches are known to need no recompression when they are fetched.
     pub(super) checked_lz4: CheckedLz4Ranges,
-    /// No batch from this offset on is empty. It is raised before an empty batch can be read.
+    /// All batches without records are below this offset, so fetches need not look for them above it.
+    /// It is raised before such a batch can be read.
     pub(super) empty_batches_end: AtomicI64,
+
     pub(super) log_start: AtomicI64,
     /// The next log start while segments are being deleted: records below it may be gone before `log_start` moves.
     pub(super) pending_log_start: AtomicI64,
     pub(super) log_end: AtomicI64,
     /// The largest high watermark that has been read. Only debug builds keep it, to assert that it never goes back.
     seen_high_watermark: AtomicI64,
+
+    /// The lock that serializes appends, with the state that they change.
     pub(super) tail: AppendLock<LogTail>,
     /// A task that needs both locks takes `tail` first, and then this one.
     pub(super) transactions: Mutex<PartitionTransactions>,
@@ -137,7 +144,8 @@ impl LogTail {
 
     /// Updates the state for a batch that is already in the log.
     fn replay(&mut self, header: &BatchHeader, batch: &[u8], transactions: &mut PartitionTransactions, now_ms: i64) {
-        // An empty batch that fills a very wide gap also stands for offsets before its base offset.
+        // A mirror stores offsets that have no records as an empty batch. If they are more than 2^31, the batch also
+        // stands for *skipped* offsets before its base offset. All other batches skip none.
         let batch_start = header.base_offset.saturating_sub(header.skipped_offsets());
         self.epochs.assign(header.leader_epoch, batch_start);
 
@@ -173,23 +181,7 @@ impl PartitionHandle {
         };
         debug_assert!(loaded_log.log_start <= loaded_log.end, "the log start of an opened log is not above its end");
 
-        let (mut tail, mut transactions) = LogTail::restore(&loaded_log.state, loaded_log.end).map_err(|reason| {
-            StoreError::Corrupt(Arc::from(format!("{reason}; restore this partition from a copy")))
-        })?;
-        // Open transactions have no entries of their own: they are stored in the state of their producers.
-        for (producer_id, first_offset) in tail.producers.open_transactions() {
-            transactions.begin(producer_id, first_offset);
-        }
-        replay(&*partition_store, &loaded_log, &mut tail, &mut transactions, now_ms).await?;
-
-        if let Some(location) = location {
-            let last_stored_epoch = tail.epochs.epoch_for_offset(loaded_log.end);
-            location.check_leader_epoch(loaded_log.leader_epoch, last_stored_epoch)?;
-        }
-        tail.epochs.assign(loaded_log.leader_epoch, loaded_log.end);
-        tail.epochs.truncate_from_start(loaded_log.log_start);
-        transactions.forget_aborted_below(loaded_log.log_start);
-
+        let (tail, mut transactions) = rebuild_state(&*partition_store, &loaded_log, location, now_ms).await?;
         let has_unstable = transactions.first_unstable(loaded_log.end).is_some();
         Ok(Self {
             transactions: Mutex::new(transactions),
@@ -211,6 +203,7 @@ impl PartitionHandle {
         })
     }
 
+    /// The log's current bounds. Unless a transaction may be unstable, this does not lock `transactions`.
     pub(super) fn bounds(&self) -> LogBounds {
         // Log start, high watermark and log end only grow. Reading the lowest first keeps them in order, even while
         // other tasks move them.
@@ -253,19 +246,24 @@ impl PartitionHandle {
         }
     }
 
-    /// Whether a producer's earlier batches, which are missing in the log, may still arrive.
+    /// Decides about a batch whose sequence number shows that its producer's earlier batches are not in the log.
+    /// Returns whether those may still arrive, in which case the caller makes the client retry this batch.
     pub(super) fn may_miss_batches(&self, earlier: EarlierBatches, is_unknown_producer: bool) -> bool {
         match earlier {
+            // An earlier batch was refused, and the client will send it again.
             EarlierBatches::Pending => true,
+            // The client has begun its retries with this batch.
             EarlierBatches::Completed => false,
-            // Shortly after the opening, the client may still resend batches that it had sent before the opening: to the
-            // previous handle after a takeover, or to the previous process after a restart.
-            EarlierBatches::Unknown => {
-                let existed_before_restart = !self.is_new.load(Ordering::Relaxed);
-                let may_predate_opening = self.is_takeover || (is_unknown_producer && existed_before_restart);
-                may_predate_opening && self.opened_at.elapsed() < RETRY_WINDOW
-            }
+            EarlierBatches::Unknown => self.expects_retries_from_before_opening(is_unknown_producer),
         }
+    }
+
+    /// Whether a client may still resend batches that it had sent before this handle was opened: to the previous handle
+    /// after a takeover, or to the previous process after a restart.
+    fn expects_retries_from_before_opening(&self, is_unknown_producer: bool) -> bool {
+        let existed_before_restart = !self.is_new.load(Ordering::Relaxed);
+        let may_predate_opening = self.is_takeover || (is_unknown_producer && existed_before_restart);
+        may_predate_opening && self.opened_at.elapsed() < RETRY_WINDOW
     }
 
     /// Whether the store has closed this handle, or has reported an error after which nothing more becomes durable.
@@ -285,6 +283,34 @@ impl PartitionHandle {
     }
 }
 
+/// Builds the state at the end of a log that has just been opened, and begins the opening's leader epoch.
+async fn rebuild_state(
+    store: &dyn PartitionStore,
+    loaded_log: &LoadedLog,
+    location: Option<&ShardLocation>,
+    now_ms: i64,
+) -> Result<(LogTail, PartitionTransactions), StoreError> {
+    let (mut tail, mut transactions) = LogTail::restore(&loaded_log.state, loaded_log.end)
+        .map_err(|reason| StoreError::Corrupt(Arc::from(format!("{reason}; restore this partition from a copy"))))?;
+    // Open transactions have no entries of their own: they are stored in the state of their producers.
+    for (producer_id, first_offset) in tail.producers.open_transactions() {
+        transactions.begin(producer_id, first_offset);
+    }
+    replay(store, loaded_log, &mut tail, &mut transactions, now_ms).await?;
+
+    // A move from another shard must not have lowered the leader epoch.
+    if let Some(location) = location {
+        let last_stored_epoch = tail.epochs.epoch_for_offset(loaded_log.end);
+        location.check_leader_epoch(loaded_log.leader_epoch, last_stored_epoch)?;
+    }
+    tail.epochs.assign(loaded_log.leader_epoch, loaded_log.end);
+
+    // Records may have been deleted since the checkpoint.
+    tail.epochs.truncate_from_start(loaded_log.log_start);
+    transactions.forget_aborted_below(loaded_log.log_start);
+    Ok((tail, transactions))
+}
+
 /// Updates the restored state with the batches after the last checkpoint.
 async fn replay(
     store: &dyn PartitionStore,
@@ -293,7 +319,8 @@ async fn replay(
     transactions: &mut PartitionTransactions,
     now_ms: i64,
 ) -> Result<(), StoreError> {
-    let mut from = loaded_log.state_end.max(loaded_log.log_start);
+    let checkpoint_end = loaded_log.state_end;
+    let mut from = checkpoint_end.max(loaded_log.log_start);
     while from < loaded_log.end {
         let read = ReadRange { from, until: loaded_log.end, max_bytes: REPLAY_READ_BYTES, at_least_one: true };
         let slice = store.read(read).await?;
@@ -303,7 +330,7 @@ async fn replay(
             let (header, batch) = batch.map_err(|error| {
                 StoreError::Corrupt(Arc::from(format!("no record batch after offset {from}: {error}")))
             })?;
-            if header.base_offset >= loaded_log.state_end {
+            if header.base_offset >= checkpoint_end {
                 tail.replay(&header, batch, transactions, now_ms);
             }
         }

@@ -30,6 +30,9 @@ const MAX_RECOMPRESSED_BYTES: usize = 1 << 20;
 const MAX_RANGES: usize = 1_000;
 
 /// Offsets without legacy lz4 frames, so that stored batches are checked only once after a start.
+///
+/// For example, a partition is opened with log end 1000, and fetches then scan 0..200 and 500..600.
+/// `checked_from` is 1000, and `checked_ranges` has those two ranges. A scan of 200..500 merges them into 0..600.
 pub(super) struct CheckedLz4Ranges {
     /// Batches from here on were validated when they were appended.
     checked_from: Offset,
@@ -44,6 +47,7 @@ impl CheckedLz4Ranges {
 
     /// Whether all of these offsets are known to have no legacy frames.
     pub(crate) fn covers(&self, offsets: &Range<Offset>) -> bool {
+        // Only the offsets below `checked_from` need a checked range.
         let end = offsets.end.min(self.checked_from);
         if offsets.start >= end {
             return true;
@@ -56,18 +60,20 @@ impl CheckedLz4Ranges {
     }
 
     /// Adds a checked range, and merges it with those that it touches.
-    fn add(&self, mut offsets: Range<Offset>) {
+    fn add(&self, offsets: Range<Offset>) {
         let mut ranges = self.checked_ranges.lock();
         if ranges.len() >= MAX_RANGES {
             ranges.clear();
         }
 
-        let touching_start = ranges.partition_point(|range| range.end < offsets.start);
-        let touching_end = ranges.partition_point(|range| range.start <= offsets.end);
-        for range in &ranges[touching_start..touching_end] {
-            offsets = offsets.start.min(range.start)..offsets.end.max(range.end);
+        let first_touching = ranges.partition_point(|range| range.end < offsets.start);
+        let first_beyond = ranges.partition_point(|range| range.start <= offsets.end);
+        let mut merged = offsets;
+        for range in &ranges[first_touching..first_beyond] {
+            merged.start = merged.start.min(range.start);
+            merged.end = merged.end.max(range.end);
         }
-        ranges.splice(touching_start..touching_end, [offsets]);
+        ranges.splice(first_touching..first_beyond, [merged]);
     }
 }
 
@@ -84,14 +90,7 @@ impl Partition {
             return Ok(slice);
         }
 
-        // Headers in memory are checked faster than another thread wakes up.
-        let scan_result = if slice.pieces.iter().all(|piece| matches!(piece, ByteSource::Memory(_))) {
-            has_legacy_lz4(&slice).map_err(read_failed)
-        } else {
-            let slice = slice.clone();
-            run_blocking(move || has_legacy_lz4(&slice).map_err(read_failed)).await
-        };
-        let has_legacy_frames = scan_result.map_err(|error| self.read_error(handle, error))?;
+        let has_legacy_frames = scan_without_blocking(&slice).await.map_err(|error| self.read_error(handle, error))?;
         if !has_legacy_frames {
             handle.checked_lz4.add(offsets);
             return Ok(slice);
@@ -102,6 +101,18 @@ impl Partition {
         let slice = self.read(handle, read).await?;
         run_blocking(move || recompress_legacy_lz4(slice, &read)).await.map_err(|error| self.read_error(handle, error))
     }
+}
+
+/// Runs [`has_legacy_lz4`], on a blocking thread if it has to read files.
+async fn scan_without_blocking(slice: &BatchSlice) -> Result<bool, StoreError> {
+    // Headers in memory are checked faster than another thread wakes up.
+    let is_in_memory = slice.pieces.iter().all(|piece| matches!(piece, ByteSource::Memory(_)));
+    if is_in_memory {
+        return has_legacy_lz4(slice).map_err(read_failed);
+    }
+
+    let slice = slice.clone();
+    run_blocking(move || has_legacy_lz4(&slice).map_err(read_failed)).await
 }
 
 fn read_failed(error: io::Error) -> StoreError {
@@ -123,21 +134,44 @@ fn has_legacy_lz4(slice: &BatchSlice) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Scans a file range by reading only each batch's header and both ends of its lz4 frame. Blocks.
-fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
-    let mut buffer = [0; READ_BYTES];
-    // The part of the range that is in the buffer. All positions count bytes from the start of the range.
-    let mut window = 0..0;
-    let mut batch_start = 0;
-    while batch_start < range.len {
-        // Refill the buffer unless it has the batch's header and the start of its frame.
-        let needed_end = (batch_start + HEADER_LEN + lz4::START_LEN).min(range.len);
-        if needed_end > window.end {
-            window = batch_start..range.len.min(batch_start + READ_BYTES);
-            range.file.read_exact_at(&mut buffer[..window.len()], range.position + batch_start as u64)?;
+/// Reads the beginnings of a file range's batches in order. Small batches share one read.
+/// Positions count bytes from the start of the range.
+struct BatchPrefixReader<'a> {
+    range: &'a FileRange,
+    buffer: [u8; READ_BYTES],
+    /// The positions whose bytes are in `buffer`.
+    buffered: Range<usize>,
+}
+
+impl<'a> BatchPrefixReader<'a> {
+    fn new(range: &'a FileRange) -> Self {
+        Self { range, buffer: [0; READ_BYTES], buffered: 0..0 }
+    }
+
+    /// The bytes from `batch_start` on: at least a header and the start of an lz4 frame, unless the range ends first.
+    fn prefix_at(&mut self, batch_start: usize) -> io::Result<&[u8]> {
+        let needed_end = (batch_start + HEADER_LEN + lz4::START_LEN).min(self.range.len);
+        if needed_end > self.buffered.end {
+            self.refill_from(batch_start)?;
         }
 
-        let batch_prefix = &buffer[batch_start - window.start..window.len()];
+        let start_in_buffer = batch_start - self.buffered.start;
+        Ok(&self.buffer[start_in_buffer..self.buffered.len()])
+    }
+
+    fn refill_from(&mut self, start: usize) -> io::Result<()> {
+        let len = READ_BYTES.min(self.range.len - start);
+        self.buffered = start..start + len;
+        self.range.file.read_exact_at(&mut self.buffer[..len], self.range.position + start as u64)
+    }
+}
+
+/// Scans a file range by reading only each batch's header and both ends of its lz4 frame. Blocks.
+fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
+    let mut reader = BatchPrefixReader::new(range);
+    let mut batch_start = 0;
+    while batch_start < range.len {
+        let batch_prefix = reader.prefix_at(batch_start)?;
         // Damaged data is sent as it is, so that the client's CRC check reports it.
         let Ok(header) = BatchHeader::parse(batch_prefix) else { return Ok(false) };
         let batch_end = batch_start + header.total_len();

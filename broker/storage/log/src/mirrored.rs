@@ -5,6 +5,8 @@
 //!
 //! Every write names the log end that it expects. Otherwise, if the partition lost records when it was reopened, the
 //! next write would cover their offsets with a gap.
+//! For example, the mirror has written up to 120, but the reopened log ends at 100. The write that expects 120 fails,
+//! instead of turning 100..120 into a gap.
 //!
 //! A partition is *sealed* if neither the mirror nor producers may write it, so that its log end is final.
 
@@ -20,13 +22,16 @@ use super::handle::{LogTail, PartitionHandle};
 use super::header::{BatchHeader, HEADER_LEN};
 use super::mirrored_batch::{MirroredBatch, gap_batch, needs_decompression, prepare};
 use super::partition::Partition;
-use super::{LogAppendInfo, LogError, refusal};
+use super::{LogAppendInfo, LogBounds, LogError, refusal};
 use crate::limits::{INLINE_DECOMPRESSION_BYTES, MAX_MIRRORED_OFFSET};
 use crate::store::{FlushTiming, Offset};
 
 impl Partition {
     /// Appends the records in `expected_end..until` of exactly one batch of the source. Offsets before the batch become a gap, and
     /// so do those of a marker or an empty batch. Returns `None` if nothing was appended.
+    ///
+    /// For example, the log ends at 100, the batch has 105..110, and `until` is 108. This appends the gap 100..105 and
+    /// the records 105..108.
     ///
     /// Fails with `NotLeader` if the log does not end at `expected_end`, or the partition is not mirrored.
     pub fn append_mirrored(
@@ -35,15 +40,9 @@ impl Partition {
         batch: &[u8],
         until: Offset,
     ) -> Result<Option<LogAppendInfo>, LogError> {
-        let offsets = expected_end..until;
         let is_compacted = self.config.load().cleanup.compact;
-        let is_slow = batch.len() > INLINE_DECOMPRESSION_BYTES && needs_decompression(batch, &offsets, is_compacted);
-        let result = if is_slow && can_block_in_place() {
-            tokio::task::block_in_place(|| prepare(batch, offsets, is_compacted))
-        } else {
-            prepare(batch, offsets, is_compacted)
-        };
-        let MirroredBatch { end, stored: batch_to_store } = result.map_err(|error| error.at(expected_end))?;
+        let MirroredBatch { end, stored: batch_to_store } =
+            prepare_without_stalling(batch, expected_end..until, is_compacted)?;
         let Some((mut header, records)) = batch_to_store else {
             // The batch has no wanted records, so all its offsets become a gap.
             return self.advance_to(expected_end, end);
@@ -82,29 +81,30 @@ impl Partition {
     }
 
     /// Makes a partition without records begin at `start`, and returns the log end. A partition with records does not change.
+    ///
+    /// The log start cannot pass the log end. So for `start` = 500, the empty log 0..0 is first extended with the gap
+    /// 0..500. Deleting that gap then leaves the empty log 500..500.
     pub async fn start_at(&self, start: Offset) -> Result<Offset, LogError> {
-        // The log start cannot pass the log end, so an empty log is first extended to `start` with a gap, which is then
-        // deleted. The loop repeats until the log begins at `start`.
         loop {
             let handle = self.handle()?;
             let bounds = handle.bounds();
             if bounds.log_start >= start {
                 return Ok(bounds.log_end);
             }
-            let is_empty = bounds.log_start == bounds.log_end;
-            let has_records = !is_empty && !has_only_gap(&handle);
-            if has_records {
-                return Ok(bounds.log_end);
-            }
 
-            if is_empty {
-                self.close_segment_at(&handle, bounds.log_end, start).await?;
-                self.follow_log_start(start).await?;
-            } else {
-                // An interrupted call has left its gap behind. Delete that gap before another one is written.
-                let old_gap_end = bounds.log_end;
-                self.close_segment_at(&handle, bounds.log_end, old_gap_end).await?;
-                self.follow_log_start(start.min(old_gap_end)).await?;
+            match LogContent::of(&handle, &bounds) {
+                LogContent::Records => return Ok(bounds.log_end),
+                LogContent::Nothing => {
+                    self.close_segment_at(&handle, bounds.log_end, start).await?;
+                    self.follow_log_start(start).await?;
+                }
+                // An interrupted call has left its gap behind. This round deletes it, and the next one finds the log empty
+                // if it does not begin at `start` yet.
+                LogContent::OnlyGap => {
+                    let old_gap_end = bounds.log_end;
+                    self.close_segment_at(&handle, bounds.log_end, old_gap_end).await?;
+                    self.follow_log_start(start.min(old_gap_end)).await?;
+                }
             }
         }
     }
@@ -194,7 +194,43 @@ impl Partition {
     }
 }
 
-/// Whether the log stores at most one empty batch.
+/// Checks a batch of the source and cuts it to `offsets`. If that needs a long decompression, the runtime first hands
+/// this thread's other tasks to another thread.
+fn prepare_without_stalling(
+    batch: &[u8],
+    offsets: Range<Offset>,
+    is_compacted: bool,
+) -> Result<MirroredBatch<'_>, LogError> {
+    let first_offset = offsets.start;
+    let is_slow = batch.len() > INLINE_DECOMPRESSION_BYTES && needs_decompression(batch, &offsets, is_compacted);
+    let result = if is_slow && can_block_in_place() {
+        tokio::task::block_in_place(|| prepare(batch, offsets, is_compacted))
+    } else {
+        prepare(batch, offsets, is_compacted)
+    };
+    result.map_err(|error| error.at(first_offset))
+}
+
+/// What is between the start and the end of a log.
+enum LogContent {
+    Nothing,
+    OnlyGap,
+    Records,
+}
+
+impl LogContent {
+    fn of(handle: &PartitionHandle, bounds: &LogBounds) -> Self {
+        if bounds.log_start == bounds.log_end {
+            Self::Nothing
+        } else if has_only_gap(handle) {
+            Self::OnlyGap
+        } else {
+            Self::Records
+        }
+    }
+}
+
+/// Whether the log stores at most one empty batch, which consists of only a header.
 fn has_only_gap(handle: &PartitionHandle) -> bool {
     handle.bytes.segments().iter().map(|segment| segment.bytes).sum::<u64>() <= HEADER_LEN as u64
 }

@@ -5,6 +5,17 @@
 //! A producer numbers its records with *sequence numbers*, which begin at 0 in each of its epochs and wrap at 2^31. Its
 //! last five batches are *retained*: a retry of one of them is answered with the original's offsets. A retry of an
 //! earlier batch is an *old duplicate*, which is recognised by its sequence numbers alone.
+//!
+//! For example, the partition has appended eight batches of ten records, with the sequence numbers 20 to 99.
+//! The batches from 50 on are retained, and `contiguous_sequences` is 80.
+//!
+//! | next batch | verdict |
+//! | --- | --- |
+//! | 100 to 109 | new |
+//! | 60 to 69 | duplicate of a retained batch |
+//! | 30 to 39 | old duplicate |
+//! | 10 to 19 | out of order: it is not known to have been appended |
+//! | 110 to 119 | out of order: 100 to 109 are missing |
 
 use bytes::{Buf, BufMut, Bytes};
 use kafka_protocol::ResponseError;
@@ -42,6 +53,15 @@ impl BatchMetadata {
         sequence_after(self.first_sequence, self.delta)
     }
 
+    /// The sequence number with which the following batch has to begin.
+    fn next_sequence(&self) -> i32 {
+        sequence_after(self.last_sequence(), 1)
+    }
+
+    fn has_same_sequences_as(&self, header: &BatchHeader) -> bool {
+        self.first_sequence == header.base_sequence && self.delta == header.last_offset_delta
+    }
+
     pub(super) fn last_offset(&self) -> Offset {
         self.base_offset.saturating_add(i64::from(self.delta))
     }
@@ -63,9 +83,11 @@ pub(super) struct ProducerStateEntry {
     pub(super) open_transaction: Option<Offset>,
     /// Epoch of the coordinator that ended its last transaction; -1 if none has.
     pub(super) coordinator_epoch: i32,
-    /// The last marker's [`EndMarker::attempt`].
+    /// The number of the coordinator's attempt that wrote the last marker, or 0 if attempts are not numbered.
+    /// Delayed markers of earlier attempts are recognised by it. It is not stored.
     pub(super) attempt: u64,
     /// Number of transactions that ended since the partition was opened.
+    /// A change shows that a transaction has ended while its batch was being verified. It is not stored.
     pub(super) ended_transactions: u32,
 }
 
@@ -87,7 +109,7 @@ impl ProducerStateEntry {
         if self.epoch != previous.epoch || old_batch == new_batch {
             return true;
         }
-        new_batch.first_sequence == sequence_after(old_batch.last_sequence(), 1)
+        new_batch.first_sequence == old_batch.next_sequence()
     }
 
     /// Compares a batch with the earlier ones of its epoch. Returns `None` if it repeats none of them.
@@ -96,11 +118,7 @@ impl ProducerStateEntry {
             return None;
         }
 
-        let original = self
-            .batches()
-            .iter()
-            .rev()
-            .find(|batch| batch.first_sequence == header.base_sequence && batch.delta == header.last_offset_delta);
+        let original = self.batches().iter().rev().find(|batch| batch.has_same_sequences_as(header));
         if let Some(batch) = original {
             return Some(SequenceCheck::Duplicate {
                 base_offset: batch.base_offset,
@@ -118,6 +136,7 @@ impl ProducerStateEntry {
         let newest_sequence = self.last_batch()?.last_sequence();
 
         // Sequence numbers wrap, so they are compared by their *age*: how many steps they are behind the newest one.
+        // For the batch 30 to 39 in the module's example, the three ages are 69, 60 and 49.
         let first_record_age = sequence_distance(header.base_sequence, newest_sequence);
         let last_record_age = sequence_distance(header.last_sequence(), newest_sequence);
         let oldest_retained_age = sequence_distance(oldest_batch.first_sequence, newest_sequence);
@@ -141,7 +160,7 @@ impl ProducerStateEntry {
     /// Fails unless the batch has the next sequence number, which is 0 for the first batch of an epoch.
     pub(super) fn check_sequence(&self, header: &BatchHeader) -> Result<(), LogError> {
         let expected_sequence = match self.last_batch() {
-            Some(last) if header.producer_epoch == self.epoch => sequence_after(last.last_sequence(), 1),
+            Some(last) if header.producer_epoch == self.epoch => last.next_sequence(),
             _ => 0,
         };
         let in_order = has_no_sequence(header) || header.base_sequence == expected_sequence;
@@ -163,12 +182,7 @@ impl ProducerStateEntry {
             return producer;
         }
 
-        let sequence_count = header.last_offset_delta.max(0) as u32 + 1;
-        let is_contiguous =
-            producer.last_batch().is_some_and(|last| sequence_after(last.last_sequence(), 1) == header.base_sequence);
-        let earlier_count = if is_contiguous { producer.contiguous_sequences } else { 0 };
-        producer.contiguous_sequences = earlier_count.saturating_add(sequence_count).min(MAX_CONTIGUOUS_SEQUENCES);
-
+        producer.count_contiguous_sequences(header);
         producer.retain_batch(BatchMetadata {
             first_sequence: header.base_sequence,
             delta: header.last_offset_delta,
@@ -176,6 +190,14 @@ impl ProducerStateEntry {
             timestamp: header.max_timestamp,
         });
         producer
+    }
+
+    /// Adds a new batch to `contiguous_sequences`. After a gap, the count begins anew with this batch.
+    fn count_contiguous_sequences(&mut self, header: &BatchHeader) {
+        let sequence_count = header.last_offset_delta.max(0) as u32 + 1;
+        let is_contiguous = self.last_batch().is_some_and(|last| last.next_sequence() == header.base_sequence);
+        let earlier_count = if is_contiguous { self.contiguous_sequences } else { 0 };
+        self.contiguous_sequences = earlier_count.saturating_add(sequence_count).min(MAX_CONTIGUOUS_SEQUENCES);
     }
 
     /// Adds the newest batch, and drops the oldest one if there is no room.
@@ -230,10 +252,15 @@ impl ProducerStateEntry {
     /// Removes batches at or above `end`. Returns whether to keep the producer: false if it had batches and has lost them all.
     pub(super) fn truncate(&mut self, end: Offset) -> bool {
         let had_batches = self.batch_count > 0;
-        self.open_transaction = self.open_transaction.filter(|first| *first < end);
-        while self.last_batch().is_some_and(|batch| batch.last_offset() >= end) {
+        if self.open_transaction.is_some_and(|first_offset| first_offset >= end) {
+            self.open_transaction = None;
+        }
+
+        while let Some(&newest_batch) = self.last_batch()
+            && newest_batch.last_offset() >= end
+        {
             self.batch_count -= 1;
-            let lost_sequences = self.batches[self.batch_count].delta as u32 + 1;
+            let lost_sequences = newest_batch.delta as u32 + 1;
             self.contiguous_sequences = self.contiguous_sequences.saturating_sub(lost_sequences);
         }
 
@@ -308,6 +335,7 @@ impl ProducerStateEntry {
 }
 
 /// The number of steps from one sequence number forward to another. Sequence numbers wrap at 2^31.
+/// So the distance from 5 to 8 is 3, and that from `i32::MAX` to 0 is 1.
 fn sequence_distance(from: i32, to: i32) -> u32 {
     (to.wrapping_sub(from) & i32::MAX) as u32
 }

@@ -55,8 +55,10 @@ pub(super) enum SequenceCheck {
     OldDuplicate { below: Offset },
 }
 
-/// Whether batches are missing before this one: its sequence number is out of order, or is not 0 in the first batch of
-/// a producer.
+/// Whether the result of [`ProducerStateManager::check_batch`] shows that batches are missing before the checked one.
+///
+/// - For a known producer, the batch was then refused as out of order.
+/// - An unknown producer may begin at any sequence number. Its batch was accepted, but does not begin at 0.
 pub(super) fn has_gap_before(check: &Result<SequenceCheck, LogError>) -> bool {
     match check {
         Err(LogError::Refused { code, .. }) => *code == ResponseError::OutOfOrderSequenceNumber,
@@ -110,8 +112,7 @@ impl ProducerStateManager {
             }
         }
 
-        let continues_transaction =
-            state.is_some_and(|state| state.epoch == header.producer_epoch && state.open_transaction.is_some());
+        let continues_transaction = state.is_some_and(|state| has_transaction_in_epoch(state, header.producer_epoch));
         let may_be_transactional = continues_transaction || may_begin_transaction;
         if header.attributes.transactional() && !may_be_transactional {
             return Err(refusal(ResponseError::InvalidTxnState, "the batch is not part of an open transaction"));
@@ -119,13 +120,7 @@ impl ProducerStateManager {
 
         if let Some(state) = state {
             state.check_sequence(header)?;
-            if state.open_transaction.is_some() && !header.attributes.transactional() {
-                let text = format!(
-                    "producer {} has an open transaction, but this batch is not transactional",
-                    header.producer_id
-                );
-                return Err(refusal(ResponseError::InvalidTxnState, text));
-            }
+            check_stays_in_transaction(state, header)?;
         }
 
         let producer = ProducerStateEntry::after_batch(state, header, base_offset, now_ms);
@@ -139,26 +134,12 @@ impl ProducerStateManager {
         })))
     }
 
-    /// Checks a marker. Writing the same one twice in a row is harmless. But a delayed copy is refused if the coordinator
-    /// has sent the marker again since, because the copy could end the producer's next transaction.
+    /// Checks a marker, and returns the state change that it makes.
     pub(super) fn check_marker(&self, marker: &EndMarker, now_ms: i64) -> Result<ProducerAppendInfo, LogError> {
         let state = self.by_id.get(&marker.producer_id);
         if let Some(state) = state {
             state.check_epoch(marker.producer_id, marker.producer_epoch)?;
-            if marker.coordinator_epoch < state.coordinator_epoch {
-                let text = format!("the coordinator is fenced: the current epoch is {}", state.coordinator_epoch);
-                return Err(refusal(ResponseError::TransactionCoordinatorFenced, text));
-            }
-
-            // Only a coordinator on another broker numbers its attempts. All other markers have attempt 0.
-            let is_numbered = marker.attempt > 0;
-            let is_superseded = marker.coordinator_epoch == state.coordinator_epoch && marker.attempt <= state.attempt;
-            if is_numbered && is_superseded {
-                return Err(refusal(
-                    ResponseError::InvalidTxnState,
-                    "stale transaction marker: a later attempt was already written",
-                ));
-            }
+            check_marker_is_current(state, marker)?;
         }
 
         let producer = ProducerStateEntry::after_marker(state, marker, now_ms);
@@ -167,9 +148,12 @@ impl ProducerStateManager {
     }
 
     /// Number of transactions that the producer has ended; `None` if one is open in this epoch.
+    ///
+    /// Callers read it before and after they ask the coordinator to verify a new transaction. If it has changed, a marker
+    /// was written in between, and the coordinator's answer is outdated.
     pub(super) fn ended_transactions_unless_open(&self, producer_id: i64, epoch: i16) -> Option<u32> {
         match self.by_id.get(&producer_id) {
-            Some(state) if state.epoch == epoch && state.open_transaction.is_some() => None,
+            Some(state) if has_transaction_in_epoch(state, epoch) => None,
             Some(state) => Some(state.ended_transactions),
             None => Some(0),
         }
@@ -311,6 +295,42 @@ impl ProducerStateManager {
             !should_evict
         });
     }
+}
+
+fn has_transaction_in_epoch(state: &ProducerStateEntry, epoch: i16) -> bool {
+    state.epoch == epoch && state.open_transaction.is_some()
+}
+
+/// While a producer's transaction is open, all its batches have to be transactional.
+fn check_stays_in_transaction(state: &ProducerStateEntry, header: &BatchHeader) -> Result<(), LogError> {
+    if state.open_transaction.is_some() && !header.attributes.transactional() {
+        let text =
+            format!("producer {} has an open transaction, but this batch is not transactional", header.producer_id);
+        return Err(refusal(ResponseError::InvalidTxnState, text));
+    }
+    Ok(())
+}
+
+/// Refuses the marker of a replaced coordinator, and a delayed copy of a marker.
+///
+/// For example, attempt 1 to send a marker is delayed, and attempt 2 ends the transaction. The producer begins its next
+/// transaction. If attempt 1 were accepted when it arrives, it would end that one.
+fn check_marker_is_current(state: &ProducerStateEntry, marker: &EndMarker) -> Result<(), LogError> {
+    if marker.coordinator_epoch < state.coordinator_epoch {
+        let text = format!("the coordinator is fenced: the current epoch is {}", state.coordinator_epoch);
+        return Err(refusal(ResponseError::TransactionCoordinatorFenced, text));
+    }
+
+    // Only a coordinator on another broker numbers its attempts. All other markers have attempt 0.
+    let is_numbered = marker.attempt > 0;
+    let is_superseded = marker.coordinator_epoch == state.coordinator_epoch && marker.attempt <= state.attempt;
+    if is_numbered && is_superseded {
+        return Err(refusal(
+            ResponseError::InvalidTxnState,
+            "stale transaction marker: a later attempt was already written",
+        ));
+    }
+    Ok(())
 }
 
 /// The batch from which a producer's state can be restored.

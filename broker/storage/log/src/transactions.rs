@@ -5,6 +5,17 @@
 //! transaction begins: consumers with `read_committed` read only up to there.
 //!
 //! In this file, `first` is the offset of a transaction's first record, and `marker` that of its commit or abort marker.
+//!
+//! An example with the producers A and B:
+//!
+//! | event | ongoing | completed | first unstable offset |
+//! | --- | --- | --- | --- |
+//! | A begins at 10 | A | | 10 |
+//! | B begins at 12 | A, B | | 10 |
+//! | A's abort marker is written at 15 | B | A | 10 |
+//! | the high watermark reaches 16 | B | | 12 |
+//!
+//! A's entry in the index of aborted transactions has `first` 10, `last` 15, and `last_stable` 12, where B begins.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -67,8 +78,8 @@ impl PartitionTransactions {
 
         // The addition saturates because a replayed offset may be damaged: the CRC does not cover it.
         let after_marker = marker.saturating_add(1);
-        let last_stable = match self.ongoing.keys().next() {
-            Some(&oldest_open_offset) => oldest_open_offset.min(after_marker),
+        let last_stable = match self.oldest_ongoing_start() {
+            Some(ongoing_start) => ongoing_start.min(after_marker),
             None => after_marker,
         };
         let aborted = AbortedTxn { producer_id, first, last: marker, last_stable };
@@ -86,16 +97,29 @@ impl PartitionTransactions {
     /// First offset of the oldest transaction that is open or whose marker is not durable.
     /// It also drops the completed transactions whose markers have become durable.
     pub(super) fn first_unstable(&mut self, high_watermark: Offset) -> Option<Offset> {
+        self.forget_durably_completed(high_watermark);
+
+        let oldest_completed_start = self.completed.iter().map(|completed| completed.first).min();
+        match (oldest_completed_start, self.oldest_ongoing_start()) {
+            (Some(completed_start), Some(ongoing_start)) => Some(completed_start.min(ongoing_start)),
+            (Some(start), None) | (None, Some(start)) => Some(start),
+            (None, None) => None,
+        }
+    }
+
+    fn forget_durably_completed(&mut self, high_watermark: Offset) {
         while self.completed.front().is_some_and(|completed| completed.marker < high_watermark) {
             self.completed.pop_front();
         }
+    }
 
-        let oldest_open_offset = self.ongoing.keys().next().copied();
-        self.completed.iter().map(|completed| completed.first).chain(oldest_open_offset).min()
+    fn oldest_ongoing_start(&self) -> Option<Offset> {
+        self.ongoing.keys().next().copied()
     }
 
     /// Aborted transactions with records in `from..until`, as (producer id, first offset).
     pub(super) fn aborted_transactions_in(&self, from: Offset, until: Offset) -> Vec<(i64, Offset)> {
+        // Skip the transactions whose markers are before the range.
         let start_index = self.aborted.partition_point(|aborted| aborted.last < from);
         let mut transactions = Vec::new();
         for aborted in self.aborted.range(start_index..) {

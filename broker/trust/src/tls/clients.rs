@@ -1,10 +1,16 @@
 //! Verifies client certificates. It accepts the certificates that Kafka accepts, as far as that is safe.
 //! A certificate is *listed* if it is in the listener's `client_ca_file`.
 //!
-//! rustls refuses two kinds of certificates that Kafka's users have: those of X.509 version 1 (`openssl x509 -req`
-//! without an extension file), and those marked as an authority (`openssl req -x509`). They are accepted if they are
-//! listed, or if a listed authority signed them directly. A listed certificate with `CA:FALSE` only authenticates its
-//! own holder: otherwise one client could create certificates for all others.
+//! Unless it is revoked or has expired, a certificate is accepted in one of three ways:
+//!
+//! 1. It is listed itself.
+//! 2. rustls finds a chain from it to a listed authority.
+//! 3. It has a format that rustls refuses, but a listed authority has signed it directly. Kafka's users have two such
+//!    formats: X.509 version 1 (`openssl x509 -req` without an extension file), and certificates that are marked as an
+//!    authority (`openssl req -x509`).
+//!
+//! A listed certificate with `CA:FALSE` only authenticates its own holder: otherwise one client could create
+//! certificates for all others.
 //!
 //! Certificates of brokers are always refused. Otherwise they would be accepted whenever a listed authority has signed
 //! the cluster's authority.
@@ -72,6 +78,12 @@ fn signature_refusal(certificate: &CertificateDer<'_>) -> String {
     )
 }
 
+/// Whether the certificate is of X.509 version 1, or marked as an authority.
+fn has_format_refused_by_rustls(client: &ParsedCertificate<'_>) -> bool {
+    // Certificates before version 3 cannot have the mark, so `is_authority` is true for all of them.
+    client.is_authority()
+}
+
 #[derive(Debug)]
 pub(super) struct ClientCertificateVerifier {
     /// The file with the listed certificates, for messages.
@@ -126,6 +138,7 @@ impl ClientCertificateVerifier {
         })
     }
 
+    /// Accepts or refuses a client's certificate, in the order of the module's description.
     fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -147,21 +160,30 @@ impl ClientCertificateVerifier {
             return if client.is_valid_at(now) { Ok(()) } else { Err(CertificateError::Expired.into()) };
         }
 
-        let chain_error = match &self.chains {
-            Some(chains) => match chains.verify_client_cert(certificate, intermediates, now) {
-                Ok(_) => return Ok(()),
-                Err(error) => error,
-            },
-            None => CertificateError::UnknownIssuer.into(),
-        };
-
-        // rustls refuses certificates of version 1 and those marked as an authority, so these get a second check here.
-        // `is_authority` is true for both kinds.
-        let has_refused_format = client.is_authority();
-        if has_refused_format && client.is_valid_at(now) && client.is_for_clients() && self.signed_by_listed(&client) {
-            return Ok(());
+        match self.check_chain_with_rustls(certificate, intermediates, now) {
+            Ok(()) => Ok(()),
+            Err(_) if self.is_acceptable_despite_format(&client, now) => Ok(()),
+            Err(error) => Err(error),
         }
-        Err(chain_error)
+    }
+
+    fn check_chain_with_rustls(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let Some(chains) = &self.chains else { return Err(CertificateError::UnknownIssuer.into()) };
+        chains.verify_client_cert(certificate, intermediates, now)?;
+        Ok(())
+    }
+
+    /// Checks dates, key usage and signature in place of rustls, for a certificate whose format rustls refuses.
+    fn is_acceptable_despite_format(&self, client: &ParsedCertificate<'_>, now: UnixTime) -> bool {
+        has_format_refused_by_rustls(client)
+            && client.is_valid_at(now)
+            && client.is_for_clients()
+            && self.signed_by_listed(client)
     }
 
     /// Warns the first time that a client presents a listed certificate that can also sign other certificates.
@@ -197,47 +219,63 @@ impl ClientCertificateVerifier {
         self.listed.iter().filter_map(|certificate| parse_certificate(certificate).ok())
     }
 
-    /// The reason for the refusal, and what to do about it.
+    /// The message for a certificate that [`Self::check`] has refused with `error`.
     fn explain(&self, certificate: &CertificateDer<'_>, now: UnixTime, error: &Error) -> String {
         let Ok(client) = parse_certificate(certificate) else {
             return "the client's certificate cannot be read".to_owned();
         };
 
         let name = shortened(&subject::subject_rfc2253(certificate).unwrap_or_default());
+        let reason = self.reason_and_remedy(&client, now, error);
+        format!("the client certificate {name:?} is refused: {reason}")
+    }
+
+    /// Names the first fault of a refused certificate, and what to do about it.
+    fn reason_and_remedy(&self, client: &ParsedCertificate<'_>, now: UnixTime, error: &Error) -> String {
         let issuer = shortened(&client.0.issuer().to_string());
         let file = self.file.display();
-        let signer = self.parsed_listed_certificates().find(|signer| client.names_as_issuer(signer));
-        let is_self_issued = client.names_as_issuer(&client);
+        let remedy = format!("make one with `{OPENSSL_REQ} -CA ca.pem -CAkey ca.key`");
 
-        let make = format!("make one with `{OPENSSL_REQ} -CA ca.pem -CAkey ca.key`");
-        let reason = if client.belongs_to_brokers() {
-            format!("it is that of a broker, or of an authority that signs brokers; {make}")
-        } else if matches!(error, Error::InvalidCertificate(CertificateError::Revoked)) {
-            format!("it or its issuer {issuer:?} is revoked")
-        } else if !client.is_valid_at(now) {
+        if client.belongs_to_brokers() {
+            return format!("it is that of a broker, or of an authority that signs brokers; {remedy}");
+        }
+        if matches!(error, Error::InvalidCertificate(CertificateError::Revoked)) {
+            return format!("it or its issuer {issuer:?} is revoked");
+        }
+        if !client.is_valid_at(now) {
             let validity = client.0.validity();
-            format!("it is valid from {} to {}; {make}", validity.not_before, validity.not_after)
-        } else if is_self_issued {
-            format!("it is self-signed, and not in {file}; add it there, or {make}")
-        } else if signer.as_ref().is_some_and(|signer| !signer.may_sign()) {
-            format!(
+            return format!("it is valid from {} to {}; {remedy}", validity.not_before, validity.not_after);
+        }
+
+        let is_self_issued = client.names_as_issuer(client);
+        if is_self_issued {
+            return format!("it is self-signed, and not in {file}; add it there, or {remedy}");
+        }
+
+        let listed_issuer = self.parsed_listed_certificates().find(|listed| client.names_as_issuer(listed));
+        if listed_issuer.is_some_and(|listed| !listed.may_sign()) {
+            return format!(
                 "its issuer {issuer:?} is in {file}, but is marked as no authority; make one with `openssl req -x509 -new -key \
                  ca.key -subj /CN=CA -days 3650 -addext basicConstraints=critical,CA:TRUE -out ca.pem`"
-            )
-        } else if client.is_authority() && !self.signed_by_listed(&client) {
+            );
+        }
+
+        if has_format_refused_by_rustls(client) && !self.signed_by_listed(client) {
             let form =
                 if client.0.version() == X509Version::V3 { "marked as an authority" } else { "of X.509 version 1" };
-            format!(
-                "it is {form}, which is accepted only when its issuer {issuer:?} itself is in {file}; add that, or {make}"
-            )
-        } else if matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer)) {
-            format!("its issuer {issuer:?} does not lead to an authority in {file}; add the issuer there, or {make}")
-        } else if !client.is_for_clients() {
-            format!("its key usage does not allow client authentication; {make}")
-        } else {
-            format!("{error}; {make}")
-        };
-        format!("the client certificate {name:?} is refused: {reason}")
+            return format!(
+                "it is {form}, which is accepted only when its issuer {issuer:?} itself is in {file}; add that, or {remedy}"
+            );
+        }
+        if matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer)) {
+            return format!(
+                "its issuer {issuer:?} does not lead to an authority in {file}; add the issuer there, or {remedy}"
+            );
+        }
+        if !client.is_for_clients() {
+            return format!("its key usage does not allow client authentication; {remedy}");
+        }
+        format!("{error}; {remedy}")
     }
 }
 
@@ -269,6 +307,7 @@ impl ClientCertVerifier for ClientCertificateVerifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let client = parse_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
+        // In TLS 1.2, one signature scheme can stand for several algorithms, of which one has to verify the signature.
         let scheme_entry = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
         let is_signed = scheme_entry.is_some_and(|(_, algorithms)| {
             algorithms.iter().any(|algorithm| client.has_signed(*algorithm, message, signed.signature()))

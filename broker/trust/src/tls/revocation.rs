@@ -2,6 +2,9 @@
 //!
 //! A list applies regardless of its signature and dates. That is safe because the files come from the operator, and
 //! a list can only cause clients to be refused.
+//!
+//! For example, `client_ca_file` has the authority "Team", which "Root" has signed with serial number 7. If Root's list
+//! revokes 7, then all certificates that name Team as their issuer count as revoked too.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
@@ -38,13 +41,7 @@ impl Revocations {
         let authorities_der = read_certificates(ca_file)?;
         let authorities: Vec<_> = authorities_der.iter().filter_map(|der| parse_certificate(der).ok()).collect();
 
-        // The names whose revocation lists are expected. Issuers count too: a root that is not in the file can revoke
-        // an authority that is in it.
-        let mut expected_issuers = HashSet::new();
-        for ParsedCertificate(authority) in &authorities {
-            expected_issuers.insert(comparable(authority.subject()));
-            expected_issuers.insert(comparable(authority.issuer()));
-        }
+        let expected_issuers = expected_list_issuers(&authorities);
 
         // A damaged list in `client_ca_file` is only a warning, because earlier releases accepted such a file.
         let lists = pem::revocation_lists(&read(ca_file)?).map_err(|error| error.to_string());
@@ -77,13 +74,8 @@ impl Revocations {
     fn add_all(&mut self, path: &Path, blocks: &[Vec<u8>], expected_issuers: &HashSet<Name>) -> Result<(), String> {
         let mut result = Ok(());
         for block in blocks {
-            let mut rest = &block[..];
-            while let Ok((after, list)) = CertificateRevocationList::from_der(rest) {
-                self.add(path, &list, expected_issuers);
-                rest = after.trim_ascii_start();
-            }
-
-            let was_nothing_read = rest == block;
+            let rest = self.add_leading_lists(path, block, expected_issuers);
+            let was_nothing_read = rest.len() == block.len();
             if was_nothing_read {
                 result = Err("a revocation list in it cannot be read".to_owned());
             } else if !rest.is_empty() {
@@ -93,28 +85,20 @@ impl Revocations {
         result
     }
 
-    /// Adds the serial numbers that a list revokes, and warns if the list may not have the intended effect.
-    fn add(&mut self, path: &Path, list: &CertificateRevocationList<'_>, expected_issuers: &HashSet<Name>) {
-        let warn =
-            |problem| tracing::warn!(file = %path.display(), issuer = %list.issuer(), "revocation list {problem}");
-        let issuer = comparable(list.issuer());
+    /// Adds the lists at the start of `block`, and returns the bytes after the last readable one.
+    fn add_leading_lists<'a>(&mut self, path: &Path, block: &'a [u8], expected_issuers: &HashSet<Name>) -> &'a [u8] {
+        let mut rest = block;
+        while let Ok((after, list)) = CertificateRevocationList::from_der(rest) {
+            self.add(path, &list, expected_issuers);
+            rest = after.trim_ascii_start();
+        }
+        rest
+    }
 
-        if list.next_update().is_some_and(|next| next < ASN1Time::now()) {
-            warn("has expired: it still applies");
-        }
-        if !expected_issuers.contains(&issuer) {
-            warn("matches no CA in client_ca_file: it applies only if clients send that CA");
-        }
-        for extension in list.extensions() {
-            match extension.parsed_extension() {
-                ParsedExtension::IssuingDistributionPoint(point) if point.indirect_crl => {
-                    warn("is indirect: certificates of other issuers are not revoked; add their own lists");
-                }
-                ParsedExtension::IssuingDistributionPoint(_) => {}
-                _ if extension.critical => warn("is a delta or has an unknown extension: only its own entries apply"),
-                _ => {}
-            }
-        }
+    /// Adds the serial numbers that one list revokes. `path` and `expected_issuers` are only for warnings.
+    fn add(&mut self, path: &Path, list: &CertificateRevocationList<'_>, expected_issuers: &HashSet<Name>) {
+        let issuer = comparable(list.issuer());
+        warn_of_limited_effect(path, list, expected_issuers.contains(&issuer));
 
         let serials = self.serials.entry(issuer).or_default();
         for entry in list.iter_revoked_certificates() {
@@ -141,11 +125,47 @@ impl Revocations {
     }
 }
 
+/// The names whose revocation lists are expected: the authorities in `client_ca_file`, and their issuers.
+/// A root that is not in the file can revoke an authority that is in it.
+fn expected_list_issuers(authorities: &[ParsedCertificate<'_>]) -> HashSet<Name> {
+    let mut expected_issuers = HashSet::new();
+    for ParsedCertificate(authority) in authorities {
+        expected_issuers.insert(comparable(authority.subject()));
+        expected_issuers.insert(comparable(authority.issuer()));
+    }
+    expected_issuers
+}
+
+/// Warns if a list may not have the effect that the operator intends.
+fn warn_of_limited_effect(path: &Path, list: &CertificateRevocationList<'_>, has_expected_issuer: bool) {
+    let warn = |problem| tracing::warn!(file = %path.display(), issuer = %list.issuer(), "revocation list {problem}");
+
+    if list.next_update().is_some_and(|next| next < ASN1Time::now()) {
+        warn("has expired: it still applies");
+    }
+    if !has_expected_issuer {
+        warn("matches no CA in client_ca_file: it applies only if clients send that CA");
+    }
+
+    // An *indirect* list also has entries for other issuers. A *delta* has only the changes since a full list.
+    for extension in list.extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::IssuingDistributionPoint(point) if point.indirect_crl => {
+                warn("is indirect: certificates of other issuers are not revoked; add their own lists");
+            }
+            ParsedExtension::IssuingDistributionPoint(_) => {}
+            _ if extension.critical => warn("is a delta or has an unknown extension: only its own entries apply"),
+            _ => {}
+        }
+    }
+}
+
 fn warn_of_ignored(path: &Path, reason: &str) {
     tracing::warn!(file = %path.display(), reason, "revocation list ignored");
 }
 
 /// Removes the differences of string type, case, Unicode form and spaces.
+/// For example, `CN=Team  ca` and `CN=TEAM CA` become equal.
 fn comparable(name: &X509Name<'_>) -> Name {
     let mut parts = Name::new();
     for part in name.iter() {

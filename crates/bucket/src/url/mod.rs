@@ -1,5 +1,13 @@
 //! The cluster URL: `s3://bucket/prefix[?region=…&endpoint=…&env_prefix=…]`, `az://account/container/prefix[?endpoint=…]`,
 //! `gs://bucket/prefix[?endpoint=…]` or `file:///path`.
+//!
+//! The URL's store is opened with one of two *chains* of credentials:
+//!
+//! - The *standard* ones are those that the cloud's own command would find. Brokers use only these.
+//! - *Terraform's* come from the variables of its providers for Azure and Google, or from an [`AwsIdentity`].
+//!   Clients fall back to them.
+//!
+//! With `env_prefix=BACKUP_`, an S3 URL reads the variables `BACKUP_AWS_…` in place of `AWS_…`.
 
 mod parse;
 
@@ -88,6 +96,7 @@ impl ClusterUrl {
         async move { self.open_as_client_with(name, &Variables::of_process()).await }.boxed()
     }
 
+    /// Does the work of [`Self::open_as_client`], with these environment variables.
     pub(super) async fn open_as_client_with(&self, name: &str, variables: &Variables) -> Result<Bucket, UrlError> {
         let standard_result = self.open_with(variables, CredentialChain::Standard(StoreUser::Client)).await;
         if !self.has_terraform_credentials(variables) {
@@ -108,14 +117,8 @@ impl ClusterUrl {
             Err(error) => error,
         };
 
-        match self.open_with(variables, CredentialChain::Terraform).await {
-            Ok(bucket) => Ok(bucket),
-            Err(terraform_error) if terraform_error.reason == standard_error.reason => Err(terraform_error),
-            Err(terraform_error) => {
-                let reason = format!("{}. Before that: {}", terraform_error.reason, standard_error.reason);
-                Err(UrlError { reason, ..standard_error })
-            }
-        }
+        let terraform_result = self.open_with(variables, CredentialChain::Terraform).await;
+        terraform_result.map_err(|terraform_error| error_of_both_chains(standard_error, terraform_error))
     }
 
     fn has_terraform_credentials(&self, variables: &Variables) -> bool {
@@ -127,9 +130,17 @@ impl ClusterUrl {
         }
     }
 
+    /// Opens the store with one chain of credentials, without a fallback.
     pub(super) async fn open_with(&self, variables: &Variables, chain: CredentialChain) -> Result<Bucket, UrlError> {
         let variables = self.own_variables(variables)?;
-        let store = self.open_store(&variables, chain).await.map_err(|error| match error {
+        let store = self.open_store(&variables, chain).await.map_err(|error| self.explain_open_error(error))?;
+
+        let local = matches!(self.location, StoreLocation::File { .. });
+        Ok(Bucket { store, prefix: self.prefix.clone(), url: self.text.clone(), local })
+    }
+
+    fn explain_open_error(&self, error: OpenError) -> UrlError {
+        match error {
             OpenError::Missing(reason) => self.transient_error(reason),
             OpenError::Permanent(reason) => match self.env_prefix() {
                 Some(prefix) => {
@@ -137,10 +148,7 @@ impl ClusterUrl {
                 }
                 None => self.permanent_error(reason),
             },
-        })?;
-
-        let local = matches!(self.location, StoreLocation::File { .. });
-        Ok(Bucket { store, prefix: self.prefix.clone(), url: self.text.clone(), local })
+        }
     }
 
     async fn open_store(
@@ -196,8 +204,8 @@ impl ClusterUrl {
     pub async fn copier(&self, target: &Bucket, source: &Self) -> Option<StoreCopier> {
         use StoreLocation::{Azure, Google, S3};
 
-        // Different prefixes mean different credentials, but a copy is one request with one identity. They may also
-        // mean different services, and the target's service could have an unrelated bucket with the source's name.
+        // URLs with different `env_prefix` have different credentials, but a copy is one request with one identity.
+        // They may also be in different services, where the source's name could be that of an unrelated bucket.
         if self.env_prefix() != source.env_prefix() {
             return None;
         }
@@ -206,21 +214,9 @@ impl ClusterUrl {
             (S3 { bucket: source_bucket, endpoint: source_endpoint, .. }, S3 { bucket, region, endpoint, .. })
                 if endpoint == source_endpoint =>
             {
-                let variables = self.own_variables(&Variables::of_process()).ok()?;
-                let builder = s3::configure(
-                    bucket,
-                    region.as_deref(),
-                    endpoint.as_deref(),
-                    &self.prefix,
-                    &variables,
-                    StoreUser::Client,
-                    None,
-                )
-                .await
-                .ok()?;
-                let store = s3::open_copier(builder, source_bucket)?;
-                Some(StoreCopier { store, source: None })
+                self.s3_copier(source_bucket, bucket, region.as_deref(), endpoint.as_deref()).await
             }
+            // For Google and Azure, a copy is an upload to the target's store, with a header that names the source.
             (Google { bucket: source_bucket, endpoint: source_endpoint }, Google { endpoint, .. })
                 if endpoint == source_endpoint =>
             {
@@ -234,6 +230,22 @@ impl ClusterUrl {
             }
             _ => None,
         }
+    }
+
+    /// S3 requires the header that names the source to be signed, so its copies need a store of their own.
+    async fn s3_copier(
+        &self,
+        source_bucket: &str,
+        target_bucket: &str,
+        region: Option<&str>,
+        endpoint: Option<&str>,
+    ) -> Option<StoreCopier> {
+        let variables = self.own_variables(&Variables::of_process()).ok()?;
+        let builder = s3::configure(target_bucket, region, endpoint, &self.prefix, &variables, StoreUser::Client, None)
+            .await
+            .ok()?;
+        let store = s3::open_copier(builder, source_bucket)?;
+        Some(StoreCopier { store, source: None })
     }
 
     /// Creates the folder of `file:///path` if it is missing, with access for the broker's user only. Buckets have to exist.
@@ -250,6 +262,15 @@ impl ClusterUrl {
     fn permanent_error(&self, reason: String) -> UrlError {
         UrlError { url: self.text.clone(), reason, transient: false }
     }
+}
+
+/// The error if neither chain of credentials works. It gives both reasons, unless they are the same.
+fn error_of_both_chains(standard_error: UrlError, terraform_error: UrlError) -> UrlError {
+    if terraform_error.reason == standard_error.reason {
+        return terraform_error;
+    }
+    let reason = format!("{}. Before that: {}", terraform_error.reason, standard_error.reason);
+    UrlError { reason, ..standard_error }
 }
 
 fn create_private_folder(path: &std::path::Path) -> io::Result<()> {

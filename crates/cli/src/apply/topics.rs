@@ -62,6 +62,7 @@ struct Plan {
     deleted: Vec<String>,
     /// A message for each change that is not allowed. If there is one, nothing is sent.
     refusals: Vec<String>,
+    /// The old and new state of each topic that changes, which the command prints.
     report: Report,
 }
 
@@ -82,33 +83,26 @@ enum Pass {
     Apply,
 }
 
+/// Plans the changes, validates them all, and then makes them unless this is a dry run.
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
     let names = unique_names(&list)?;
     let existing_topics = describe(admin, &Vec::from_iter(names.iter().copied())).await?;
 
     let mut plan = Plan::default();
     for entry in &list {
-        match (entry.state, existing_topics.get(&entry.name)) {
-            (State::Present, None) => plan.create(entry),
-            (State::Present, Some(topic)) => plan.alter(admin, entry, topic).await,
-            (State::Absent, None) => {}
-            (State::Absent, Some(_)) if entry.deletion_protection => plan.refusals.push(format!(
-                "Topic {} is protected from deletion. To delete it, set deletion_protection to false.",
-                entry.name
-            )),
-            (State::Absent, Some(_)) => plan.deleted.push(entry.name.clone()),
-        }
+        plan.add_entry(admin, entry, existing_topics.get(&entry.name)).await;
     }
     if !plan.refusals.is_empty() {
         return Err(CliError::Items(plan.refusals));
     }
 
     if let Some(prefix) = &args.remove_unlisted {
-        for entry in list.iter().filter(|entry| entry.state == State::Present && !entry.name.starts_with(prefix)) {
-            warn(vec![format!("Topic {0} lacks the prefix, so it does not stand for {prefix}{0}.", entry.name)]);
-        }
-        plan.deleted.extend(unlisted_topics::find(admin, prefix, &names, &mut plan.report).await?);
+        warn_about_names_without_prefix(&list, prefix);
+        // This spares topics that programs create for themselves, and notes them in the report.
+        let deletable_topics = unlisted_topics::find(admin, prefix, &names, &mut plan.report).await?;
+        plan.deleted.extend(deletable_topics);
     }
+    // The report shows a deletion as a topic that is in `before`, but not in `after`.
     plan.report.before.extend(plan.deleted.iter().map(|name| (name.clone(), ObjectState::Present)));
 
     if !plan.deleted.is_empty() {
@@ -137,9 +131,21 @@ fn unique_names(list: &[Entry]) -> CliResult<BTreeSet<&str>> {
     Ok(names)
 }
 
+/// The prefix of `--remove-unlisted` is not added to the listed names. With the prefix `shop.`, listing `orders` does not
+/// keep `shop.orders` from being deleted, which the user may not expect.
+fn warn_about_names_without_prefix(list: &[Entry], prefix: &str) {
+    for entry in list.iter().filter(|entry| entry.state == State::Present && !entry.name.starts_with(prefix)) {
+        warn(vec![format!("Topic {0} lacks the prefix, so it does not stand for {prefix}{0}.", entry.name)]);
+    }
+}
+
+fn warn_if_some(warning: Option<String>) {
+    warn(Vec::from_iter(warning));
+}
+
 /// Prints the warnings about new topics, including one for each that has the name of a restorable deleted topic.
 async fn warn_about_creation(admin: &Admin, new_topics: &[NewTopic]) {
-    warn(Vec::from_iter(admin.creation_warning(new_topics).await));
+    warn_if_some(admin.creation_warning(new_topics).await);
 
     // An error is ignored, because only Lockgate lists deleted topics, and only for administrators.
     let Ok(deleted_topics) = admin.list_deleted_topics().await else { return };
@@ -192,16 +198,20 @@ fn warn_about_replication_factor(entry: &Entry, topic: &Existing) {
     }
 }
 
-fn diff_configs(entry: &Entry, topic: &Existing) -> ConfigDiff {
+/// The configs that the entry decides about, each with its wanted value, or with `None` if it is to be reset.
+fn wanted_configs(entry: &Entry, topic: &Existing) -> BTreeMap<String, Option<String>> {
     let mut wanted_configs = entry.config.clone();
     if entry.reset_unlisted {
         for config in topic.configs.iter().filter(|config| !config.read_only) {
             wanted_configs.entry(config.name.clone()).or_insert(None);
         }
     }
+    wanted_configs
+}
 
+fn diff_configs(entry: &Entry, topic: &Existing) -> ConfigDiff {
     let mut diff = ConfigDiff::default();
-    for (key, wanted_value) in wanted_configs {
+    for (key, wanted_value) in wanted_configs(entry, topic) {
         let current_config = topic.configs.iter().find(|config| config.name == key);
         let is_as_wanted = match &wanted_value {
             Some(value) => current_config.is_some_and(|config| config.has_value(value)),
@@ -223,6 +233,20 @@ fn diff_configs(entry: &Entry, topic: &Existing) -> ConfigDiff {
 }
 
 impl Plan {
+    /// Plans what one entry of the list needs. `existing` is its topic, if the cluster has it.
+    async fn add_entry(&mut self, admin: &Admin, entry: &Entry, existing: Option<&Existing>) {
+        match (entry.state, existing) {
+            (State::Present, None) => self.create(entry),
+            (State::Present, Some(topic)) => self.alter(admin, entry, topic).await,
+            (State::Absent, None) => {}
+            (State::Absent, Some(_)) if entry.deletion_protection => self.refusals.push(format!(
+                "Topic {} is protected from deletion. To delete it, set deletion_protection to false.",
+                entry.name
+            )),
+            (State::Absent, Some(_)) => self.deleted.push(entry.name.clone()),
+        }
+    }
+
     /// Plans the creation of a topic.
     fn create(&mut self, entry: &Entry) {
         let Entry { name, partitions, replication_factor, config, .. } = entry;
@@ -268,7 +292,7 @@ impl Plan {
             ));
         }
         if wanted_partitions > topic.partitions {
-            warn(Vec::from_iter(admin.moved_keys_warning(name, &changes).await));
+            warn_if_some(admin.moved_keys_warning(name, &changes).await);
             self.grown.push(NewPartitions { topic: name.clone(), total: wanted_partitions });
         }
         if !changes.is_empty() {
@@ -289,7 +313,7 @@ impl Plan {
 
         warn(loss_warnings(&losses));
         warn(admin.alteration_warnings(&alteration).await);
-        warn(Vec::from_iter(admin.tiered_storage_warning(&alteration.changes).await));
+        warn_if_some(admin.tiered_storage_warning(&alteration.changes).await);
         self.altered.push(alteration);
     }
 

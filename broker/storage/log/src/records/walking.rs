@@ -1,7 +1,21 @@
 //! Walks through the records of a batch and checks their structure, without keeping them in memory.
 //!
-//! Uncompressed records are read in place by [`SliceInput`], and compressed ones through a buffer by [`StreamInput`].
-//! Both use the same parser for a record's fields, [`ByteCursor::body`].
+//! A record consists of its length and these fields. Lengths, deltas and the count are varints.
+//!
+//! ```text
+//! attributes | timestamp delta | offset delta | key | value | header count | (name | value) of each header
+//! ```
+//!
+//! The work has three layers:
+//!
+//! 1. [`walk_input`] counts the records, and passes each one to the visitor.
+//! 2. A [`RecordInput`] reads a record's length, and makes a cursor that ends where the record ends.
+//! 3. [`ByteCursor::body`] parses the fields from that cursor.
+//!
+//! | records | input | cursor for one record |
+//! | --- | --- | --- |
+//! | uncompressed | [`SliceInput`] | another [`SliceInput`] |
+//! | compressed | [`StreamInput`] | [`RecordFields`] |
 
 use std::cell::RefCell;
 use std::io::Read;
@@ -29,23 +43,33 @@ pub fn walk(
     count: i32,
     visit: impl FnMut(RecordHead) -> ControlFlow<()>,
 ) -> Result<(), RecordError> {
+    match codec {
+        Codec::None => walk_input(SliceInput { rest: records }, count, visit),
+        _ => walk_compressed(codec, records, count, visit),
+    }
+}
+
+/// Decompresses the records piece by piece, into a buffer that the thread reuses.
+fn walk_compressed(
+    codec: Codec,
+    records: &[u8],
+    count: i32,
+    visit: impl FnMut(RecordHead) -> ControlFlow<()>,
+) -> Result<(), RecordError> {
     thread_local! {
         static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     }
 
-    match codec {
-        Codec::None => walk_input(SliceInput { rest: records }, count, visit),
-        compressed => {
-            // The buffer is taken out during the walk, so that a visitor may call `walk` too.
-            let mut buffer = BUFFER.take();
-            buffer.resize(WALK_BUFFER_BYTES, 0);
-            let decoder = Decoder::new(compressed, records)?;
-            let input = StreamInput { reader: decoder, buffer: &mut buffer, position: 0, filled: 0 };
-            let result = walk_input(input, count, visit);
-            BUFFER.replace(buffer);
-            result
-        }
-    }
+    // The buffer is taken out during the walk, so that a visitor may call `walk` too.
+    let mut buffer = BUFFER.take();
+    buffer.resize(WALK_BUFFER_BYTES, 0);
+
+    let decoder = Decoder::new(codec, records)?;
+    let input = StreamInput { reader: decoder, buffer: &mut buffer, position: 0, filled: 0 };
+    let result = walk_input(input, count, visit);
+
+    BUFFER.replace(buffer);
+    result
 }
 
 /// Walks like [`walk`], but stops at the first error of `check`, and returns that error.
@@ -66,7 +90,7 @@ pub(crate) fn try_walk(
     check_result
 }
 
-/// Reads bytes once, in order.
+/// Reads bytes once, in order. Reading beyond their end fails with `Malformed`.
 trait ByteCursor {
     fn byte(&mut self) -> Result<u8, RecordError>;
     fn skip(&mut self, len: usize) -> Result<(), RecordError>;
@@ -96,7 +120,13 @@ trait ByteCursor {
         let offset_delta = self.varint()?;
         let has_key = self.nullable_bytes()?;
         self.nullable_bytes()?; // value
+        self.skip_headers()?;
+        Ok(RecordHead { timestamp_delta, offset_delta, has_key })
+    }
 
+    /// Skips a record's headers. A header's value may be null, but not its name.
+    #[inline]
+    fn skip_headers(&mut self) -> Result<(), RecordError> {
         let header_count = self.varint()?;
         if header_count < 0 {
             return Err(RecordError::Malformed);
@@ -108,7 +138,7 @@ trait ByteCursor {
             }
             self.nullable_bytes()?; // value
         }
-        Ok(RecordHead { timestamp_delta, offset_delta, has_key })
+        Ok(())
     }
 }
 
@@ -243,6 +273,7 @@ impl<I: RecordInput> ByteCursor for RecordFields<'_, I> {
     }
 }
 
+/// Visits `count` records, and checks that no bytes follow them.
 fn walk_input<I: RecordInput>(
     mut input: I,
     count: i32,
