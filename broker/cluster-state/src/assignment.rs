@@ -1,5 +1,8 @@
 //! The owner of one data shard, as the controller knows it.
 //!
+//! Each opening of a shard raises its *epoch*, which is stored in the shard's *manifest* in the bucket. That fences all
+//! earlier owners: they can no longer write. But they may still serve reads until their leases expire.
+//!
 //! The controller *orders* a broker to open the shard. The broker then *claims* the shard in its heartbeats, and the
 //! controller *confirms* it as the owner by granting it a lease.
 //!
@@ -7,8 +10,19 @@
 //! So a new owner has to *settle*: it waits until such leases of earlier owners have expired. It need not wait after a
 //! *clean* stop, in which a settled owner has reported that it no longer serves the shard.
 //!
-//! The usual order of the [phases](AssignmentPhase) is `Free`, `Ordered`, `Held`, `Releasing`, and `Free` again. A new
-//! controller starts at `Unknown`, and goes straight to `Held` when the present owner claims the shard.
+//! A move of a shard from broker A in epoch 7 to broker B goes through these [phases](AssignmentPhase):
+//!
+//! | Event                           | Phase                      | Lease                           |
+//! |---------------------------------|----------------------------|---------------------------------|
+//! | A serves the shard              | `Held` by A, epoch 7       | A's, until `free_at`            |
+//! | A is ordered to stop            | `Releasing`                | A's, no longer renewed          |
+//! | A's heartbeat lacks the claim   | `Free`, after a clean stop | none: `free_at` is now          |
+//! | B is ordered to open the shard  | `Ordered`, expects epoch 7 | none                            |
+//! | B claims the shard in epoch 8   | `Held` by B, epoch 8       | B's, from the next answer on    |
+//!
+//! If A fails instead, its lease is not ended early. B may open the shard, but is confirmed only at `free_at`.
+//! A new controller starts at `Unknown`, and goes straight to `Held` when the present owner claims the shard.
+//! The orders are given in [`super::placement`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,8 +80,7 @@ pub(super) struct PendingRead {
     pub(super) since: ActiveTime,
 }
 
-/// A broker's claim to a shard. Claims are ordered by their epoch first.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+/// A broker's claim to a shard.
 struct BrokerClaim {
     epoch: Epoch,
     by: Incarnation,
@@ -87,7 +100,7 @@ struct ConfirmedOwner {
 pub(super) struct PredecessorOwnership {
     /// The epoch in which the previous controller owned the shard.
     pub(super) epoch: Epoch,
-    /// The time by which all leases have expired that this broker got before it became controller.
+    /// The time by which all leases have expired that the previous controller got before its own election.
     pub(super) leases_end: ActiveTime,
 }
 
@@ -100,6 +113,7 @@ pub(super) struct Assignment {
     pub(super) epoch: Option<Epoch>,
     /// The read of the manifest that will set `epoch`.
     pub(super) reading: Option<PendingRead>,
+
     /// The last confirmed owner, until it has stopped.
     leased: Option<ConfirmedOwner>,
     /// No new owner is confirmed before this time, because an earlier one may still have a lease.
@@ -108,6 +122,7 @@ pub(super) struct Assignment {
     settled: Option<Epoch>,
     /// Start of the last move for balance or because of a stalled store.
     pub(super) moved: Option<ActiveTime>,
+
     /// Number of consecutive owners that failed to open the shard or lost it.
     failures: u32,
     /// The brokers that have failed to open the shard. The set is emptied when the shard gets an owner, and when every
@@ -203,7 +218,8 @@ impl Assignment {
         }
     }
 
-    /// Counts a failure, and sets the time of the next attempt. The pause doubles with each failure after the first pause.
+    /// Counts a failure, and sets the time of the next attempt. The pause is 250 ms after the fourth failure, 500 ms after the
+    /// fifth, and so on up to 5 s. For the first three failures, [`Self::may_be_placed`] ignores it.
     fn record_failure(&mut self, at: &Moment) {
         self.end_ownership(at);
         self.failures = self.failures.saturating_add(1);
@@ -221,6 +237,10 @@ impl Assignment {
         self.restart_timeout_while_opening(at, shard, registry);
         self.free_if_abandoned(at, shard, registry, timing);
 
+        self.assert_epoch_is_current();
+    }
+
+    fn assert_epoch_is_current(&self) {
         if let AssignmentPhase::Held { epoch, .. }
         | AssignmentPhase::Releasing { epoch, .. }
         | AssignmentPhase::Ordered { expected: epoch, .. } = self.phase
@@ -250,7 +270,8 @@ impl Assignment {
         match self.phase {
             AssignmentPhase::Free { .. } => {}
             AssignmentPhase::Unknown => {
-                if at.active_time >= self.free_at && self.epoch.is_some() {
+                // No broker has claimed the shard in the time for which a lease of an earlier controller could last.
+                if self.have_leases_expired(at) && self.epoch.is_some() {
                     self.phase = AssignmentPhase::Free { clean: None, avoid: None };
                 }
             }
@@ -267,7 +288,7 @@ impl Assignment {
                 if is_suspected(by) {
                     // The lease may still be valid. That is safe, because the next owner is not confirmed before `free_at`.
                     self.phase = AssignmentPhase::Free { clean: None, avoid: Some(by) };
-                } else if is_gone && at.active_time >= self.free_at {
+                } else if is_gone && self.have_leases_expired(at) {
                     self.phase = AssignmentPhase::Free { clean: None, avoid: None };
                 }
             }
@@ -294,37 +315,54 @@ impl Assignment {
 
     /// Accepts the claim with the highest epoch, whose opening has fenced all others.
     fn apply_claims(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
+        // A claim cannot be judged until the shard's epoch has been read.
         let Some(known_epoch) = self.epoch else { return };
-        let Some(BrokerClaim { epoch, by, is_active }) = newest_claim(registry, shard) else { return };
+        let Some(claim) = newest_claim(registry, shard) else { return };
 
-        // An owner has settled if it serves the shard, or if it directly follows one that had settled and then stopped.
-        let follows_clean_stop =
-            matches!(self.phase, AssignmentPhase::Ordered { clean: Some(clean_epoch), .. } if clean_epoch + 1 == epoch);
-        let has_settled = is_active || follows_clean_stop;
-        if has_settled && self.settled.is_none_or(|settled_epoch| epoch > settled_epoch) {
-            self.settled = Some(epoch);
-        }
-
-        let is_new_owner = match self.phase {
-            AssignmentPhase::Unknown | AssignmentPhase::Free { .. } => epoch >= known_epoch,
-            AssignmentPhase::Ordered { expected, .. } => epoch > expected,
-            AssignmentPhase::Held { epoch: owner_epoch, .. }
-            | AssignmentPhase::Releasing { epoch: owner_epoch, .. } => epoch > owner_epoch,
-        };
-        if is_new_owner {
-            self.epoch = Some(epoch.max(known_epoch));
-            self.phase = AssignmentPhase::Held { by, epoch };
+        self.note_if_settled(&claim);
+        if self.is_from_new_owner(&claim, known_epoch) {
+            self.epoch = Some(claim.epoch.max(known_epoch));
+            self.phase = AssignmentPhase::Held { by: claim.by, epoch: claim.epoch };
             self.end_ownership(at);
             self.held_since = Some(at.active_time);
             self.tried.clear();
         }
     }
 
+    /// Records that the claiming broker has settled, if it serves the shard or has opened it directly after a clean stop.
+    fn note_if_settled(&mut self, claim: &BrokerClaim) {
+        let follows_clean_stop = match self.phase {
+            AssignmentPhase::Ordered { clean: Some(stopped_epoch), .. } => claim.epoch == stopped_epoch + 1,
+            _ => false,
+        };
+        let has_settled = claim.is_active || follows_clean_stop;
+        if has_settled && self.settled.is_none_or(|settled_epoch| claim.epoch > settled_epoch) {
+            self.settled = Some(claim.epoch);
+        }
+    }
+
+    /// Whether the claim shows an owner that the phase does not have yet.
+    fn is_from_new_owner(&self, claim: &BrokerClaim, known_epoch: Epoch) -> bool {
+        match self.phase {
+            // No owner is known, so any claim counts unless a later opening has fenced it.
+            AssignmentPhase::Unknown | AssignmentPhase::Free { .. } => claim.epoch >= known_epoch,
+            // A claim in the expected epoch is that of the old owner, whom the ordered opening will fence.
+            AssignmentPhase::Ordered { expected, .. } => claim.epoch > expected,
+            AssignmentPhase::Held { epoch, .. } | AssignmentPhase::Releasing { epoch, .. } => claim.epoch > epoch,
+        }
+    }
+
+    /// Ends the lease of an owner that has stopped serving the shard, so that the next owner can be confirmed at once.
+    fn end_lease_early(&mut self, at: &Moment) {
+        self.leased = None;
+        self.free_at = at.active_time;
+    }
+
     /// Frees the shard and its lease when the owner's heartbeat no longer lists it: the broker has stopped serving it.
     fn apply_releases(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
+        // The lease is checked apart from the phase, because it may still belong to the owner before the present one.
         if self.leased.is_some_and(|owner| has_released(registry, owner.by, shard, owner.epoch)) {
-            self.leased = None;
-            self.free_at = at.active_time;
+            self.end_lease_early(at);
         }
 
         if let AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } = self.phase
@@ -346,8 +384,7 @@ impl Assignment {
     /// Handles the last heartbeat of a stopping broker.
     pub(super) fn broker_left(&mut self, at: &Moment, broker: Incarnation) {
         if self.leased.is_some_and(|owner| owner.by == broker) {
-            self.leased = None;
-            self.free_at = at.active_time;
+            self.end_lease_early(at);
         }
 
         if let AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } = self.phase
@@ -411,7 +448,7 @@ fn newest_claim(registry: &BrokerRegistry, shard: ShardId) -> Option<BrokerClaim
         .flat_map(|(by, registration)| registration.claims().iter().map(move |claim| (by, claim)))
         .filter(|(_, claim)| claim.shard == shard)
         .map(|(by, claim)| BrokerClaim { epoch: claim.epoch, by, is_active: claim.active })
-        .max()
+        .max_by_key(|claim| (claim.epoch, claim.by, claim.is_active))
 }
 
 /// Whether a broker is registered, and its newest heartbeat does not claim the shard in this epoch.

@@ -2,7 +2,16 @@
 //! are pure functions.
 //!
 //! The *load* of a broker or a zone is its number of shards. The *size* of a shard is its number of partitions, and that of
-//! a broker is the sum over its shards. The controller is *idle* if it has only shard 0.
+//! a broker is the sum over its shards. The controller always has shard 0, which holds the catalog and causes almost no work.
+//! It is *idle* if it has no other shard.
+//!
+//! Loads decide whether a shard moves:
+//!
+//! * Between brokers with 4 and 2 shards, a move gives 3 and 3, and is always useful.
+//! * Between brokers with 2 and 1 shards, a move only *swaps* the loads. It is useful if it gives an idle controller work, or
+//!   evens out the zones.
+//!
+//! Sizes decide which shard moves. Between brokers of the sizes 100 and 40, a shard of size 30 is best: it gives 70 and 70.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,13 +56,14 @@ fn zone_loads(candidates: &[PlacementCandidate]) -> BTreeMap<&str, usize> {
     loads
 }
 
-/// How well a broker suits a shard without an owner. The lowest rank wins, and earlier fields count more.
+/// How well a broker suits a shard without an owner. Ranks are compared field by field, and the lowest wins (`false` is lower
+/// than `true`).
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct BrokerRank {
     is_avoided: bool,
     load: usize,
-    /// Among equally loaded brokers, a controller that has only shard 0 comes first.
-    is_idle_controller: Reverse<bool>,
+    /// False only for an idle controller, which so comes first among equally loaded brokers.
+    is_ordinary_broker: bool,
     zone_load: usize,
     id: BrokerId,
 }
@@ -64,7 +74,7 @@ pub(super) fn choose_broker(candidates: &[PlacementCandidate], avoid: Option<Inc
     let best = candidates.iter().min_by_key(|candidate| BrokerRank {
         is_avoided: Some(candidate.incarnation) == avoid || candidate.failed_recently,
         load: candidate.shards.len(),
-        is_idle_controller: Reverse(candidate.is_idle_controller()),
+        is_ordinary_broker: !candidate.is_idle_controller(),
         zone_load: zones.get(&*candidate.zone).copied().unwrap_or(0),
         id: candidate.id,
     })?;
@@ -100,7 +110,7 @@ struct ShardRank {
     number: Reverse<ShardId>,
 }
 
-/// The best move for balance, if there is one: the shard and its new owner.
+/// The best move for balance, if there is one: the shard and its new owner. The sizes of shards are ignored.
 ///
 /// A move either makes the loads of brokers more even, or leaves them as even as they were. In the second case it has to
 /// give the controller its first data shard, or make the loads of zones more even. So every sequence of moves ends, and
@@ -139,35 +149,48 @@ fn broker_size(sizes: &BTreeMap<ShardId, u64>, broker: &PlacementCandidate) -> u
     broker.shards.iter().map(|shard| shard_size(sizes, *shard)).sum()
 }
 
+/// A broker with the sums by which moves are ranked.
+struct MeasuredBroker<'a> {
+    broker: &'a PlacementCandidate,
+    size: u64,
+    zone_load: usize,
+}
+
+fn measure<'a>(candidates: &'a [PlacementCandidate], sizes: &BTreeMap<ShardId, u64>) -> Vec<MeasuredBroker<'a>> {
+    let zones = zone_loads(candidates);
+    candidates
+        .iter()
+        .map(|broker| MeasuredBroker { broker, size: broker_size(sizes, broker), zone_load: zones[&*broker.zone] })
+        .collect()
+}
+
+fn rank_move(from: &MeasuredBroker<'_>, to: &MeasuredBroker<'_>) -> MoveRank {
+    let shard_difference = from.broker.shards.len().saturating_sub(to.broker.shards.len());
+    MoveRank {
+        evens_out_brokers: shard_difference >= MIN_UNEVEN_DIFFERENCE,
+        size_difference: from.size.saturating_sub(to.size),
+        shard_difference,
+        zone_difference: from.zone_load.saturating_sub(to.zone_load),
+        receiver: Reverse(to.broker.id),
+    }
+}
+
 /// Finds the giving and the receiving broker between which a move gains most. Returns `None` if no move is useful.
 fn best_pair_of_brokers<'a>(
     candidates: &'a [PlacementCandidate],
     is_movable: impl Fn(ShardId) -> bool,
     sizes: &BTreeMap<ShardId, u64>,
 ) -> Option<RankedMove<'a>> {
-    let broker_sizes: Vec<u64> = candidates.iter().map(|candidate| broker_size(sizes, candidate)).collect();
-    let zones = zone_loads(candidates);
-    let zone_load = |candidate: &PlacementCandidate| zones.get(&*candidate.zone).copied().unwrap_or(0);
+    let brokers = measure(candidates, sizes);
+    let givers = brokers.iter().filter(|from| from.broker.shards.iter().any(|shard| is_movable(*shard)));
 
     let mut best: Option<RankedMove<'_>> = None;
-    for (from, from_size) in candidates.iter().zip(&broker_sizes) {
-        if !from.shards.iter().any(|shard| is_movable(*shard)) {
-            continue;
-        }
-        for (to, to_size) in candidates.iter().zip(&broker_sizes).filter(|(to, _)| to.settled) {
-            let shard_difference = from.shards.len().saturating_sub(to.shards.len());
-            let zone_difference = if from.zone == to.zone { 0 } else { zone_load(from).saturating_sub(zone_load(to)) };
-            let rank = MoveRank {
-                evens_out_brokers: shard_difference >= MIN_UNEVEN_DIFFERENCE,
-                size_difference: from_size.saturating_sub(*to_size),
-                shard_difference,
-                zone_difference,
-                receiver: Reverse(to.id),
-            };
-
-            let is_useful = rank.evens_out_brokers || is_useful_swap(from, to, rank);
+    for from in givers {
+        for to in brokers.iter().filter(|to| to.broker.settled) {
+            let rank = rank_move(from, to);
+            let is_useful = rank.evens_out_brokers || is_useful_swap(from.broker, to.broker, rank);
             if is_useful && best.as_ref().is_none_or(|best| rank > best.rank) {
-                best = Some(RankedMove { rank, from, to: to.incarnation });
+                best = Some(RankedMove { rank, from: from.broker, to: to.broker.incarnation });
             }
         }
     }

@@ -8,6 +8,19 @@
 //! The work has three steps. [`ControllerState::heartbeat`] records what a broker reports. [`ControllerState::tick`] decides
 //! who owns which shard, and renews the *view*, the list of brokers and owners that clients get. [`ControllerState::answer`]
 //! then gives each broker in `answers_due` its leases, its orders and the view.
+//!
+//! A new controller knows only its predecessor's last view, and learns the rest from heartbeats. So it takes up its tasks one
+//! by one. With the default timing, they begin this long after its election:
+//!
+//! | Time   | Field                  | Task                                                                    |
+//! |--------|------------------------|-------------------------------------------------------------------------|
+//! | 0.5 s  | `place_shards_at`      | Assign free shards; earlier if all brokers and epochs are known.        |
+//! | 6 s    | `all_registered_at`    | Assign new broker ids, and drop unregistered brokers from the view.     |
+//! | 6 s    | `activate_features_at` | Activate features.                                                      |
+//! | 15 min | `delayed_features`     | Activate the features that no setting asks for.                         |
+//!
+//! A proof serves two purposes, with different age limits: for 4.5 s it renews leases (`is_proof_current`), and for 6 s it
+//! allows changes of assignments (`is_proven`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,6 +65,7 @@ pub(super) struct ControllerState {
     pub(super) timing: ClusterTiming,
     /// This controller's own epoch, incarnation and address.
     pub(super) controller: ControllerRef,
+
     /// The time at which unregistered brokers have been silent for the failover time, so that their leases have expired.
     pub(super) all_registered_at: ActiveTime,
     /// The time from which shards are assigned. Other brokers have had time to register by then.
@@ -63,14 +77,20 @@ pub(super) struct ControllerState {
     features: FeatureSet,
     /// Whether this is the cluster's first controller, which does not have to wait for brokers.
     is_first: bool,
+
     pub(super) registry: BrokerRegistry,
+    /// Brokers that were recently [suspected](super::suspicion) of having failed, and are not suspected again for a while.
     pub(super) suspicion_pauses: SuspicionPauses,
+    /// No broker is suspected before this time. It is set when most brokers seem to fail at once.
     pub(super) ignores_suspicions_until: ActiveTime,
     pub(super) assignments: Assignments,
+    /// Tracks which catalog changes the brokers have applied.
     replication: CatalogReplication,
+
     /// Start of the newest proof that this broker owns shard 0.
     proof: Option<ClockReading>,
     proof_requested_at: Option<ActiveTime>,
+
     view: Arc<View>,
     /// The last view of the previous controller.
     previous_view: Arc<View>,
@@ -78,13 +98,14 @@ pub(super) struct ControllerState {
     predecessor: Option<Incarnation>,
     /// The time by which all leases have expired that the predecessor got before it became controller.
     predecessor_leases_end: ActiveTime,
+
     /// The number of the last order that this controller has given.
     last_order: u64,
     /// Brokers that an answer has to be sent to.
     pub(super) answers_due: BTreeSet<Incarnation>,
     /// Whether another broker was ever registered.
     pub(super) had_followers: bool,
-    /// See [`Event::ShardSizes`](super::Event::ShardSizes).
+    /// The number of partitions in each shard. It decides which shard moves for balance.
     pub(super) shard_sizes: Arc<BTreeMap<ShardId, u64>>,
 }
 
@@ -99,6 +120,7 @@ impl ControllerState {
         data_shards: u32,
     ) -> Self {
         let is_first = controller.epoch == 1;
+        let follows_other_controller = !is_first;
         let all_registered_at = if is_first { at.active_time } else { at.active_time + timing.failover_ms };
         let place_shards_at = at.active_time + timing.heartbeat_ms;
         let activate_features_at = at.active_time + timing.failover_ms;
@@ -118,7 +140,7 @@ impl ControllerState {
         };
 
         let mut state = Self {
-            replication: CatalogReplication::new(at, timing.catalog_bound_ms, !is_first),
+            replication: CatalogReplication::new(at, timing.catalog_bound_ms, follows_other_controller),
             timing,
             controller,
             all_registered_at,
@@ -160,14 +182,9 @@ impl ControllerState {
     pub(super) fn heartbeat(&mut self, at: &Moment, heartbeat: Heartbeat, skewed: bool, effects: &mut Vec<Effect>) {
         let incarnation = heartbeat.broker.incarnation;
         let may_assign_ids = at.active_time >= self.all_registered_at;
+        // The broker may know of features that an earlier controller has activated.
         self.features = self.features.union(heartbeat.active_flags);
-
-        // While a broker lacks a delayed feature, each of its heartbeats restarts that feature's delay.
-        for DelayedFeature { feature, delayed_until } in &mut self.delayed_features {
-            if !heartbeat.broker.features.supported.contains(*feature) {
-                *delayed_until = at.active_time + self.timing.rollback_ms;
-            }
-        }
+        self.postpone_unsupported_features(at, heartbeat.broker.features.supported);
 
         let outcome = self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features);
         if outcome == HeartbeatOutcome::Outdated {
@@ -187,6 +204,15 @@ impl ControllerState {
         if self.registry.get(incarnation).is_some_and(has_unconfirmed_claim) {
             // The broker has just opened a shard. Confirming it takes a proof from after that opening, so one is requested now.
             self.request_proof(at, effects);
+        }
+    }
+
+    /// Restarts the delay of each delayed feature that a broker lacks.
+    fn postpone_unsupported_features(&mut self, at: &Moment, supported: FeatureSet) {
+        for DelayedFeature { feature, delayed_until } in &mut self.delayed_features {
+            if !supported.contains(*feature) {
+                *delayed_until = at.active_time + self.timing.rollback_ms;
+            }
         }
     }
 
@@ -251,7 +277,8 @@ impl ControllerState {
         self.act_on_suspicions(at, effects);
         self.update_assignments(at, last_request_id, effects);
 
-        if self.is_proven(at) && (at.active_time >= self.place_shards_at || self.knows_all_owners(at)) {
+        let knows_enough_brokers = at.active_time >= self.place_shards_at || self.knows_all_owners(at);
+        if self.is_proven(at) && knows_enough_brokers {
             self.place_unowned_shards(at);
             self.plan_moves(at);
         }
@@ -344,22 +371,13 @@ impl ControllerState {
         let features = self.features;
         debug_assert!(features.includes(self.view.features), "a controller never deactivates a feature");
 
-        let mut brokers: BTreeMap<_, _> =
-            self.registry.registered().map(|(id, registration)| (id, broker_view(registration))).collect();
-        if at.active_time < self.all_registered_at {
-            self.add_unregistered(&mut brokers);
-        }
-
-        let mut shards = BTreeMap::new();
-        for (&shard, assignment) in &self.assignments {
-            if let Some(view) = self.shard_view(shard, assignment) {
-                shards.insert(shard, view);
-            }
-        }
-        self.add_unchecked(&brokers, &mut shards);
-
+        let brokers = self.brokers_for_view(at);
+        let shards = self.shards_for_view(&brokers);
         let controller_id = self.registry.get(self.controller.incarnation).and_then(BrokerRegistration::id);
-        let is_unchanged = self.view.controller == self.controller.epoch
+
+        // Until its first renewal, the view is that of an earlier controller.
+        let is_own_view = self.view.controller == self.controller.epoch;
+        let is_unchanged = is_own_view
             && self.view.brokers == brokers
             && self.view.shards == shards
             && self.view.features == features
@@ -368,11 +386,31 @@ impl ControllerState {
             return;
         }
 
-        let version = if self.view.controller == self.controller.epoch { self.view.version + 1 } else { 1 };
+        let version = if is_own_view { self.view.version + 1 } else { 1 };
         let controller = self.controller.epoch;
         self.view = Arc::new(View { controller, version, controller_id, brokers, shards, features });
         effects.push(Effect::ViewChanged);
         self.answers_due.extend(self.registry.iter().map(|(incarnation, _)| incarnation));
+    }
+
+    fn brokers_for_view(&self, at: &Moment) -> BTreeMap<BrokerId, BrokerView> {
+        let mut brokers: BTreeMap<_, _> =
+            self.registry.registered().map(|(id, registration)| (id, broker_view(registration))).collect();
+        if at.active_time < self.all_registered_at {
+            self.add_unregistered(&mut brokers);
+        }
+        brokers
+    }
+
+    fn shards_for_view(&self, brokers: &BTreeMap<BrokerId, BrokerView>) -> BTreeMap<ShardId, ShardView> {
+        let mut shards = BTreeMap::new();
+        for (&shard, assignment) in &self.assignments {
+            if let Some(view) = self.shard_view(shard, assignment) {
+                shards.insert(shard, view);
+            }
+        }
+        self.add_unchecked(brokers, &mut shards);
+        shards
     }
 
     /// Keeps brokers from the previous view that have not registered yet: most of them still run, and clients should
@@ -442,47 +480,58 @@ impl ControllerState {
     /// Creates the answer to a broker's last heartbeat, and confirms the broker's shards. Returns `None` if the broker is no
     /// longer in the registry.
     pub(super) fn answer(&mut self, at: &Moment, to: Incarnation, cluster_ms: i64) -> Option<Answer> {
-        let registration = self.registry.get(to)?;
-        let heartbeat_arrival = registration.received;
-        let catalog_lease_end = heartbeat_arrival.active_time + self.timing.failover_ms;
-        let shard_lease_end =
-            heartbeat_arrival.active_time + self.timing.shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
-
-        let mut granted = Vec::new();
-        if may_be_granted(registration) {
-            for claim in registration.claims() {
-                if let Some(assignment) = self.assignments.get_mut(&claim.shard)
-                    && assignment.is_grantable(at, to, claim.epoch, claim.active)
-                {
-                    assignment.grant(to, claim.epoch, shard_lease_end);
-                    granted.push((claim.shard, claim.epoch));
-                }
-            }
-        }
-
+        let heartbeat_arrival = self.registry.get(to)?.received;
+        let granted = self.grant_shard_leases(at, to);
         let orders = self.orders_for(to);
+
         let registration = self.registry.get_mut(to)?;
         if registration.id().is_some() {
-            registration.leased_until = catalog_lease_end;
+            // The answer gives the broker a lease on the catalog, which has surely expired after the failover time.
+            registration.leased_until = heartbeat_arrival.active_time + self.timing.failover_ms;
         }
+
+        // Brokers share no clock, so times are sent relative to the heartbeat: -300 means 300 ms before its arrival.
+        let proof_offset_ms = match self.proof {
+            Some(proof_start) => proof_start.minus(heartbeat_arrival.now),
+            // This offset is so long ago that no lease results.
+            None => NEVER_MS,
+        };
+        let catalog_offset_ms =
+            self.replication.offset_ms(at, registration.heartbeat.catalog_version, &heartbeat_arrival);
 
         Some(Answer {
             controller: self.controller.clone(),
             to,
             sequence: registration.heartbeat.sequence,
-            // Without a proof, the offset is so long ago that no lease results.
-            proof_offset_ms: self.proof.map_or(NEVER_MS, |proof| proof.minus(heartbeat_arrival.now)),
-            catalog_offset_ms: self.replication.offset_ms(
-                at,
-                registration.heartbeat.catalog_version,
-                &heartbeat_arrival,
-            ),
+            proof_offset_ms,
+            catalog_offset_ms,
             registration: registration.state.clone(),
             granted,
             orders,
             view: self.view.clone(),
             cluster_ms,
         })
+    }
+
+    /// Grants or renews a lease for each claim of the broker that may have one now. Returns those shards with their epochs.
+    fn grant_shard_leases(&mut self, at: &Moment, to: Incarnation) -> Vec<(ShardId, Epoch)> {
+        let Some(registration) = self.registry.get(to) else { return Vec::new() };
+        if !may_be_granted(registration) {
+            return Vec::new();
+        }
+
+        let wait_ms = self.timing.shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
+        let shard_lease_end = registration.received.active_time + wait_ms;
+        let mut granted = Vec::new();
+        for claim in registration.claims() {
+            if let Some(assignment) = self.assignments.get_mut(&claim.shard)
+                && assignment.is_grantable(at, to, claim.epoch, claim.active)
+            {
+                assignment.grant(to, claim.epoch, shard_lease_end);
+                granted.push((claim.shard, claim.epoch));
+            }
+        }
+        granted
     }
 
     /// Lists the shards that a broker has to open or to release.

@@ -11,6 +11,18 @@
 //!
 //! An election is *early* if a suspicion starts it before the failover time has passed. The winner *announces* itself by
 //! creating the controller object for its epoch.
+//!
+//! With the default timing, the controller's silence has these consequences:
+//!
+//! | Silence | Check              | Consequence                                                              |
+//! |---------|--------------------|--------------------------------------------------------------------------|
+//! | 1.5 s   | `is_quiet`         | The broker *misses* the controller, and looks for a newer one.           |
+//! | 3 s     | `hears_controller` | The broker no longer objects to the pre-votes of its peers.              |
+//! | 3.5 s   | `is_early`         | The controller is suspected, so an early pre-vote may start.             |
+//! | 6 s     | `is_due`           | The failover time has passed, so a regular pre-vote starts.              |
+//! | 12 s    | `is_pre_vote_won`  | A broker that reaches only a minority of its peers has waited enough.    |
+//!
+//! A refused connection has the first three consequences at once. `at.extended(limit)` lengthens a limit on a slow bucket.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +70,7 @@ struct PreVote {
     round: u64,
     /// The end of the wait for the peers' answers.
     until: ActiveTime,
-    /// The peers that were asked. A peer that still hears the controller ends the pre-vote, so no vote stands for that.
+    /// The peers that were asked, with their answers so far.
     peers: BTreeMap<Address, Vote>,
     /// Whether the bucket has returned the list of controller objects.
     listed: bool,
@@ -81,7 +93,7 @@ impl PreVote {
     }
 }
 
-/// A peer's answer in a pre-vote.
+/// A peer's answer in a pre-vote. There is no vote against: a peer that still hears the controller ends the pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Vote {
     Pending,
@@ -118,6 +130,7 @@ pub(super) struct ControllerElection {
     /// This broker's incarnation.
     own: Incarnation,
     random: StdRng,
+
     /// The newest known controller.
     pub(super) controller: Option<ControllerRef>,
     /// When this broker learned of `controller`.
@@ -125,10 +138,11 @@ pub(super) struct ControllerElection {
     suspicion: ControllerSuspicion,
     /// Addresses of earlier controllers, which are asked while there is no view.
     earlier_addresses: Vec<Address>,
-    /// When the controller became known, or last answered.
+    /// When the controller became known, or last answered. The wait for an election counts from here.
     silent_since: ActiveTime,
-    /// When the controller last answered.
+    /// When the controller last answered; `None` if this broker has only learned of it from a peer or the bucket.
     last_answer: Option<ActiveTime>,
+
     step: ElectionStep,
     /// No pre-vote starts before this time.
     not_before: ActiveTime,
@@ -183,19 +197,21 @@ impl ControllerElection {
         self.silent_since = at.active_time;
         self.last_answer = None;
         self.unannounced = None;
+        self.cancel_pre_vote();
+        true
+    }
+
+    fn cancel_pre_vote(&mut self) {
         if matches!(self.step, ElectionStep::Asking(_)) {
             self.step = ElectionStep::Following;
         }
-        true
     }
 
     /// Records an answer that was fresh enough to renew leases. It ends the controller's silence, and any pre-vote.
     pub(super) fn controller_answered(&mut self, at: &Moment) {
         self.silent_since = at.active_time;
         self.last_answer = Some(at.active_time);
-        if matches!(self.step, ElectionStep::Asking(_)) {
-            self.step = ElectionStep::Following;
-        }
+        self.cancel_pre_vote();
     }
 
     /// Records any answer, even one that renews no lease. It ends only the suspicion of the controller.
@@ -291,12 +307,7 @@ impl ControllerElection {
         }
 
         if hears_controller {
-            let pause_ms = if self.is_early(at) {
-                ASK_AGAIN_MS
-            } else {
-                let min_pause_ms = self.timing.failover_ms / 2;
-                min_pause_ms + self.random.random_range(0..=min_pause_ms)
-            };
+            let pause_ms = self.pause_after_objection_ms(at);
             self.not_before = at.active_time + pause_ms;
             self.step = ElectionStep::Following;
         } else if let Some(vote) = pre_vote.peers.get_mut(from) {
@@ -304,7 +315,17 @@ impl ControllerElection {
         }
     }
 
-    /// Advances the election. Returns the expected epoch if shard 0 has to be opened now.
+    /// The pause before the next pre-vote if a peer still hears the controller. Unless the election is early, it is a random
+    /// time between half and all of the failover time.
+    fn pause_after_objection_ms(&mut self, at: &Moment) -> u64 {
+        if self.is_early(at) {
+            return ASK_AGAIN_MS;
+        }
+        let min_pause_ms = self.timing.failover_ms / 2;
+        min_pause_ms + self.random.random_range(0..=min_pause_ms)
+    }
+
+    /// Advances the election. If the caller has to open shard 0 now, returns the epoch that the shard has before that opening.
     pub(super) fn tick(
         &mut self,
         at: &Moment,
@@ -409,18 +430,7 @@ impl ControllerElection {
         *last_request_id += 1;
         let epoch_request = *last_request_id;
 
-        let controller_address = self.controller.as_ref().map(|controller| &controller.address);
-        let known_peers: Vec<&Address> = if view.brokers.is_empty() {
-            self.earlier_addresses.iter().collect()
-        } else {
-            view.brokers.values().map(|broker| &broker.address).collect()
-        };
-        let peers: BTreeMap<Address, Vote> = known_peers
-            .into_iter()
-            .filter(|address| *address != own_address && Some(*address) != controller_address)
-            .map(|address| (address.clone(), Vote::Pending))
-            .collect();
-
+        let peers = self.pending_votes(view, own_address);
         for peer in peers.keys() {
             let message = Message::Ask { round: self.rounds, controller: self.controller_epoch() };
             effects.push(Effect::Send { to: peer.clone(), message });
@@ -439,8 +449,24 @@ impl ControllerElection {
         self.list(at, effects);
     }
 
+    /// A pending vote for each known broker, except for this one and the controller.
+    fn pending_votes(&self, view: &View, own_address: &Address) -> BTreeMap<Address, Vote> {
+        let controller_address = self.controller.as_ref().map(|controller| &controller.address);
+        let known_peers: Vec<&Address> = if view.brokers.is_empty() {
+            self.earlier_addresses.iter().collect()
+        } else {
+            view.brokers.values().map(|broker| &broker.address).collect()
+        };
+        known_peers
+            .into_iter()
+            .filter(|address| *address != own_address && Some(*address) != controller_address)
+            .map(|address| (address.clone(), Vote::Pending))
+            .collect()
+    }
+
     /// Ends the pre-vote. Returns the expected epoch of shard 0 if this broker should open it, or `None` to go on waiting.
     fn decide(&mut self, at: &Moment, candidacy: Candidacy, view: &View, own_address: &Address) -> Option<Epoch> {
+        // Prepare for a lost pre-vote: the broker follows again, and tries later. Only the last lines start a takeover.
         let ended_step = std::mem::replace(&mut self.step, ElectionStep::Following);
         let ElectionStep::Asking(pre_vote) = ended_step else {
             return None;
@@ -487,11 +513,7 @@ impl ControllerElection {
         let voters = 1 + pre_vote.peers.len();
         let is_minority = votes * 2 <= voters;
 
-        let factor = if is_minority { MINORITY_FACTOR } else { 1 };
-        let wait_ms = self.with_backoff(self.timing.failover_ms * factor);
-        // A suspicion shortens the wait only for a broker that has reached a majority.
-        let may_skip_wait = self.is_early(at) && !is_minority;
-        if self.silent_ms(at) < wait_ms && !may_skip_wait {
+        if !self.has_waited_enough(at, is_minority) {
             return false;
         }
 
@@ -499,6 +521,17 @@ impl ControllerElection {
             Candidacy::None => false,
             Candidacy::WithMajority { controller_brokers } => self.has_majority(votes, view, controller_brokers),
             Candidacy::Unconditional => true,
+        }
+    }
+
+    /// Whether the controller has been silent for long enough. A broker in a minority may itself be cut off, so it waits longer,
+    /// and never takes over early.
+    fn has_waited_enough(&self, at: &Moment, is_minority: bool) -> bool {
+        let silent_ms = self.silent_ms(at);
+        if is_minority {
+            silent_ms >= self.with_backoff(self.timing.failover_ms * MINORITY_FACTOR)
+        } else {
+            silent_ms >= self.with_backoff(self.timing.failover_ms) || self.is_early(at)
         }
     }
 

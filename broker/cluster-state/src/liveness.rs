@@ -6,6 +6,14 @@
 //!
 //! A *response* is that object in the bucket, whereas an *answer* is the controller's reply to a heartbeat over the network.
 //! A broker that gets responses but no answers is *isolated*.
+//!
+//! One exchange has these steps. Each read or write is an [`Effect`], whose result arrives in the next method.
+//!
+//! 1. The broker reads the old response (`poll_response`), remembers it, and writes a request (`response_read`).
+//! 2. Once the request is stored (`written`), its timeout runs: 4 s by default, or 30 s for an isolated broker.
+//! 3. The controller reads the request (`poll_request`), and writes a new response (`request_read`).
+//! 4. The broker reads the response again. If it has changed, the controller is alive, and the broker writes the next request.
+//!    If it is unchanged after the timeout, the request is *unanswered*, and the broker may take over without a majority.
 
 use super::event::Effect;
 use super::message::{Address, Identity, Incarnation, Message};
@@ -61,6 +69,7 @@ impl LastResponse {
 /// The requests of a broker while it misses the controller.
 #[derive(Debug, Default)]
 struct Inquiry {
+    /// When the response object is read again.
     next_read: ActiveTime,
     response: LastResponse,
     /// When the pending request was stored; `None` if no request waits for a response.
@@ -71,6 +80,21 @@ struct Inquiry {
     brokers: usize,
 }
 
+impl Inquiry {
+    /// Schedules the next read after `interval_ms`, or at the pending request's deadline if that comes first, because only a
+    /// read notices the timeout.
+    fn schedule_next_read(&mut self, now: ActiveTime, interval_ms: u64, timeout_ms: u64) {
+        self.next_read = now + interval_ms;
+        if let Some(requested_at) = self.requested_at {
+            let deadline = requested_at + timeout_ms;
+            if now < deadline && deadline < self.next_read {
+                self.next_read = deadline;
+            }
+        }
+    }
+}
+
+/// Both sides of the exchange, because any broker may become the controller.
 #[derive(Debug)]
 pub(super) struct Liveness {
     timing: ClusterTiming,
@@ -78,6 +102,8 @@ pub(super) struct Liveness {
     note: LivenessNote,
     /// Present while this broker misses the controller.
     inquiry: Option<Inquiry>,
+
+    // The responding side.
     /// When this broker next reads the request object, in order to respond.
     next_poll: ActiveTime,
     /// The request that was read last.
@@ -86,6 +112,8 @@ pub(super) struct Liveness {
     answered_request: Option<LivenessNote>,
     /// No isolated broker is reported before this time.
     next_report: ActiveTime,
+
+    // Evidence from the network, which shows in which direction messages get lost.
     /// When a message of this broker last arrived at the controller's address.
     delivered_at: Option<ActiveTime>,
     /// When a message of any broker last arrived here.
@@ -116,8 +144,9 @@ impl Liveness {
         }
     }
 
-    /// Reads the objects that are due: requests while this broker can vouch that the controller is alive, and responses while
-    /// it misses the controller.
+    /// Reads the objects that are due: responses while this broker misses the controller, and requests while it *vouches* for
+    /// the controller. A working controller vouches for itself. If its release may be too old to respond, so do the brokers
+    /// that hear it.
     pub(super) fn tick(
         &mut self,
         at: &Moment,
@@ -149,13 +178,7 @@ impl Liveness {
         let response_timeout = self.response_timeout_ms(at);
         let inquiry = self.inquiry.get_or_insert_default();
         if at.active_time >= inquiry.next_read {
-            let regular_read = at.active_time + self.timing.list_interval_ms;
-            let deadline = inquiry.requested_at.map(|requested| requested + response_timeout);
-            // Only a read notices that a request has timed out, so one is due at the deadline.
-            inquiry.next_read = match deadline {
-                Some(deadline) if deadline > at.active_time => deadline.min(regular_read),
-                _ => regular_read,
-            };
+            inquiry.schedule_next_read(at.active_time, self.timing.list_interval_ms, response_timeout);
             effects.push(Effect::ReadLiveness(LivenessObject::Response));
         }
     }
@@ -203,10 +226,13 @@ impl Liveness {
         }
 
         inquiry.response = response.map_or(LastResponse::Missing, LastResponse::Found);
-        inquiry.is_unanswered =
-            inquiry.requested_at.is_some_and(|since| at.active_time.since(since) >= response_timeout);
-        if inquiry.requested_at.is_none() {
-            effects.push(self.write(LivenessObject::Request));
+
+        match inquiry.requested_at {
+            Some(requested_at) => inquiry.is_unanswered = at.active_time.since(requested_at) >= response_timeout,
+            None => {
+                inquiry.is_unanswered = false;
+                effects.push(self.write(LivenessObject::Request));
+            }
         }
     }
 
@@ -239,8 +265,10 @@ impl Liveness {
     pub(super) fn written(&mut self, at: &Moment, object: LivenessObject) {
         match object {
             LivenessObject::Request => {
-                if let Some(inquiry) = &mut self.inquiry {
-                    inquiry.requested_at.get_or_insert(at.active_time);
+                if let Some(inquiry) = &mut self.inquiry
+                    && inquiry.requested_at.is_none()
+                {
+                    inquiry.requested_at = Some(at.active_time);
                 }
             }
             LivenessObject::Response => self.answered_request = self.read_request.clone(),
@@ -270,7 +298,9 @@ impl Liveness {
     /// A controller of release 0.1.0 writes no responses, so the arrival of these messages is the sign that it is alive.
     pub(super) fn is_unreachable(&self, at: &Moment) -> bool {
         let is_recent = |time| at.active_time.since(time) < self.timing.failover_ms / 2;
-        self.delivered_at.is_some_and(is_recent) && !is_recent(self.received_at)
+        let can_send = self.delivered_at.is_some_and(is_recent);
+        let can_receive = is_recent(self.received_at);
+        can_send && !can_receive
     }
 
     /// How many brokers the controller has, according to its responses; 0 without one.
@@ -286,6 +316,7 @@ impl Liveness {
     /// Whether the controller is alive, and none of its answers has arrived for the failover time.
     pub(super) fn is_isolated(&self, at: &Moment) -> bool {
         let lacks_answers = at.active_time.since(self.answer_at) >= self.timing.failover_ms;
+        // Either sign shows that the controller runs: it responds through the bucket, or its address accepts messages.
         let is_controller_alive = self.note.isolated || self.is_unreachable(at);
         lacks_answers && is_controller_alive
     }

@@ -1,11 +1,15 @@
 //! Client quotas: the rates of the catalog, and how long a client that exceeds one has to wait.
 //!
-//! Rates are kept by token buckets that hold one second of the rate (eleven for changes of topics, as in Kafka) and may
-//! go into debt. A *key* is a kind of quota, such as the producer byte rate. If a key is not set for any client,
-//! checking it costs one relaxed atomic load. In a cluster each broker has a share of every rate.
+//! * A *key* is a kind of quota, such as the producer byte rate. If it is not set for any client, checking it costs one
+//!   relaxed atomic load.
+//! * A quota's *owner* is the user, client id or address whose requests share one token bucket.
+//! * A broker's *share* is its fraction of a rate. The controller assigns it from the usage that brokers report.
 //!
-//! A client is throttled until its bucket is out of debt. A quota's *owner* is the user, client id or address whose requests
-//! share one bucket. The controller assigns each broker's *share*, a fraction of the rate, from the usage that brokers report.
+//! A bucket holds one second of the rate (eleven for changes of topics, as in Kafka), and may go into debt. A client is
+//! throttled until its bucket is out of debt.
+//!
+//! For example, a user may produce 10 MB/s, and this broker's share is 0.4. The bucket then holds 4 MB. A request of 6 MB leaves
+//! a debt of 2 MB, so the client waits 500 ms.
 
 mod buckets;
 #[cfg(test)]
@@ -78,6 +82,7 @@ pub struct ClientQuotas {
     rules: ArcSwap<QuotaRules>,
     buckets: Mutex<QuotaBuckets>,
     shares: LocalShares,
+    /// The counters for metrics, indexed by key.
     totals: [ThrottleCounters; QuotaKey::ALL.len()],
 }
 
@@ -99,7 +104,8 @@ impl ClientQuotas {
         let keys = rules.keys();
         self.rules.store(Arc::new(rules));
         self.keys.store(keys, Ordering::Relaxed);
-        if keys == 0 {
+        let has_no_quotas = keys == 0;
+        if has_no_quotas {
             self.buckets.lock().clear();
         }
     }
@@ -154,7 +160,8 @@ impl ClientQuotas {
         self.shares.apply(shares, self.clock.now_ms());
     }
 
-    /// Takes `amount` from the client's rate. Returns how long the client has to wait (ms), 0 for not at all.
+    /// Takes `amount` from the client's bucket, and throttles the client if that leaves a debt. Returns how long the client has
+    /// to wait (ms), 0 for not at all.
     pub fn charge(&self, key: QuotaKey, client: QuotaClient<'_>, amount: f64) -> i32 {
         if !self.is_set(key) {
             return 0;
@@ -169,7 +176,8 @@ impl ClientQuotas {
         self.charge(key, client, 0.0)
     }
 
-    /// Takes `amount` from the client's bucket. Returns the time (ms) until the bucket is out of debt, without a cap.
+    /// The first half of [`Self::charge`]: takes `amount` from the client's bucket, but throttles nobody. A negative amount puts
+    /// tokens back. Returns the time (ms) until the bucket is out of debt, without a cap.
     fn take(&self, key: QuotaKey, client: QuotaClient<'_>, amount: f64) -> f64 {
         let rules = self.rules.load();
         let Some((owner, configured_rate)) = rules.find(key, client.user, client.client_id) else { return 0.0 };
@@ -182,8 +190,9 @@ impl ClientQuotas {
         let new_bucket = TokenBucket::full(local_rate, now_ms);
         let wait_ms = self.buckets.lock().get_or_insert(quota, new_bucket, now_ms).take(local_rate, amount, now_ms);
 
-        // Usage is reported relative to the whole cluster's rate.
-        self.shares.record_usage(quota, amount / cluster_rate.per_second, wait_ms, now_ms);
+        // Usage is reported in seconds of the whole cluster's rate: 6 MB at 10 MB/s are 0.6 s.
+        let used_seconds = amount / cluster_rate.per_second;
+        self.shares.record_usage(quota, used_seconds, wait_ms, now_ms);
         wait_ms
     }
 
@@ -216,20 +225,24 @@ impl ClientQuotas {
         let now_ms = self.clock.now_ms();
         let per_second = cluster_rate * self.shares.fraction(quota, now_ms);
         // The bucket has to hold one whole connection, however low the rate is.
-        let local_rate = BucketRate { per_second, burst_seconds: BURST_SECONDS.max(1.0 / per_second) };
+        let seconds_per_connection = 1.0 / per_second;
+        let local_rate = BucketRate { per_second, burst_seconds: BURST_SECONDS.max(seconds_per_connection) };
         let new_bucket = TokenBucket::full(local_rate, now_ms);
         let admission = self.buckets.lock().get_or_insert(quota, new_bucket, now_ms).take_one(local_rate, now_ms);
 
-        // A refused connection uses none of the rate, but its wait tells the controller that this broker needs more.
-        let admitted_connections = if admission.is_ok() { 1.0 } else { 0.0 };
-        let wait_ms = admission.err().unwrap_or(0.0);
-        self.shares.record_usage(quota, admitted_connections / cluster_rate, wait_ms, now_ms);
-        if admission.is_ok() {
-            return Ok(());
+        match admission {
+            Ok(()) => {
+                let used_seconds = 1.0 / cluster_rate;
+                self.shares.record_usage(quota, used_seconds, /* wait_ms */ 0.0, now_ms);
+                Ok(())
+            }
+            Err(wait_ms) => {
+                // A refused connection uses none of the rate, but its wait tells the controller that this broker needs more.
+                self.shares.record_usage(quota, /* used_seconds */ 0.0, wait_ms, now_ms);
+                let hold_ms = self.count_throttle(key, wait_ms.min(LONGEST_CONNECTION_WAIT_MS));
+                Err(Duration::from_millis(hold_ms as u64))
+            }
         }
-
-        let hold_ms = self.count_throttle(key, wait_ms.min(LONGEST_CONNECTION_WAIT_MS));
-        Err(Duration::from_millis(hold_ms as u64))
     }
 
     /// The quota for changes of topics. If `strict`, changes beyond it are refused; otherwise the client waits
@@ -272,6 +285,7 @@ pub struct TopicMutationQuota<'a> {
     client: QuotaClient<'a>,
     /// Whether changes are refused while the client is in debt. Otherwise they are made, and the client waits afterwards.
     strict: bool,
+    /// The wait that the response reports to the client.
     throttle_ms: i32,
 }
 
@@ -284,17 +298,23 @@ impl TopicMutationQuota<'_> {
             return true;
         }
 
+        let amount = f64::from(partitions);
         if self.strict {
-            self.throttle_ms = self.quotas.debt_ms(Self::KEY, self.client);
-            if self.throttle_ms > 0 {
-                return false;
-            }
-            // A debt that this change causes is not reported as a wait. It gets the next change refused instead.
-            self.quotas.take(Self::KEY, self.client, f64::from(partitions));
-            return true;
+            return self.take_unless_in_debt(amount);
+        }
+        self.throttle_ms = self.quotas.charge(Self::KEY, self.client, amount);
+        true
+    }
+
+    /// The strict variant of [`Self::take`].
+    fn take_unless_in_debt(&mut self, amount: f64) -> bool {
+        self.throttle_ms = self.quotas.debt_ms(Self::KEY, self.client);
+        if self.throttle_ms > 0 {
+            return false;
         }
 
-        self.throttle_ms = self.quotas.charge(Self::KEY, self.client, f64::from(partitions));
+        // A debt that this change causes is not reported as a wait. It gets the next change refused instead.
+        self.quotas.take(Self::KEY, self.client, amount);
         true
     }
 

@@ -3,7 +3,8 @@
 //!
 //! Brokers, zones, topics and partitions are identified by their positions in the lists of the [`Layout`].
 //!
-//! A *weight* is a load as one number, see [`Load::weight`]. The balancer never moves a *pinned* partition.
+//! A *weight* is a load as one number: the bytes in and out per second, or more if the batches are small. A *pinned* partition
+//! is one that a person has placed, or that is still moving. The balancer never moves it.
 //!
 //! A shard is *busy* from [`BUSY_WRITES`] writes per second on, and each busy shard costs requests to the bucket. So all
 //! partitions that move to a broker go into one of its shards, its *receiving* shard.
@@ -15,6 +16,15 @@ use crate::balancer::history::LoadHistory;
 use crate::balancer::limits::{BUSY_WRITES, IDLE_LOAD, SIGNIFICANT_LOAD, SIGNIFICANT_PARTITIONS};
 use crate::balancer::placement::zone_positions;
 use crate::balancer::{BrokerId, Cluster, Load, Partition, Reason, ShardId};
+
+/// A position in [`Layout::brokers`]. It is not the broker's id.
+type BrokerPosition = usize;
+/// A position in [`Layout::zones`].
+type ZonePosition = usize;
+/// A position in [`Layout::topics`].
+type TopicPosition = usize;
+/// A position in [`Layout::partitions`]. It is not the partition's index in its topic.
+type PartitionPosition = usize;
 
 #[derive(Clone)]
 pub(crate) struct Layout {
@@ -40,7 +50,7 @@ pub(crate) enum NewShards {
 #[derive(Clone)]
 pub(crate) struct BrokerLoad {
     pub(crate) id: BrokerId,
-    pub(crate) zone: usize,
+    pub(crate) zone: ZonePosition,
     /// The shard that receives partitions; `None` until one is added.
     pub(crate) shard: Option<ShardId>,
     pub(crate) weight: u64,
@@ -55,16 +65,24 @@ pub(crate) struct ZoneLoad {
     pub(crate) weight: u64,
 }
 
+impl ZoneLoad {
+    /// Sorts a broker in again after its weight has changed.
+    fn reorder(&mut self, broker: BrokerPosition, old_weight: u64, new_weight: u64) {
+        self.brokers.remove(&WeightedBroker { weight: old_weight, broker });
+        self.brokers.insert(WeightedBroker { weight: new_weight, broker });
+    }
+}
+
 /// A broker in a set that is ordered by weight.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WeightedBroker {
     weight: u64,
-    pub(crate) broker: usize,
+    pub(crate) broker: BrokerPosition,
 }
 
 #[derive(Clone)]
 pub(crate) struct TopicLoad {
-    pub(crate) partitions: Vec<usize>,
+    pub(crate) partitions: Vec<PartitionPosition>,
     pub(crate) bytes: u64,
     /// Number of partitions by zone.
     pub(crate) in_zone: Vec<u32>,
@@ -73,14 +91,14 @@ pub(crate) struct TopicLoad {
 #[derive(Clone)]
 pub(crate) struct PartitionLoad {
     pub(crate) partition: Partition,
-    pub(crate) topic: usize,
+    pub(crate) topic: TopicPosition,
     pub(crate) bytes: u64,
     pub(crate) weight: u64,
     pub(crate) writes: f64,
     /// The partition's broker before the plan.
-    pub(crate) origin: usize,
+    pub(crate) origin: BrokerPosition,
     /// The partition's broker after the moves so far.
-    pub(crate) broker: usize,
+    pub(crate) broker: BrokerPosition,
     /// The reason of the first step that moved the partition; `None` if it has not moved.
     pub(crate) reason: Option<Reason>,
 }
@@ -99,7 +117,8 @@ impl ShardLoad {
     }
 }
 
-/// How full a broker is, when partitions of one topic are placed. Earlier fields count more in comparisons.
+/// How full a broker is, when partitions of one topic are placed. Values are compared field by field: the broker whose zone has
+/// fewer partitions of the topic is emptier, and each later field only breaks a tie.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Fullness {
     topic_partitions_in_zone: u32,
@@ -179,17 +198,9 @@ impl Layout {
         let needs_more_brokers = has_many_partitions || !is_quiet;
         let includes_brokers_without_shard = new_shards == NewShards::Allowed && needs_more_brokers;
         let (brokers, zones) = empty_brokers(cluster, &shards, includes_brokers_without_shard);
-
-        let mut sorted_topics: Vec<_> = topic_bytes.into_iter().collect();
-        sorted_topics.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
-        let topic_positions: HashMap<_, _> =
-            sorted_topics.iter().enumerate().map(|(position, (id, _))| (*id, position)).collect();
         let broker_positions: BTreeMap<_, _> =
             brokers.iter().enumerate().map(|(position, broker)| (broker.id, position)).collect();
-        let topics = sorted_topics
-            .into_iter()
-            .map(|(_, bytes)| TopicLoad { partitions: Vec::new(), bytes, in_zone: vec![0; zones.len()] })
-            .collect();
+        let (topics, topic_positions) = empty_topics(topic_bytes, zones.len());
 
         let mut layout = Self { brokers, zones, topics, partitions: Vec::with_capacity(loads.len()), shards, is_quiet };
         loads.sort_unstable_by_key(|(partition, load)| (Reverse(load.weight()), partition.key));
@@ -202,7 +213,7 @@ impl Layout {
         layout
     }
 
-    fn add_partition(&mut self, partition: Partition, load: Load, topic: usize, broker: usize) {
+    fn add_partition(&mut self, partition: Partition, load: Load, topic: TopicPosition, broker: BrokerPosition) {
         let position = self.partitions.len();
         self.partitions.push(PartitionLoad {
             partition,
@@ -219,36 +230,38 @@ impl Layout {
     }
 
     /// Removes a partition from the sums, until it is [put](Self::put) somewhere.
-    pub(crate) fn take(&mut self, position: usize, reason: Reason) {
+    pub(crate) fn take(&mut self, position: PartitionPosition, reason: Reason) {
         let partition = &mut self.partitions[position];
-        partition.reason.get_or_insert(reason);
+        if partition.reason.is_none() {
+            partition.reason = Some(reason);
+        }
         let broker = &mut self.brokers[partition.broker];
         let zone = &mut self.zones[broker.zone];
 
-        zone.brokers.remove(&WeightedBroker { weight: broker.weight, broker: partition.broker });
+        let old_weight = broker.weight;
         broker.weight -= partition.weight;
         broker.partitions -= 1;
-        zone.brokers.insert(WeightedBroker { weight: broker.weight, broker: partition.broker });
+        zone.reorder(partition.broker, old_weight, broker.weight);
         zone.weight -= partition.weight;
         self.topics[partition.topic].in_zone[broker.zone] -= 1;
     }
 
     /// Places a new or [taken](Self::take) partition on the broker `to`, and adds it to the sums.
-    pub(crate) fn put(&mut self, position: usize, to: usize) {
+    pub(crate) fn put(&mut self, position: PartitionPosition, to: BrokerPosition) {
         let partition = &mut self.partitions[position];
         partition.broker = to;
         let broker = &mut self.brokers[to];
         let zone = &mut self.zones[broker.zone];
 
-        zone.brokers.remove(&WeightedBroker { weight: broker.weight, broker: to });
+        let old_weight = broker.weight;
         broker.weight += partition.weight;
         broker.partitions += 1;
-        zone.brokers.insert(WeightedBroker { weight: broker.weight, broker: to });
+        zone.reorder(to, old_weight, broker.weight);
         zone.weight += partition.weight;
         self.topics[partition.topic].in_zone[broker.zone] += 1;
     }
 
-    pub(crate) fn relocate(&mut self, partition: usize, to: usize, reason: Reason) {
+    pub(crate) fn relocate(&mut self, partition: PartitionPosition, to: BrokerPosition, reason: Reason) {
         self.take(partition, reason);
         self.put(partition, to);
     }
@@ -262,12 +275,12 @@ impl Layout {
     }
 
     /// Whether a topic's partitions are spread by their number, because its bytes are too few to decide by.
-    pub(crate) fn is_spread_by_count(&self, topic: usize) -> bool {
+    pub(crate) fn is_spread_by_count(&self, topic: TopicPosition) -> bool {
         self.is_quiet || self.topics[topic].bytes < IDLE_LOAD
     }
 
     /// How many of these partitions each broker has.
-    pub(crate) fn count_by_broker<'a>(&self, partitions: impl IntoIterator<Item = &'a usize>) -> Vec<u32> {
+    pub(crate) fn count_by_broker<'a>(&self, partitions: impl IntoIterator<Item = &'a PartitionPosition>) -> Vec<u32> {
         let mut counts = vec![0; self.brokers.len()];
         for partition in partitions {
             counts[self.partitions[*partition].broker] += 1;
@@ -277,7 +290,7 @@ impl Layout {
 
     /// The zone that the partition would get if it were created now: its index modulo the number of zones. Returns `None` if
     /// that zone already has its share of the topic's partitions.
-    pub(crate) fn preferred_zone(&self, partition: usize) -> Option<usize> {
+    pub(crate) fn preferred_zone(&self, partition: PartitionPosition) -> Option<ZonePosition> {
         let load = &self.partitions[partition];
         let topic = &self.topics[load.topic];
         let zone = load.partition.key.index as usize % self.zones.len();
@@ -287,7 +300,7 @@ impl Layout {
 
     /// The broker for another partition of a topic: the one with the lowest [`Fullness`], within `zone` if that is given.
     /// `counts` has the number of the topic's partitions on each broker.
-    pub(crate) fn receiver(&self, topic: usize, zone: Option<usize>, counts: &[u32]) -> usize {
+    pub(crate) fn receiver(&self, topic: TopicPosition, zone: Option<ZonePosition>, counts: &[u32]) -> BrokerPosition {
         let best = (0..self.brokers.len()).min_by_key(|broker| BrokerRank {
             is_outside_zone: Some(self.brokers[*broker].zone) != zone,
             fullness: self.fullness(topic, *broker, counts),
@@ -296,7 +309,7 @@ impl Layout {
     }
 
     /// Ranks a broker for a topic. `counts` has the number of the topic's partitions on each broker.
-    pub(crate) fn fullness(&self, topic: usize, broker: usize, counts: &[u32]) -> Fullness {
+    pub(crate) fn fullness(&self, topic: TopicPosition, broker: BrokerPosition, counts: &[u32]) -> Fullness {
         let load = &self.brokers[broker];
         Fullness {
             topic_partitions_in_zone: self.topics[topic].in_zone[load.zone],
@@ -322,6 +335,20 @@ fn receiving_shards(shards: &BTreeMap<ShardId, ShardLoad>) -> BTreeMap<BrokerId,
         shard_by_broker.insert(shard.owner, *number);
     }
     shard_by_broker
+}
+
+/// Lists the topics, the largest first and without any partitions yet. Also returns the position of each topic id.
+fn empty_topics(topic_bytes: HashMap<u128, u64>, zone_count: usize) -> (Vec<TopicLoad>, HashMap<u128, TopicPosition>) {
+    let mut sorted_topics: Vec<_> = topic_bytes.into_iter().collect();
+    sorted_topics.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
+
+    let mut topics = Vec::with_capacity(sorted_topics.len());
+    let mut positions = HashMap::with_capacity(sorted_topics.len());
+    for (id, bytes) in sorted_topics {
+        positions.insert(id, topics.len());
+        topics.push(TopicLoad { partitions: Vec::new(), bytes, in_zone: vec![0; zone_count] });
+    }
+    (topics, positions)
 }
 
 /// Lists the brokers that take part in the plan and their zones, without any partitions yet.

@@ -1,9 +1,17 @@
 //! When to move: follows the loads over time, and hands out the moves of a plan in batches.
 //!
 //! A *finding* is an imbalance that moves could mend. A plan is made when a finding has lasted long enough, and the cluster
-//! is *settled* (see [`Unsettled`] for the reasons why it may not be).
+//! is *settled*: every shard has an owner that is not draining, and nothing is moving.
 //!
 //! The controller passes each poll of the loads to [`Balancer::record`], and asks [`Balancer::decide`] what to do.
+//!
+//! For example, when a broker joins:
+//!
+//! 1. The balancer drops its findings and its plan, and waits for new measurements.
+//! 2. The first poll of the settled cluster is not used, because it covers a time in which shards may have moved.
+//! 3. The next poll finds that an old broker is overloaded. Each poll with that finding adds its 5 s to the finding's age.
+//! 4. At an age of 20 s, a plan is made. Without the recent change of brokers, that would take 5 minutes.
+//! 5. The plan's moves are handed out in batches, each when the cluster has settled again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -20,9 +28,13 @@ pub type LoadReports = BTreeMap<BrokerId, Vec<(PartitionKey, Load)>>;
 #[derive(Clone, Copy, Debug)]
 pub struct BalancerTiming {
     pub poll_interval: Duration,
+    /// A load is the mean over one to two of these windows.
     window: Duration,
+    /// How long a finding usually has to last.
     delay: Duration,
+    /// How long a finding has to last shortly after a broker has joined or left.
     change_delay: Duration,
+    /// For how long after such a change `change_delay` applies.
     change_period: Duration,
 }
 
@@ -50,6 +62,7 @@ pub enum Decision {
     },
 }
 
+/// Why nothing moves now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
     Unsettled(Unsettled),
@@ -76,17 +89,20 @@ pub struct Balancer {
     /// The brokers and the owners of shards, as the balancer has last seen them.
     brokers: Vec<Broker>,
     owners: BTreeMap<ShardId, BrokerId>,
+
     /// `Ok` if the loads of all present brokers are known, or else the reason why they are not.
     measured: Result<(), Unsettled>,
     /// Whether the cluster has been settled since the last poll. If not, the loads are distorted: clients have paused
     /// or caught up.
     is_undisturbed: bool,
+
     /// The measured time since a broker has joined or left.
     since_change: Duration,
     /// The part of `since_change` in which some broker had a significant load.
     loaded_since_change: Duration,
     /// No broker had a significant load at the last poll.
     is_quiet: bool,
+
     /// The current findings, and how long each has lasted.
     findings: BTreeMap<Finding, Duration>,
     /// The moves of the current plan that have not been started.
@@ -162,24 +178,33 @@ impl Balancer {
             return Decision::Wait(Wait::Unsettled(reason));
         }
 
-        let oldest_finding = self.findings.iter().max_by_key(|(_, age)| **age);
-        if is_automatic
-            && self.planned.is_empty()
-            && let Some((&finding, &age)) = oldest_finding
-        {
-            let remaining = self.delay(cluster).saturating_sub(age);
-            if !remaining.is_zero() {
-                return Decision::Wait(Wait::Finding { finding, remaining });
-            }
+        let may_make_plan = is_automatic && self.planned.is_empty();
+        if may_make_plan && let Some((finding, age)) = self.oldest_finding() {
+            return self.act_on_finding(cluster, finding, age);
+        }
+        self.take_next_batch()
+    }
 
-            let plan = plan::plan(cluster, &self.history, Trigger::Automatic);
-            // The findings stay, so the moves follow as soon as the shards have owners.
-            if plan.shards_to_add > 0 {
-                return Decision::AddShards(plan.shards_to_add);
-            }
-            self.adopt(plan.moves, Trigger::Automatic);
+    /// The finding that has lasted longest, with its age.
+    fn oldest_finding(&self) -> Option<(Finding, Duration)> {
+        let (finding, age) = self.findings.iter().max_by_key(|(_, age)| **age)?;
+        Some((*finding, *age))
+    }
+
+    /// Makes a plan and begins with it, if the finding has lasted long enough.
+    fn act_on_finding(&mut self, cluster: &Cluster, finding: Finding, age: Duration) -> Decision {
+        let remaining = self.delay(cluster).saturating_sub(age);
+        if !remaining.is_zero() {
+            return Decision::Wait(Wait::Finding { finding, remaining });
         }
 
+        let plan = plan::plan(cluster, &self.history, Trigger::Automatic);
+        // The findings stay, so the moves follow as soon as the shards have owners.
+        if plan.shards_to_add > 0 {
+            return Decision::AddShards(plan.shards_to_add);
+        }
+
+        self.adopt(plan.moves, Trigger::Automatic);
         self.take_next_batch()
     }
 
@@ -257,10 +282,8 @@ impl Balancer {
     /// load counts towards that period. So a broker that was added before the load arrived also gets partitions quickly.
     fn delay(&self, cluster: &Cluster) -> Duration {
         let since_change = if self.is_quiet { self.since_change } else { self.loaded_since_change };
-        if since_change <= self.timing.change_period && !cluster.is_in_maintenance() {
-            self.timing.change_delay
-        } else {
-            self.timing.delay
-        }
+        let is_change_recent = since_change <= self.timing.change_period;
+        // During an upgrade or a drain, the same brokers will soon serve again, so there is no hurry.
+        if is_change_recent && !cluster.is_in_maintenance() { self.timing.change_delay } else { self.timing.delay }
     }
 }

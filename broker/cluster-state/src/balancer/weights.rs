@@ -4,6 +4,13 @@
 //! A partition moves to another zone only if that zone has fewer partitions of its topic. Partitions of different zones are
 //! never swapped: the load of clients that stay in their zone does not move with a partition, so swaps would not end.
 //!
+//! A weight is traffic in bytes per second. Take two brokers of one zone with 130 and 70 MB/s, so that the mean is 100:
+//!
+//! * Balancing starts because they differ by more than 20 % of the mean. It ends when they differ by 10 % or less.
+//! * A move is *worthwhile* for a partition of up to 48 MB/s, because the difference of 60 has to be 1.25 times its weight.
+//! * A move *fits* for a partition of up to 35 MB/s, which takes neither broker more than 5 % past the mean.
+//! * Moves are *urgent* if the first broker's largest partition is below 30 MB/s, and so cannot explain its excess.
+//!
 //! Partitions, brokers and zones are positions in the lists of the [`Layout`].
 
 use std::collections::BTreeSet;
@@ -40,7 +47,7 @@ struct Target {
     broker: usize,
     /// The partition's broker is so far above the mean that even its small partitions move.
     is_urgent: bool,
-    /// The move takes neither broker beyond the mean, so it causes no other move.
+    /// The move takes neither broker far beyond the mean, so it causes no other move.
     fits: bool,
 }
 
@@ -49,6 +56,42 @@ enum AllowedMoves {
     /// Only moves whose target [fits](Target::fits).
     Fitting,
     All,
+}
+
+/// The weights by which one possible move is judged, as they are before the move.
+struct MoveWeights {
+    partition: f64,
+    source: f64,
+    target: f64,
+    /// The weight that both brokers should approach.
+    mean: f64,
+}
+
+impl MoveWeights {
+    /// Whether the source is too far above the mean, and the target below it.
+    fn is_urgent(&self, largest_partition_of_source: u64) -> bool {
+        // A broker may exceed the mean by a tolerance, or by its largest partition, which cannot be split.
+        let mean_with_tolerance = self.mean * (1.0 + START_DIFFERENCE);
+        let mean_with_largest = self.mean + largest_partition_of_source as f64;
+        let tolerated_weight = mean_with_tolerance.max(mean_with_largest).max(SIGNIFICANT_LOAD as f64);
+        self.source > tolerated_weight && self.target < self.mean
+    }
+
+    /// Whether the brokers differ by more than the threshold, and the move brings them clearly closer.
+    fn is_worthwhile(&self, threshold: Threshold) -> bool {
+        let difference = self.source - self.target;
+        let min_difference = (self.mean * threshold.share).max(threshold.weight as f64);
+        let gains_enough = difference >= self.partition * (1.0 + MIN_GAIN);
+        self.source > self.mean && difference > min_difference && gains_enough
+    }
+
+    /// Whether neither broker passes the mean by more than half of the difference at which balancing ends.
+    fn fits(&self) -> bool {
+        let source_excess = self.source - self.mean;
+        let target_room = self.mean - self.target;
+        let allowed_overshoot = self.mean * END_DIFFERENCE / 2.0;
+        self.partition <= source_excess.min(target_room) + allowed_overshoot
+    }
 }
 
 /// The brokers that have a partition which is worth moving away.
@@ -123,7 +166,8 @@ impl Pass {
         // out until that sum reaches `SMALL_SHARE` of the broker's weight.
         let mut movable_weight = vec![0; layout.brokers.len()];
         let mut candidates = Vec::new();
-        for (partition, load) in layout.partitions.iter().enumerate().rev() {
+        let smallest_first = layout.partitions.iter().enumerate().rev();
+        for (partition, load) in smallest_first {
             let Some(target) = self.target(layout, partition) else { continue };
             movable_weight[load.broker] += load.weight;
             let small_weight_limit = layout.brokers[load.broker].weight as f64 * SMALL_SHARE;
@@ -163,7 +207,9 @@ impl Pass {
 
         let emptier_zones =
             (0..layout.zones.len()).filter(|zone| partitions_in_zone[*zone] < partitions_in_zone[own_zone]);
-        let lightest = emptier_zones.filter_map(|zone| layout.zones[zone].brokers.first()).min()?;
+        // Brokers are ordered by weight, so a zone's first broker is its lightest.
+        let lightest_of_each_zone = emptier_zones.filter_map(|zone| layout.zones[zone].brokers.first());
+        let lightest = lightest_of_each_zone.min()?;
         self.judge(layout, partition, lightest.broker, self.mean)
     }
 
@@ -171,28 +217,18 @@ impl Pass {
     /// brokers should approach: the zone's mean for a move within a zone, and otherwise the cluster's.
     fn judge(&self, layout: &Layout, partition: usize, broker: usize, mean: f64) -> Option<Target> {
         let load = &layout.partitions[partition];
-        let source_weight = layout.brokers[load.broker].weight as f64;
-        let target_weight = layout.brokers[broker].weight as f64;
-        let partition_weight = load.weight as f64;
-        let difference = source_weight - target_weight;
+        let weights = MoveWeights {
+            partition: load.weight as f64,
+            source: layout.brokers[load.broker].weight as f64,
+            target: layout.brokers[broker].weight as f64,
+            mean,
+        };
 
-        // A broker may exceed the mean by a tolerance, or by its largest partition, which cannot be split.
-        let mean_with_tolerance = mean * (1.0 + START_DIFFERENCE);
-        let mean_with_largest = mean + self.largest[load.broker] as f64;
-        let tolerated_weight = mean_with_tolerance.max(mean_with_largest).max(SIGNIFICANT_LOAD as f64);
-        let is_urgent = source_weight > tolerated_weight && target_weight < mean;
-
-        let min_difference = (mean * self.threshold.share).max(self.threshold.weight as f64);
-        let gains_enough = difference >= partition_weight * (1.0 + MIN_GAIN);
-        let is_worthwhile = source_weight > mean && difference > min_difference && gains_enough;
-        if !is_urgent && !is_worthwhile {
-            return None;
+        let is_urgent = weights.is_urgent(self.largest[load.broker]);
+        if is_urgent || weights.is_worthwhile(self.threshold) {
+            Some(Target { broker, is_urgent, fits: weights.fits() })
+        } else {
+            None
         }
-
-        // Each of the two brokers may pass the mean by half of the difference at which balancing ends.
-        let distance_to_mean = (source_weight - mean).min(mean - target_weight);
-        let allowed_overshoot = mean * END_DIFFERENCE / 2.0;
-        let fits = partition_weight <= distance_to_mean + allowed_overshoot;
-        Some(Target { broker, is_urgent, fits })
     }
 }

@@ -1,11 +1,23 @@
 //! The owner's side of a journal: which of its writes are acknowledged.
 //!
+//! A shard's owner copies each write to other brokers, the journal's *members*, so that producers need not wait for the bucket.
+//!
 //! The owner *names* the members by writing a *row* with their list to the shard. A row has a sequence number like any other
 //! write. The *current* row is the newest one that the bucket has, and the *next* row is written but not durable yet.
 //!
 //! A *follower* is a member of either row. A write is *acknowledged* when it is *durable*, which means in the bucket, or
 //! when all followers hold it. A broker can be a member several times, so its answers are matched by its incarnation and by
 //! `joined`, the number of the row that began its membership.
+//!
+//! The methods `named`, `held`, `failed` and `durable` each record an event. In this example, C replaces the member B:
+//!
+//! | Event                               | Current row | Next row | Acknowledged up to        |
+//! |-------------------------------------|-------------|----------|---------------------------|
+//! | `held`: A and B have write 19       | A, B        |          | 19                        |
+//! | `failed`: B does not answer         | A, B        |          | 19                        |
+//! | `named`: row 20 names A and C       | A, B        | A, C     | 19                        |
+//! | `held`: A and C have write 25       | A, B        | A, C     | 19, as B still counts     |
+//! | `durable`: the bucket has write 20  | A, C        |          | 25                        |
 
 use super::{JournalMember, Sequence, choose_members};
 use crate::{Incarnation, ShardId, View};
@@ -38,6 +50,18 @@ struct Follower {
     is_next: bool,
 }
 
+impl Follower {
+    /// A member that the next row, which has the number `row`, names for the first time.
+    fn joining(member: JournalMember, row: Sequence) -> Self {
+        Self { member, joined: row, held: row, failed: false, is_current: false, is_next: true }
+    }
+
+    /// Whether this is the membership of `broker` that began with the row `joined`, and it has not failed.
+    fn is_working_as(&self, broker: Incarnation, joined: Sequence) -> bool {
+        self.member.incarnation == broker && self.joined == joined && !self.failed
+    }
+}
+
 impl JournalOwner {
     /// Creates an owner without members. `durable` is the last write in the bucket, which must have no members row.
     pub fn new(durable: Sequence) -> Self {
@@ -55,16 +79,21 @@ impl JournalOwner {
     /// A failed member is not named again until a row without it is durable. Joining again discards the writes that the
     /// member keeps, and until then a new owner may need them.
     pub fn next_members(&self, view: &View, shard: ShardId, excluded: &[Incarnation]) -> Option<Vec<JournalMember>> {
-        let (failed_followers, working_followers): (Vec<_>, Vec<_>) =
-            self.followers.iter().partition(|follower| follower.failed);
         let mut excluded_brokers = excluded.to_vec();
-        excluded_brokers.extend(failed_followers.iter().map(|follower| follower.member.incarnation));
-        let mut working_members: Vec<_> = working_followers.iter().map(|follower| follower.member.clone()).collect();
+        let mut working_members = Vec::new();
+        for follower in &self.followers {
+            if follower.failed {
+                excluded_brokers.push(follower.member.incarnation);
+            } else {
+                working_members.push(follower.member.clone());
+            }
+        }
         let chosen_members = choose_members(view, shard, &working_members, &excluded_brokers);
 
         // The chosen members are sorted too, so the lists can be compared.
         working_members.sort();
-        let needs_new_row = chosen_members != working_members || !failed_followers.is_empty();
+        let has_failed_member = self.followers.iter().any(|follower| follower.failed);
+        let needs_new_row = chosen_members != working_members || has_failed_member;
         if self.may_change() && needs_new_row { Some(chosen_members) } else { None }
     }
 
@@ -81,7 +110,7 @@ impl JournalOwner {
 
     /// Whether the member that the row `joined` has named still gets writes.
     pub fn is_follower(&self, member: Incarnation, joined: Sequence) -> bool {
-        self.followers().any(|(follower, first_row)| follower.incarnation == member && first_row == joined)
+        self.followers.iter().any(|follower| follower.is_working_as(member, joined))
     }
 
     /// The members that lack a write, with the number of the row that named them.
@@ -104,24 +133,17 @@ impl JournalOwner {
                 Some(follower) => follower.is_next = true,
                 None => {
                     joining.push(member.clone());
-                    self.followers.push(Follower {
-                        member: member.clone(),
-                        joined: row,
-                        held: row,
-                        failed: false,
-                        is_current: false,
-                        is_next: true,
-                    });
+                    self.followers.push(Follower::joining(member.clone(), row));
                 }
             }
         }
         joining
     }
 
-    /// Records that a member has all writes after the row `joined`, up to `held`.
-    pub fn held(&mut self, member: Incarnation, joined: Sequence, held: Sequence) {
+    /// Records that a member has all writes after the row `joined`, up to `last_write`.
+    pub fn held(&mut self, member: Incarnation, joined: Sequence, last_write: Sequence) {
         if let Some(follower) = self.follower(member, joined) {
-            follower.held = follower.held.max(held);
+            follower.held = follower.held.max(last_write);
         }
     }
 
@@ -134,21 +156,24 @@ impl JournalOwner {
 
     /// Finds the follower with this membership, unless it has failed.
     fn follower(&mut self, member: Incarnation, joined: Sequence) -> Option<&mut Follower> {
-        self.followers
-            .iter_mut()
-            .find(|follower| follower.member.incarnation == member && follower.joined == joined && !follower.failed)
+        self.followers.iter_mut().find(|follower| follower.is_working_as(member, joined))
     }
 
-    /// Records that the bucket has all writes up to `durable`. If the next row is among them, it becomes the current row.
-    pub fn durable(&mut self, durable: Sequence) {
-        self.durable = self.durable.max(durable);
+    /// Records that the bucket has all writes up to `last_write`.
+    pub fn durable(&mut self, last_write: Sequence) {
+        self.durable = self.durable.max(last_write);
         if self.next_row.is_some_and(|row| row <= self.durable) {
-            self.next_row = None;
-            self.followers.retain(|follower| follower.is_next);
-            for follower in &mut self.followers {
-                follower.is_current = true;
-                follower.is_next = false;
-            }
+            self.make_next_row_current();
+        }
+    }
+
+    /// Completes a change of members, and drops those that only the old row has named.
+    fn make_next_row_current(&mut self) {
+        self.next_row = None;
+        self.followers.retain(|follower| follower.is_next);
+        for follower in &mut self.followers {
+            follower.is_current = true;
+            follower.is_next = false;
         }
     }
 
@@ -159,7 +184,9 @@ impl JournalOwner {
 
     /// The write up to which all writes are acknowledged. It decreases only after [`close`](Self::close).
     pub fn acknowledged(&self) -> Sequence {
-        if !self.followers.iter().any(|follower| follower.is_current) {
+        // A new owner finds the members through the row in the bucket. Without such members, no copy counts.
+        let bucket_names_members = self.followers.iter().any(|follower| follower.is_current);
+        if !bucket_names_members {
             return self.durable;
         }
 

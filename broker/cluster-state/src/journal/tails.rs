@@ -6,6 +6,16 @@
 //! A member first [joins](JournalTails::join) an owner. It then [appends](JournalTails::append) that owner's writes, and
 //! [trims](JournalTails::trim) them when they are *durable*, which means in the bucket. After a failover, the new owner
 //! [seals](JournalTails::seal) the tail, so that the old owner can add nothing, and then [reads](JournalTails::read) it.
+//!
+//! Example for one shard:
+//!
+//! | Call                                  | `newest` | `epoch` | `durable` | Kept writes |
+//! |---------------------------------------|----------|---------|-----------|-------------|
+//! | `join` by owner 5, with row 10        | 5        | 5       | 10        | none        |
+//! | `append` of the writes 11, 12 and 13  | 5        | 5       | 10        | 11, 12, 13  |
+//! | `trim` up to write 11                 | 5        | 5       | 11        | 12, 13      |
+//! | `seal` by owner 6, which reads next   | 6        | 5       | 11        | 12, 13      |
+//! | `forget_before` owner 6, which serves | 6        | 5       | 11        | none        |
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -44,6 +54,7 @@ pub enum JournalRefusal {
 #[derive(Debug)]
 pub struct JournalTails<W> {
     shards: BTreeMap<ShardId, ShardTail<W>>,
+    /// The size of the kept writes of all shards.
     bytes: usize,
     max_bytes: usize,
 }
@@ -62,6 +73,16 @@ struct ShardTail<W> {
 }
 
 impl<W: JournalWrite> ShardTail<W> {
+    /// A tail for which this broker has not heard of any owner. Real epochs start at 1.
+    fn without_owner() -> Self {
+        Self { newest: 0, epoch: 0, joined: 0, durable: 0, writes: VecDeque::new() }
+    }
+
+    /// Whether the kept writes are those of the owner `epoch`, since its row `joined`.
+    fn has_joined(&self, epoch: Epoch, joined: Sequence) -> bool {
+        self.epoch == epoch && self.joined == joined
+    }
+
     /// Records `epoch` as that of the newest owner, so that older owners are refused. Fails if a newer owner is known.
     fn accept_owner(&mut self, epoch: Epoch) -> Result<(), JournalRefusal> {
         if epoch < self.newest {
@@ -79,6 +100,7 @@ impl<W: JournalWrite> ShardTail<W> {
     /// Removes the writes that the bucket has, and returns their size.
     fn trim(&mut self, durable: Sequence) -> usize {
         let newly_durable_writes = durable.saturating_sub(self.durable);
+        // The bucket may be ahead of this member, and have writes that never arrived here.
         let count = newly_durable_writes.min(self.writes.len() as Sequence);
         self.durable = self.durable.max(durable);
         self.writes.drain(..count as usize).map(|write| write.size()).sum()
@@ -111,7 +133,7 @@ impl<W: JournalWrite> JournalTails<W> {
         tail.accept_owner(epoch)?;
 
         debug_assert!(tail.epoch <= epoch, "a journal member never returns to an older owner");
-        if tail.epoch == epoch && tail.joined == joined {
+        if tail.has_joined(epoch, joined) {
             // The request was repeated.
             return Ok(());
         }
@@ -144,11 +166,12 @@ impl<W: JournalWrite> JournalTails<W> {
         let size = write.size();
         let exceeds_limit = self.bytes + size > self.max_bytes;
         let tail = self.known(shard);
-        if sequence <= tail.end() {
+        let last_sequence = tail.end();
+        if sequence <= last_sequence {
             // The write is kept or durable already.
-            return Ok(tail.end());
+            return Ok(last_sequence);
         }
-        if sequence != tail.end() + 1 {
+        if sequence != last_sequence + 1 {
             return Err(JournalRefusal::Gap);
         }
         if exceeds_limit {
@@ -156,9 +179,8 @@ impl<W: JournalWrite> JournalTails<W> {
         }
 
         tail.writes.push_back(write);
-        let end = tail.end();
         self.bytes += size;
-        Ok(end)
+        Ok(sequence)
     }
 
     /// Forgets the writes that the bucket has. Returns the number of the last kept write.
@@ -171,7 +193,7 @@ impl<W: JournalWrite> JournalTails<W> {
     ) -> Result<Sequence, JournalRefusal> {
         let tail = self.known(shard);
         tail.accept_owner(epoch)?;
-        if tail.epoch != epoch || tail.joined != joined {
+        if !tail.has_joined(epoch, joined) {
             return Err(JournalRefusal::NotJoined);
         }
 
@@ -188,22 +210,30 @@ impl<W: JournalWrite> JournalTails<W> {
 
     /// The kept writes of the owner `epoch` after the write `after`, which is the last one in the bucket.
     pub fn read(&self, shard: ShardId, epoch: Epoch, after: Sequence) -> Result<Vec<(Sequence, W)>, JournalRefusal> {
-        // If this broker never joined that owner, it acknowledged no write, so the bucket has all acknowledged writes.
-        let Some(tail) = self.shards.get(&shard).filter(|tail| tail.epoch == epoch) else { return Ok(Vec::new()) };
+        let tail = match self.shards.get(&shard) {
+            Some(tail) if tail.epoch == epoch => tail,
+            // This broker never joined that owner, and so acknowledged no write. The bucket has all acknowledged writes.
+            _ => return Ok(Vec::new()),
+        };
         if after < tail.durable {
+            // Some of the requested writes are not kept here.
             return Err(JournalRefusal::Gap);
         }
 
-        let newer_writes = (tail.durable + 1..).zip(&tail.writes).filter(|(sequence, _)| *sequence > after);
+        let first_kept = tail.durable + 1;
+        let numbered_writes = (first_kept..).zip(&tail.writes);
+        let newer_writes = numbered_writes.filter(|(sequence, _)| *sequence > after);
         Ok(newer_writes.map(|(sequence, write)| (sequence, write.clone())).collect())
     }
 
     /// Forgets the writes of owners before `epoch`. That owner serves the shard, so they are not needed any more.
     pub fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
-        let Some(tail) = self.shards.get_mut(&shard).filter(|tail| tail.epoch < epoch) else { return };
-        tail.newest = tail.newest.max(epoch);
-        let freed_bytes = tail.clear();
-        self.bytes -= freed_bytes;
+        let Some(tail) = self.shards.get_mut(&shard) else { return };
+        if tail.epoch < epoch {
+            tail.newest = tail.newest.max(epoch);
+            let freed_bytes = tail.clear();
+            self.bytes -= freed_bytes;
+        }
     }
 
     /// The tails as the next process would find them in the journal folder.
@@ -218,13 +248,7 @@ impl<W: JournalWrite> JournalTails<W> {
 
     /// Returns the shard's tail. A shard that was unknown so far gets an empty tail without an owner.
     fn known(&mut self, shard: ShardId) -> &mut ShardTail<W> {
-        self.shards.entry(shard).or_insert_with(|| ShardTail {
-            newest: 0,
-            epoch: 0,
-            joined: 0,
-            durable: 0,
-            writes: VecDeque::new(),
-        })
+        self.shards.entry(shard).or_insert_with(ShardTail::without_owner)
     }
 }
 

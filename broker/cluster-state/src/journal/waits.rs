@@ -1,8 +1,20 @@
 //! Measures how long the openings of shards have waited for journal members.
 //!
+//! A shard's *journal members* are the brokers that keep copies of its owner's newest writes. When that owner fails, the
+//! broker that opens the shard next asks them for those writes. A member that stays silent for too long counts as *lost*.
+//!
 //! An attempt to open a shard is given up after some seconds, and the next attempt may be on another broker. So each attempt
 //! reports the members' states to the controller, which adds up the time. A new controller starts counting at 0, so a change
 //! of controller can delay the moment at which a member counts as lost, but never brings it forward.
+//!
+//! Example for one member, with a limit of 60 s:
+//!
+//! | Time | Report    | Waited | Silent | Remark                                |
+//! |------|-----------|--------|--------|---------------------------------------|
+//! | 0 s  | `Silent`  | 0 s    | 0 s    |                                       |
+//! | 10 s | `Silent`  | 10 s   | 10 s   | The member will be lost in 50 s.      |
+//! | 90 s | `Silent`  | 90 s   | 40 s   | Only 30 s of a gap count as silence.  |
+//! | 95 s | `Running` | 95 s   | 0 s    | A sign of life resets the silence.    |
 
 use std::collections::BTreeMap;
 
@@ -33,11 +45,11 @@ pub enum MemberState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberReport {
     pub shard: ShardId,
-    /// Epoch of the owner that named the member.
+    /// The epoch of the shard's former owner, whose writes the member keeps.
     pub owner: Epoch,
     pub member: JournalMember,
     pub state: MemberState,
-    /// After this much silence, the reporting broker counts the member as lost (ms).
+    /// After this much silence, the reporting broker counts the member as lost (ms). With `None`, it never does.
     pub limit_ms: Option<u64>,
 }
 
@@ -55,6 +67,22 @@ pub struct AwaitedMember {
 impl AwaitedMember {
     fn is_silent(&self) -> bool {
         self.report.state == MemberState::Silent
+    }
+
+    /// Continues the times of the `previous` report, which came `gap_ms` earlier.
+    fn continue_times(&mut self, previous: &Self, gap_ms: u64) {
+        self.waited_ms = previous.waited_ms + gap_ms;
+        if previous.is_silent() && self.is_silent() {
+            self.silent_ms = previous.silent_ms + gap_ms.min(MAX_REPORT_GAP_MS);
+        }
+    }
+
+    /// A member that is registered with the controller is alive, even if it has not answered the broker that opens the shard.
+    fn end_silence_if_registered(&mut self, view: &View) {
+        if self.is_silent() && is_registered(view, &self.report.member) {
+            self.report.state = MemberState::Running;
+            self.silent_ms = 0;
+        }
     }
 
     /// Whether the member has been silent for so long that it counts as lost.
@@ -92,13 +120,24 @@ impl AwaitedMember {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct WaitKey {
     shard: ShardId,
-    owner: Epoch,
-    member: Incarnation,
+    former_owner_epoch: Epoch,
+    member_process: Incarnation,
+}
+
+impl WaitKey {
+    fn of(report: &MemberReport) -> Self {
+        Self { shard: report.shard, former_owner_epoch: report.owner, member_process: report.member.incarnation }
+    }
+
+    /// Whether a later owner serves the shard, so that its opening is over.
+    fn has_new_owner(&self, view: &View) -> bool {
+        view.shards.get(&self.shard).is_some_and(|served_shard| served_shard.epoch > self.former_owner_epoch)
+    }
 }
 
 #[derive(Debug)]
 struct Wait {
-    member: AwaitedMember,
+    awaited: AwaitedMember,
     /// The monotonic time of the newest report.
     reported_at_ms: u64,
 }
@@ -114,52 +153,43 @@ pub struct JournalWaits {
 impl JournalWaits {
     /// Records a report at the monotonic time `now_ms`, and returns the member with its updated times. A report of
     /// [`MemberState::Settled`] ends the wait, and returns `None`.
-    pub fn report(&mut self, now_ms: u64, view: &View, mut report: MemberReport) -> Option<AwaitedMember> {
+    pub fn report(&mut self, now_ms: u64, view: &View, report: MemberReport) -> Option<AwaitedMember> {
         self.observe(view);
 
-        let key = WaitKey { shard: report.shard, owner: report.owner, member: report.member.incarnation };
-        let previous_wait = self.members.remove(&key);
-        match report.state {
-            MemberState::Settled => return None,
-            MemberState::Silent if is_registered(view, &report.member) => report.state = MemberState::Running,
-            MemberState::Silent | MemberState::Running | MemberState::Restarted => {}
+        let key = WaitKey::of(&report);
+        if report.state == MemberState::Settled {
+            self.members.remove(&key);
+            return None;
         }
 
-        let mut member = AwaitedMember { report, waited_ms: 0, silent_ms: 0 };
-        if let Some(previous_wait) = previous_wait {
-            let gap_ms = now_ms.saturating_sub(previous_wait.reported_at_ms);
-            member.waited_ms = previous_wait.member.waited_ms + gap_ms;
-            if previous_wait.member.is_silent() && member.is_silent() {
-                member.silent_ms = previous_wait.member.silent_ms + gap_ms.min(MAX_REPORT_GAP_MS);
-            }
+        let mut awaited = AwaitedMember { report, waited_ms: 0, silent_ms: 0 };
+        awaited.end_silence_if_registered(view);
+        if let Some(previous) = self.members.get(&key) {
+            let gap_ms = now_ms.saturating_sub(previous.reported_at_ms);
+            awaited.continue_times(&previous.awaited, gap_ms);
         }
 
-        self.members.insert(key, Wait { member: member.clone(), reported_at_ms: now_ms });
-        Some(member)
+        self.members.insert(key, Wait { awaited: awaited.clone(), reported_at_ms: now_ms });
+        Some(awaited)
     }
 
     /// Ends the waits of shards that have a new owner, and the silence of registered members. Call it with every new view.
     pub fn observe(&mut self, view: &View) {
-        if self.controller != view.controller {
+        let has_new_controller = self.controller != view.controller;
+        if has_new_controller {
             self.controller = view.controller;
             self.members.clear();
         }
-        self.members.retain(|key, _| {
-            let has_new_owner = view.shards.get(&key.shard).is_some_and(|owner| owner.epoch > key.owner);
-            !has_new_owner
-        });
 
-        for Wait { member, .. } in self.members.values_mut() {
-            if member.is_silent() && is_registered(view, &member.report.member) {
-                member.report.state = MemberState::Running;
-                member.silent_ms = 0;
-            }
+        self.members.retain(|key, _| !key.has_new_owner(view));
+        for wait in self.members.values_mut() {
+            wait.awaited.end_silence_if_registered(view);
         }
     }
 
     /// The awaited members, in the order of their shards.
     pub fn members(&self) -> impl Iterator<Item = &AwaitedMember> {
-        self.members.values().map(|wait| &wait.member)
+        self.members.values().map(|wait| &wait.awaited)
     }
 }
 
