@@ -1,10 +1,17 @@
 //! Who holds the groups or transactional ids of a coordinator, and whether a principal may create another one.
 //!
 //! An *entry* is a group or a transactional id, and its *holder* is the principal that has created it. All principals
-//! share one limit of entries. A part of that limit, the *reserve*, is only for principals that hold few entries.
+//! share one limit of entries. Beyond that limit there is a *reserve*, which is only for principals that hold few entries:
+//! at most [`SharedLimit::little`]. So one principal that fills the limit does not lock out the others.
 //!
-//! A principal with many entries must not get the reserve after a restart, so its entries are stored with their holder,
-//! in a record that other readers of the topic skip. Other holders are not stored, so most clusters have no such records.
+//! A principal with many entries must not get the reserve after a restart. So its entries get *holder records*, which name
+//! the principal, and which other readers of the topic skip. Most clusters need none: see [`needs_holder_record`].
+//!
+//! | when an entry is | the coordinator calls                                                           |
+//! | ---------------- | ------------------------------------------------------------------------------- |
+//! | created          | `admit` before, and `store_holder` after                                        |
+//! | deleted          | `forget_holder`                                                                 |
+//! | loaded           | `loaded_holder`, and after the partition's last entry `remove_unused_holders`   |
 //!
 //! A *namespace* is all ids with a prefix. It can have its own limit, which counts the entries of all brokers.
 
@@ -26,8 +33,7 @@ use super::{CoordinatorEntry, CoordinatorRuntime};
 /// The first bytes of the key of a holder record. The number is far from those of Kafka's keys and from that of share state
 /// (10000). The rest of the key is the entry's id, and the value is the principal.
 const KEY_VERSION: [u8; 2] = 11_000_i16.to_be_bytes();
-/// A principal may use the reserve until it has [`SharedLimit::little`] entries. Its new entries get holder records from half
-/// of that number on. So a restart forgets its first entries, but counts the later ones against it again.
+/// Holder records begin at this fraction (1/n) of [`SharedLimit::little`].
 const STORED_FROM_DIVISOR: u64 = 2;
 const TOMBSTONES_PER_BATCH: usize = 500;
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -116,19 +122,7 @@ impl Admission {
             && self.count_of(prefix) >= limit
         {
             let is_refused = !namespace.spec.report_only;
-            self.log_rate_limited(|| {
-                let resource = self.resource;
-                let principal = &*requester.principal;
-                tracing::warn!(
-                    namespace = prefix,
-                    ?resource,
-                    id,
-                    principal,
-                    limit,
-                    is_refused,
-                    "namespace limit reached"
-                );
-            });
+            self.log_namespace_limit(prefix, id, &requester.principal, limit, is_refused);
             if is_refused {
                 return Err(ResponseError::PolicyViolation);
             }
@@ -136,6 +130,23 @@ impl Admission {
 
         *self.counts.lock().own.entry(prefix.clone()).or_default() += 1;
         Ok(())
+    }
+
+    fn log_namespace_limit(&self, namespace: &str, id: &str, principal: &str, limit: u64, is_refused: bool) {
+        let resource = self.resource;
+        self.log_rate_limited(|| {
+            tracing::warn!(namespace, ?resource, id, principal, limit, is_refused, "namespace limit reached");
+        });
+    }
+
+    fn log_shared_limit(&self, id: &str, principal: Option<&str>, held_count: Option<u64>) {
+        self.log_rate_limited(|| {
+            if self.resource == ResourceType::Group {
+                tracing::warn!(group = id, principal, held = held_count, "too many groups: delete unused ones");
+            } else {
+                tracing::warn!(transactional_id = id, principal, held = held_count, "too many transactional ids");
+            }
+        });
     }
 
     /// Calls `write_log`, at most once in each [`REFUSAL_LOG_INTERVAL`].
@@ -154,27 +165,24 @@ impl<T> CoordinatorRuntime<T> {
     /// Checks the limits for a new entry, and counts it for its principal and its namespace. Call [`Self::store_holder`] once the
     /// entry is created. `requester` is `None` if a mirror creates the entry.
     pub(crate) fn admit(&self, id: &str, requester: Option<&Requester>) -> Result<EntryHolder, ResponseError> {
-        let Admission { resource, limit, holdings, .. } = &self.admission;
+        let Admission { limit, holdings, .. } = &self.admission;
         let principal = requester.map(|requester| &*requester.principal);
         let held_count = principal.map(|principal| holdings.held_by(principal));
 
         let entry_count = self.partitions.entry_count() as u64;
-        if !holdings.admits_at(*limit, entry_count, principal, 1) {
-            self.admission.log_rate_limited(|| {
-                if *resource == ResourceType::Group {
-                    tracing::warn!(group = id, principal, held = held_count, "too many groups: delete unused ones");
-                } else {
-                    tracing::warn!(transactional_id = id, principal, held = held_count, "too many transactional ids");
-                }
-            });
+        let has_room_for_one_more = holdings.admits_at(*limit, entry_count, principal, 1);
+        if !has_room_for_one_more {
+            self.admission.log_shared_limit(id, principal, held_count);
             return Err(ResponseError::CoordinatorNotAvailable);
         }
         if let Some(requester) = requester {
             self.admission.check_namespace(id, requester)?;
         }
 
-        let is_stored = held_count.is_some_and(|count| count >= limit.little() / STORED_FROM_DIVISOR);
-        Ok(EntryHolder { holding: holdings.take(principal, 1), is_stored })
+        let is_stored = held_count.is_some_and(|count| needs_holder_record(*limit, count));
+        // This raises the principal's count by one, until the holding is dropped.
+        let holding = holdings.take(principal, 1);
+        Ok(EntryHolder { holding, is_stored })
     }
 
     /// Appends the holder record of a new entry, if [`Self::admit`] has decided that it needs one.
@@ -199,6 +207,7 @@ impl<T> CoordinatorRuntime<T> {
     /// lost, the entry merely has no holder after the next load.
     fn append_holder(&self, entry: &CoordinatorEntry<T>, principal: Option<&str>, now_ms: i64) {
         let Some(partition) = self.partitions.get(entry.partition) else { return };
+        // The closure runs only if the entry has not been unloaded in the meantime.
         partition.append(entry, || {
             let _ = self.log.append(entry.partition, &[holder_record(&entry.id, principal, now_ms)]);
         });
@@ -236,6 +245,14 @@ impl<T> CoordinatorRuntime<T> {
         let own = self.count_by_namespace(image);
         self.admission.counts.lock().own = own;
     }
+}
+
+/// Whether the next entry of a principal that has `held_count` entries gets a holder record.
+///
+/// Suppose that the reserve is for principals with up to 100 entries. A principal's first 50 entries then get no record, and
+/// all later ones do. If it has 400, a restart still counts 350 of them, which keeps it out of the reserve.
+fn needs_holder_record(limit: SharedLimit, held_count: u64) -> bool {
+    held_count >= limit.little() / STORED_FROM_DIVISOR
 }
 
 fn holder_record(id: &str, principal: Option<&str>, timestamp: i64) -> NewRecord {

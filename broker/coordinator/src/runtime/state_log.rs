@@ -1,8 +1,22 @@
 //! The log of a coordinator: the partitions of its topic. Tests have logs in memory.
 //!
-//! In a cluster, an append is acknowledged either by the *bucket*, or earlier by a *journal*: a copy that other brokers keep until
-//! the bucket has it. A broker also needs a *lease* from the controller to answer from its loaded state. A lease is for one *shard*,
-//! which is a database in the bucket that holds many partitions.
+//! A cluster adds two concerns, which a single broker does not have.
+//!
+//! # Two levels of durability
+//!
+//! Every append ends up in the *bucket* (the object store). It can be acknowledged before that by a *journal*: a copy that
+//! other brokers keep until the bucket has it. A topic can opt out of the journal, which makes this possible:
+//!
+//! 1. The coordinator appends "the transaction includes `payments`", and the journal acknowledges that.
+//! 2. The producer writes to `payments`, which has opted out, so its records are in the bucket.
+//! 3. The journal is lost. The records have *outlived* the state, and no coordinator knows of their transaction.
+//!
+//! To prevent it, a coordinator asks [`StateLog::is_outlived_by`] in step 1, and if so waits for [`StateLog::persist`].
+//!
+//! # Leases
+//!
+//! A coordinator answers from memory, which is outdated once another broker has taken over. So it needs a *lease*: the
+//! controller's permission, for a limited time, to serve a *shard*. A shard is a database in the bucket with many partitions.
 
 use std::sync::{Arc, OnceLock};
 
@@ -42,7 +56,8 @@ pub trait StateLog: Send + Sync + 'static {
         self.append(partition, records)
     }
 
-    /// See [`Partition::begin_verification`].
+    /// Called before the transaction coordinator is asked whether a transaction includes this partition. Returns the guard for
+    /// [`Self::append_transactional`], or `None` if there is no need to ask. See [`Partition::begin_verification`].
     fn begin_verification(
         &self,
         partition: i32,
@@ -50,7 +65,7 @@ pub trait StateLog: Send + Sync + 'static {
         producer_epoch: i16,
     ) -> Result<Option<VerificationGuard>, LogError>;
 
-    /// Like [`Self::append`], as part of a producer's transaction.
+    /// Like [`Self::append`], as part of a transaction. `producer` is the producer's id and epoch.
     fn append_transactional(
         &self,
         partition: i32,
@@ -73,13 +88,13 @@ pub trait StateLog: Send + Sync + 'static {
         true
     }
 
-    /// Whether the records of `topic` could survive a failure that loses appends to this log. That is so if the bucket
-    /// acknowledges the topic's records, while only a journal acknowledges this log's appends.
+    /// Whether `topic` is stored more safely than this log: its writes wait for the bucket, while this log's wait only for a
+    /// journal. State that concerns such a topic needs [`Self::persist`]. The module's comment has an example.
     fn is_outlived_by(&self, _topic: &str) -> bool {
         false
     }
 
-    /// Waits until all earlier appends would survive the loss of a journal.
+    /// Waits until all earlier appends are in the bucket. Without a journal, it does nothing.
     fn persist(&self, _partition: i32) -> AppendFuture {
         Box::pin(async { Ok(()) })
     }
@@ -141,6 +156,40 @@ impl StateTopicLog {
         self.logs.get(PartitionId { topic, index })
     }
 
+    /// The shard from which a partition's state was read. That is the one in which it is open, even if the catalog names
+    /// another one by now. The catalog decides only for a partition that is not open in any shard.
+    fn shard_of(&self, index: i32) -> Option<u32> {
+        if let Ok(partition) = self.partition(index)
+            && let Some(shard) = partition.shard()
+        {
+            return Some(shard);
+        }
+        self.catalog.image().topic(self.topic.name)?.shard(index)
+    }
+
+    /// See [`StateLog::open`].
+    async fn open_topic(&self) -> Result<i32, LogError> {
+        let definition = self.topic;
+        let partitions = self.partitions;
+        let catalog = self.catalog.clone();
+        let logs = self.logs.clone();
+        let in_cluster = self.needs_leases();
+        let ensure_topic = async move { definition.ensure(&catalog, &logs, in_cluster, partitions).await };
+
+        let topic = if in_cluster {
+            ensure_topic.await?
+        } else {
+            // `run_to_completion` finishes even if the broker stops now: otherwise partitions without a topic would remain.
+            let Some(result) = self.logs.run_to_completion(ensure_topic).await else {
+                return Err(LogError::NotLeader);
+            };
+            result?
+        };
+
+        self.id.get_or_init(|| topic.id);
+        Ok(topic.partitions)
+    }
+
     /// See [`StateLog::read`].
     async fn read_batches(&self, index: i32, visit: &mut (dyn FnMut(DecodedBatch) + Send)) -> Result<(), LogError> {
         let partition = self.partition(index)?;
@@ -180,27 +229,7 @@ impl StateLog for StateTopicLog {
     }
 
     fn open(&self) -> BoxFuture<'_, Result<i32, LogError>> {
-        Box::pin(async move {
-            let topic = self.topic;
-            let partitions = self.partitions;
-            let catalog = self.catalog.clone();
-            let logs = self.logs.clone();
-            let in_cluster = self.lease.is_some();
-            let ensure_topic = async move { topic.ensure(&catalog, &logs, in_cluster, partitions).await };
-
-            let topic = if in_cluster {
-                ensure_topic.await?
-            } else {
-                // `run_to_completion` finishes even if the broker stops now: otherwise partitions without a topic would remain.
-                let Some(result) = self.logs.run_to_completion(ensure_topic).await else {
-                    return Err(LogError::NotLeader);
-                };
-                result?
-            };
-
-            self.id.get_or_init(|| topic.id);
-            Ok(topic.partitions)
-        })
+        Box::pin(self.open_topic())
     }
 
     fn append(&self, partition: i32, records: &[NewRecord]) -> Result<AppendFuture, LogError> {
@@ -235,14 +264,14 @@ impl StateLog for StateTopicLog {
     }
 
     fn has_lease(&self, partition: i32) -> bool {
-        let Some(has_lease_on_shard) = &self.lease else { return true };
+        let Some(has_lease_on_shard) = &self.lease else {
+            // A single broker needs no lease.
+            return true;
+        };
 
-        // The state was read from the shard in which the partition is open, so that shard's lease counts, even if the catalog
-        // names another shard by now.
-        let open_shard = self.partition(partition).ok().and_then(|partition| partition.shard());
-        let shard = open_shard.or_else(|| self.catalog.image().topic(self.topic.name)?.shard(partition));
-        match shard {
+        match self.shard_of(partition) {
             Some(shard) => has_lease_on_shard(shard),
+            // Leases are for shards, so there is none to check.
             None => true,
         }
     }
@@ -256,12 +285,15 @@ impl StateLog for StateTopicLog {
             return false;
         }
 
-        match self.catalog.image().topic(topic) {
-            // The journal is the default, so only a topic that has opted out of it waits for the bucket.
-            Some(topic) => wants_journal(&topic.configs) == Some(false),
-            // A topic that this broker does not know yet may have opted out.
-            None => true,
-        }
+        let image = self.catalog.image();
+        let Some(topic) = image.topic(topic) else {
+            // A topic that this broker does not know yet may have opted out of the journal.
+            return true;
+        };
+
+        // A topic whose configs make no choice uses the journal, like this log.
+        let topic_uses_journal = wants_journal(&topic.configs).unwrap_or(true);
+        !topic_uses_journal
     }
 
     fn persist(&self, partition: i32) -> AppendFuture {

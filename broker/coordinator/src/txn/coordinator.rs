@@ -8,6 +8,12 @@
 //! States that must survive the loss of a journal wait until the *bucket* has them.
 //!
 //! The part of a request that changes the state is *detached*: it runs in its own task, and finishes even if the client disconnects.
+//!
+//! A state is stored through these layers, each of which calls the next:
+//!
+//! - `decide` is for a commit or abort. It also unlocks, waits until the state is durable, and starts the markers.
+//! - `append_state` is for any state. It makes it the latest one, and chooses whether it has to reach the bucket.
+//! - `append_record` only writes to the log.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -126,6 +132,7 @@ impl TransactionCoordinator {
                 }
                 InitAction::Abort(decision) => {
                     self.decide(&entry, latest, decision).await?;
+                    // In the next round, `lock_completed` waits for the markers of this abort.
                     continue;
                 }
             }
@@ -164,6 +171,7 @@ impl TransactionCoordinator {
     ) -> Result<(), ResponseError> {
         let mut latest = self.lock_completed(entry).await?;
         let now_ms = self.clock.now_ms();
+        // `add` changes nothing. It returns the next state, or `None` if the transaction has all these partitions.
         if let Some(next_state) = latest.transaction.add(producer, partitions, client_version, now_ms)? {
             let partition_count: usize = next_state.partitions.values().map(|indexes| indexes.len()).sum();
             if partition_count > MAX_PARTITIONS {
@@ -225,6 +233,8 @@ impl TransactionCoordinator {
             EndAction::AlreadyEnded => return Ok(transaction.producer()),
             EndAction::Prepare { needs_producer_id } => needs_producer_id,
         };
+
+        // A transaction cannot commit if one of its topics was deleted while it was open.
         if commit && self.has_lost_topic(transaction) {
             self.abort_for_lost_topic(entry, latest).await?;
             return Err(ResponseError::ProducerFenced);
@@ -232,6 +242,7 @@ impl TransactionCoordinator {
 
         let now_ms = self.clock.now_ms();
         let decision = if client_version >= TRANSACTION_VERSION_2 {
+            // These clients get a new epoch after each transaction, or a new producer id if the epochs are used up.
             let next_id = if needs_producer_id { Some(self.producer_ids.next().await?) } else { None };
             transaction.prepared_with_bump(commit, client_version, next_id, now_ms)
         } else {
@@ -312,14 +323,7 @@ impl TransactionCoordinator {
     ) -> Result<DurableFuture, ResponseError> {
         let append = self.append_record(entry, Some(encode_value(&next)))?;
 
-        // Once a transaction includes a topic that the bucket acknowledges, its states wait for the bucket until it is
-        // complete. Otherwise the loss of a journal could lose the state but keep the transaction's records.
-        let is_running = next.status == TransactionStatus::Ongoing || next.status.is_prepared();
-        if !is_running {
-            latest.needs_bucket = false;
-        } else if !latest.needs_bucket {
-            latest.needs_bucket = next.partitions.keys().any(|topic| self.runtime.log.is_outlived_by(topic));
-        }
+        latest.needs_bucket = self.transaction_needs_bucket(&next, latest.needs_bucket);
 
         // InitProducerId always waits for the bucket. If its state were lost, a second producer would get the same epoch,
         // and its records would look like duplicates.
@@ -333,6 +337,18 @@ impl TransactionCoordinator {
         }
         latest.transaction = next;
         Ok(latest.durable.clone())
+    }
+
+    /// Whether a state has to reach the bucket because of the transaction's topics.
+    ///
+    /// If writes to one of them wait for the bucket, the loss of a journal could lose the state but keep the transaction's
+    /// records. So from the state that adds such a topic, all states wait for the bucket until the transaction is complete.
+    fn transaction_needs_bucket(&self, state: &Transaction, previous_state_needed_it: bool) -> bool {
+        let is_open_or_decided = state.status == TransactionStatus::Ongoing || state.status.is_prepared();
+        if !is_open_or_decided {
+            return false;
+        }
+        previous_state_needed_it || state.partitions.keys().any(|topic| self.runtime.log.is_outlived_by(topic))
     }
 
     /// Returns a future that waits for `append`, and then until the bucket has the entry's records.
@@ -368,8 +384,8 @@ impl TransactionCoordinator {
     ) -> Result<DurableFuture, ResponseError> {
         let record = NewRecord { key: Some(encode_key(&entry.id)), value, timestamp: self.clock.now_ms() };
         let partition = self.runtime.partitions.partition_for(&entry.id)?;
-        let Some(append_result) = partition.append(entry, || self.runtime.log.append(entry.partition, &[record]))
-        else {
+        let append_to_log = || self.runtime.log.append(entry.partition, &[record]);
+        let Some(append_result) = partition.append(entry, append_to_log) else {
             // The entry was unloaded.
             return Err(ResponseError::NotCoordinator);
         };
@@ -411,15 +427,17 @@ impl TransactionCoordinator {
             return Ok(entry);
         }
 
+        // Check the limits on the number of ids. `holder` counts the new id for the requester's principal.
         let holder = self.runtime.admit(id, Some(&requester))?;
         let producer_id = self.producer_ids.next().await?;
         let now_ms = self.clock.now_ms();
 
         let entry = partition.get_or_insert(id, || {
-            let epoch = self.runtime.log.leader_epoch(partition.index).map_err(|_| ResponseError::NotCoordinator)?;
+            let coordinator_epoch =
+                self.runtime.log.leader_epoch(partition.index).map_err(|_| ResponseError::NotCoordinator)?;
             self.id_added.notify_one();
             let transaction = Transaction::new(producer_id, timeout_ms, now_ms);
-            Ok(TransactionHandle::new(transaction, epoch, Some(holder), now_ms))
+            Ok(TransactionHandle::new(transaction, coordinator_epoch, Some(holder), now_ms))
         })?;
         self.runtime.store_holder(&entry, entry.holder.as_ref(), now_ms);
         Ok(entry)
@@ -447,9 +465,11 @@ fn durable_if_already_added(
 ) -> Option<DurableFuture> {
     let latest = entry.latest.try_lock().ok()?;
     // The time does not matter, because `add` uses it only for a new state, which is discarded here.
-    let new_state = latest.transaction.add(producer, partitions, client_version, 0).ok()?;
-    let has_all_partitions = new_state.is_none();
-    if has_all_partitions { Some(latest.durable.clone()) } else { None }
+    let unused_now_ms = 0;
+    match latest.transaction.add(producer, partitions, client_version, unused_now_ms) {
+        Ok(None) => Some(latest.durable.clone()),
+        Ok(Some(_)) | Err(_) => None,
+    }
 }
 
 fn check_id(id: &str) -> Result<(), ResponseError> {

@@ -9,6 +9,21 @@
 //! A transaction is *prepared*, or *decided*, while its markers are being written. From a complete state the next transaction
 //! goes to `Ongoing` again. Raising (*bumping*) the epoch fences the producer that has the old one. When the epochs of a
 //! producer id are *exhausted*, the transactional id gets a new producer id.
+//!
+//! For example, a client of transaction version 2 gets a new epoch with each commit, until those of its id 7 are exhausted:
+//!
+//! | after            | status         | `producer_id` | `epoch` | `next_producer_id` | `previous_producer_id` |
+//! | ---------------- | -------------- | ------------- | ------- | ------------------ | ---------------------- |
+//! | InitProducerId   | Empty          | 7             | 0       |                    |                        |
+//! | a first write    | Ongoing        | 7             | 0       |                    |                        |
+//! | EndTxn           | PrepareCommit  | 7             | 1       |                    |                        |
+//! | the markers      | CompleteCommit | 7             | 1       |                    |                        |
+//! | many more        | Ongoing        | 7             | 32766   |                    |                        |
+//! | EndTxn           | PrepareCommit  | 7             | 32767   | 8                  |                        |
+//! | the markers      | CompleteCommit | 8             | 0       |                    | 7                      |
+//!
+//! The methods `init`, `add`, `verify` and `end` judge a request. Those named by a participle (`initialized`, `prepared`,
+//! `completed`) check nothing, and only build the next state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,6 +108,8 @@ pub struct Transaction {
     pub epoch: i16,
     /// The epoch that the producer had before its own request last bumped it, so that a retry gets the same answer. It is -1 if
     /// there is no such epoch, and is not stored.
+    ///
+    /// If an InitProducerId with epoch 4 is answered with 5, this is 4. Another one with 4 gets 5 again, and one with 3 is fenced.
     pub last_epoch: i16,
     pub timeout_ms: i32,
     pub status: TransactionStatus,
@@ -118,9 +135,11 @@ pub(super) enum InitAction {
 
 /// What the producer id and epoch in an InitProducerId say about its sender.
 enum InitSender {
+    /// It has the current id and epoch.
     Current,
     /// It has the id or epoch that was replaced last, so it may be repeating the request that replaced them.
     Retrying,
+    /// It has any other id or epoch.
     Fenced,
 }
 
@@ -184,11 +203,7 @@ impl Transaction {
         if is_initialized && let Some(producer) = current {
             match self.classify_init_sender(producer) {
                 InitSender::Current => {}
-                // A transaction has begun since the first request, so this cannot be a retry of it.
-                InitSender::Retrying if self.status == TransactionStatus::Ongoing => {
-                    return Err(ResponseError::ProducerFenced);
-                }
-                InitSender::Retrying => return Ok(InitAction::Unchanged),
+                InitSender::Retrying => return self.answer_init_retry(),
                 InitSender::Fenced => return Err(ResponseError::ProducerFenced),
             }
         }
@@ -206,13 +221,25 @@ impl Transaction {
         Ok(InitAction::Store(self.initialized(self.epoch + 1, sender_epoch, timeout_ms, now_ms)))
     }
 
+    fn answer_init_retry(&self) -> Result<InitAction, ResponseError> {
+        if self.status == TransactionStatus::Ongoing {
+            // A transaction has begun since the first request, so this cannot be a retry of it.
+            return Err(ResponseError::ProducerFenced);
+        }
+        Ok(InitAction::Unchanged)
+    }
+
     fn are_epochs_exhausted(&self) -> bool {
         self.epoch >= LAST_EPOCH
     }
 
+    /// Whether this is the previous producer id, with the epoch at which it was replaced.
+    fn is_exhausted_predecessor(&self, (id, epoch): ProducerIdAndEpoch) -> bool {
+        self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH
+    }
+
     fn classify_init_sender(&self, (id, epoch): ProducerIdAndEpoch) -> InitSender {
-        let has_exhausted_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH;
-        if has_exhausted_id {
+        if self.is_exhausted_predecessor((id, epoch)) {
             InitSender::Retrying
         } else if id != self.producer_id {
             InitSender::Fenced
@@ -319,6 +346,7 @@ impl Transaction {
     /// Decides on the EndTxn of a client that gets a new epoch after each transaction. Its retry is recognized by the old epoch.
     fn end_with_epoch_bump(&self, producer: ProducerIdAndEpoch, commit: bool) -> Result<EndAction, ResponseError> {
         if self.is_ended(producer) {
+            // The sender's transaction is over. This is a valid retry only if it asks for the same outcome.
             return match self.status {
                 // The transaction has timed out. Kafka Streams recovers from this error, but not from an invalid state.
                 TransactionStatus::CompleteAbort if commit => Err(ResponseError::ProducerFenced),
@@ -352,14 +380,17 @@ impl Transaction {
         }
     }
 
-    /// Whether this is the id and epoch of the last completed transaction. The status has to be checked too, because
-    /// InitProducerId also increases the epoch, but leaves the status `Empty`.
+    /// Whether this is the id and epoch with which the last completed transaction ran.
     pub(super) fn is_ended(&self, (id, epoch): ProducerIdAndEpoch) -> bool {
+        // The epoch alone does not tell: InitProducerId also increases it, but leaves the status `Empty`.
+        if !matches!(self.status, TransactionStatus::CompleteCommit | TransactionStatus::CompleteAbort) {
+            return false;
+        }
+
         // Ending a transaction has either bumped the epoch, or replaced an exhausted producer id by a new one with epoch 0.
         let is_previous_epoch = id == self.producer_id && epoch.checked_add(1) == Some(self.epoch);
-        let is_previous_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH && self.epoch == 0;
-        matches!(self.status, TransactionStatus::CompleteCommit | TransactionStatus::CompleteAbort)
-            && (is_previous_epoch || is_previous_id)
+        let is_previous_id = self.is_exhausted_predecessor((id, epoch)) && self.epoch == 0;
+        is_previous_epoch || is_previous_id
     }
 
     /// The decision to commit or abort.
@@ -388,7 +419,9 @@ impl Transaction {
         }
         next.last_epoch = self.epoch;
         next.epoch = self.epoch.saturating_add(1);
-        Self { client_version, next_producer_id, ..next }
+        next.client_version = client_version;
+        next.next_producer_id = next_producer_id;
+        next
     }
 
     /// The state when all markers are written.

@@ -3,6 +3,9 @@
 //!
 //! A *creation* is an entry of the request, and a *binding* is the ACL that it describes. A creation is *admitted* if it is valid
 //! and the client may make it. `owner` is set if the client is limited to its namespaces, and `None` if it may alter the cluster.
+//!
+//! A *namespace* is all resources whose names have a certain prefix. A creation that is not admitted fails alone. But if the
+//! admitted ones exceed the limit of a namespace or of the cluster, they all fail.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +34,8 @@ impl RequestHandler for CreateAclsRequest {
         let admissions = admit_creations(services, owner, &request.creations).await;
         let valid_acls: Vec<_> = admissions.iter().filter_map(|admission| admission.as_ref().ok()).cloned().collect();
 
-        // The change also notes which of the ACLs existed before it, for the audit log.
+        // The closure returns the records to store, and runs again if another broker's change comes first. It also notes which
+        // of the ACLs exist already, for the audit log.
         let mut existing_acls = BTreeSet::new();
         let change = services.cluster.catalog.change(|image| {
             existing_acls = valid_acls.iter().filter(|acl| image.acls.contains(*acl)).collect();
@@ -48,16 +52,11 @@ impl RequestHandler for CreateAclsRequest {
 
         let mut results = Vec::with_capacity(admissions.len());
         for (creation, admission) in request.creations.iter().zip(admissions) {
-            let error = admission.err().or_else(|| change_error.clone());
-
-            // A malformed creation has no ACL to name in the audit log.
-            if let Ok(acl) = binding(creation) {
-                let was_redundant = error.is_none() && existing_acls.contains(&acl);
-                if !was_redundant {
-                    let code = error.as_ref().map(|(code, _)| *code);
-                    services.audit().log_result(access.session(), "CreateAcls", &acl.to_string(), code);
-                }
-            }
+            let error = match admission {
+                Ok(_) => change_error.clone(),
+                Err(own_error) => Some(own_error),
+            };
+            audit_creation(services, &access, creation, error.as_ref(), &existing_acls);
             results.push(creation_result(error));
         }
         CreateAclsResponse::default().with_results(results)
@@ -69,6 +68,23 @@ impl RequestHandler for CreateAclsRequest {
             .with_error_message(Some(refusal.0.to_string().into()));
         CreateAclsResponse::default().with_results(vec![result; request.creations.len()])
     }
+}
+
+/// Writes a creation to the audit log, unless it is malformed, or has succeeded without changing anything.
+fn audit_creation(
+    services: &Services,
+    access: &Access,
+    creation: &AclCreation,
+    error: Option<&AclError>,
+    existing_acls: &BTreeSet<&AclBinding>,
+) {
+    let Ok(acl) = binding(creation) else { return };
+    if error.is_none() && existing_acls.contains(&acl) {
+        return;
+    }
+
+    let code = error.map(|(code, _)| *code);
+    services.audit().log_result(access.session(), "CreateAcls", &acl.to_string(), code);
 }
 
 /// Returns the binding or the error of each creation, in their order.
@@ -93,28 +109,33 @@ async fn admit_creations(
 
     // `admit` returns one result for each permitted creation. Merge them with the refusals, in the order of the request.
     let mut permitted_results = admit(services, &permitted_creations).await.into_iter();
-    checks
-        .into_iter()
-        .filter_map(|owner_check| match owner_check {
-            Ok(()) => permitted_results.next(),
-            Err(error) => Some(Err(error)),
-        })
-        .collect()
+    let mut admissions = Vec::with_capacity(checks.len());
+    for owner_check in checks {
+        match owner_check {
+            Ok(()) => admissions.extend(permitted_results.next()),
+            Err(error) => admissions.push(Err(error)),
+        }
+    }
+    admissions
 }
 
-/// Checks that the ACL allows something within the owner's namespaces. A refusal is written to the audit log.
+/// Checks that the ACL allows something within the owner's namespaces.
 fn check_owner(owner: &Access, acl: &AclBinding) -> Result<(), AclError> {
-    let reason = if owner.owns_acl(acl) {
-        match acl.permission {
-            Permission::Deny => "Owners of a namespace can only allow",
-            Permission::Allow => return Ok(()),
-        }
-    } else {
-        &format!("The ACL matches names outside of your namespaces {:?}", owner.own_prefixes())
-    };
+    if !owner.owns_acl(acl) {
+        let reason = format!("The ACL matches names outside of your namespaces {:?}", owner.own_prefixes());
+        return Err(audited_denial(owner, &reason));
+    }
 
+    match acl.permission {
+        Permission::Allow => Ok(()),
+        Permission::Deny => Err(audited_denial(owner, "Owners of a namespace can only allow")),
+    }
+}
+
+/// Writes a denial to the audit log, and returns the error for the client.
+fn audited_denial(owner: &Access, reason: &str) -> AclError {
     owner.log_denied(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
-    Err((ResponseError::ClusterAuthorizationFailed, format!("{reason}; this needs Alter on the cluster.")))
+    (ResponseError::ClusterAuthorizationFailed, format!("{reason}; this needs Alter on the cluster."))
 }
 
 fn check_namespace_limits(image: &CatalogImage, acls: &[AclBinding]) -> Result<(), AclError> {

@@ -1,4 +1,7 @@
 //! CreateTopics: validates the topics of a request, charges the quota, and creates them together.
+//!
+//! The quota limits how fast a client creates and deletes partitions. Each topic is charged before its creation, and refunded
+//! if that fails. A dry run (`validate_only`) costs nothing.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -7,6 +10,7 @@ use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, Cr
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::{ResponseError, messages};
+use lockgate_auth::quota::TopicMutationQuota;
 use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::topic_config::min_insync;
@@ -29,6 +33,13 @@ struct QuotaCharge {
     partitions: i32,
 }
 
+/// The topics of a request that are well-formed and within the quota.
+struct AdmittedTopics {
+    new_topics: Vec<NewTopic>,
+    /// One entry for each of `new_topics`, in the same order.
+    charges: Vec<QuotaCharge>,
+}
+
 impl RequestHandler for CreateTopicsRequest {
     async fn handle(
         services: &Services,
@@ -37,46 +48,11 @@ impl RequestHandler for CreateTopicsRequest {
     ) -> CreateTopicsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut results: Vec<_> = denied.into_iter().map(|name| denied_topic(&access, name)).collect();
-        let duplicates = duplicate_names(&request.topics);
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
         let brokers = services.cluster.membership.ids();
 
-        // A name that the request repeats gets only one result. The denied names have their results already.
-        let mut answered_names: HashSet<_> = results.iter().map(|result| result.name.clone()).collect();
-        // `charges` has one entry for each of `new_topics`, in the same order.
-        let mut charges = Vec::new();
-        let mut new_topics = Vec::new();
-        for topic in request.topics {
-            let name = topic.name.clone();
-            if duplicates.contains(name.as_str()) {
-                let is_first_report = answered_names.insert(name.clone());
-                if is_first_report {
-                    let message = format!("duplicate topic '{}' in the request", name.as_str());
-                    results.push(topic_error(name, (ResponseError::InvalidRequest, message)));
-                }
-                continue;
-            }
-
-            let topic = match new_topic(topic, &brokers) {
-                Ok(topic) => topic,
-                Err(reason) => {
-                    results.push(topic_error(name, reason));
-                    continue;
-                }
-            };
-
-            // Charge the quota. A dry run costs nothing.
-            let partitions = partition_count(&services.config, &topic);
-            let is_within_quota = if request.validate_only { true } else { quota.take(partitions) };
-            if !is_within_quota {
-                let error = ResponseError::ThrottlingQuotaExceeded;
-                results.push(topic_error(name, (error, error.to_string())));
-                continue;
-            }
-
-            charges.push(QuotaCharge { name, partitions });
-            new_topics.push(topic);
-        }
+        let AdmittedTopics { new_topics, charges } =
+            admit_topics(&services.config, &brokers, request.topics, request.validate_only, &mut quota, &mut results);
 
         let outcomes = topics::create_topics(services, &context.session, new_topics, request.validate_only).await;
         for (QuotaCharge { name, partitions }, outcome) in charges.into_iter().zip(outcomes) {
@@ -104,6 +80,54 @@ impl RequestHandler for CreateTopicsRequest {
             request.topics.iter().map(|topic| topic_error(topic.name.clone(), (refusal.0, refusal.0.to_string())));
         CreateTopicsResponse::default().with_topics(results.collect())
     }
+}
+
+/// Checks each topic, and charges the quota for it. Adds an error to `results` for each topic that is left out.
+fn admit_topics(
+    config: &Config,
+    brokers: &[i32],
+    topics: Vec<CreatableTopic>,
+    validate_only: bool,
+    quota: &mut TopicMutationQuota<'_>,
+    results: &mut Vec<CreatableTopicResult>,
+) -> AdmittedTopics {
+    let duplicates = duplicate_names(&topics);
+    // A name that the request repeats gets only one result. The denied names have their results already.
+    let mut answered_names: HashSet<_> = results.iter().map(|result| result.name.clone()).collect();
+
+    let mut charges = Vec::new();
+    let mut new_topics = Vec::new();
+    for topic in topics {
+        let name = topic.name.clone();
+        if duplicates.contains(name.as_str()) {
+            let is_first_report = answered_names.insert(name.clone());
+            if is_first_report {
+                let message = format!("duplicate topic '{}' in the request", name.as_str());
+                results.push(topic_error(name, (ResponseError::InvalidRequest, message)));
+            }
+            continue;
+        }
+
+        let topic = match new_topic(topic, brokers) {
+            Ok(topic) => topic,
+            Err(reason) => {
+                results.push(topic_error(name, reason));
+                continue;
+            }
+        };
+
+        let partitions = partition_count(config, &topic);
+        let is_within_quota = if validate_only { true } else { quota.take(partitions) };
+        if !is_within_quota {
+            let error = ResponseError::ThrottlingQuotaExceeded;
+            results.push(topic_error(name, (error, error.to_string())));
+            continue;
+        }
+
+        charges.push(QuotaCharge { name, partitions });
+        new_topics.push(topic);
+    }
+    AdmittedTopics { new_topics, charges }
 }
 
 fn duplicate_names(topics: &[CreatableTopic]) -> HashSet<String> {
@@ -157,6 +181,7 @@ fn new_topic(topic: CreatableTopic, brokers: &[i32]) -> Result<NewTopic, (Respon
     Ok(new_topic)
 }
 
+/// Checks a manual assignment. `replicas` is the number of brokers of its first partition, which all others must have too.
 fn check_assignments(topic: &CreatableTopic, replicas: usize, brokers: &[i32]) -> Result<(), (ResponseError, String)> {
     if topic.num_partitions != UNSPECIFIED_PARTITIONS || topic.replication_factor != UNSPECIFIED_REPLICAS {
         let message = "with a manual assignment, partitions and replication factor must be -1".to_owned();

@@ -3,6 +3,17 @@
 //!
 //! A *pool* is all partitions of the topics that have the same subscribers. Each pool is balanced by itself. A
 //! partition has one *seat* for each member that shares it. There are just enough seats for every member to get one.
+//! The *quota* is the number of seats per member, rounded down, and the remainder are the *extra* seats.
+//!
+//! For example, C joins A and B, who have partitions 0 and 1. Three members need two seats in each partition. That makes
+//! four seats: a quota of one, and one extra seat.
+//!
+//! | step of [`balance`]                                     | A    | B | C |
+//! | ------------------------------------------------------- | ---- | - | - |
+//! | members keep previous partitions, up to the quota       | 0    | 1 |   |
+//! | members that had more keep one of them as an extra seat | 0    | 1 |   |
+//! | members below the quota get free seats                  | 0    | 1 | 0 |
+//! | the extra seats that are still free are handed out      | 0, 1 | 1 | 0 |
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -22,22 +33,8 @@ pub(super) struct MemberSpec<'a> {
 
 /// Returns an assignment for each member, in their order. `partitions` has the number of partitions of each topic.
 pub(super) fn assign(members: &[MemberSpec], partitions: &BTreeMap<Uuid, i32>) -> Vec<Assignment> {
-    let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
-    for (index, member) in members.iter().enumerate() {
-        for topic in &member.topics {
-            subscribers.entry(*topic).or_default().push(index);
-        }
-    }
-
-    // Topics with the same subscribers are balanced together.
-    let mut pools: BTreeMap<Vec<usize>, Vec<PartitionKey>> = BTreeMap::new();
-    for (topic, member_indexes) in subscribers {
-        let count = partitions.get(&topic).copied().unwrap_or(0);
-        pools.entry(member_indexes).or_default().extend((0..count).map(|partition| (topic, partition)));
-    }
-
     let mut assignments = vec![Assignment::default(); members.len()];
-    for (mut member_indexes, pool) in pools {
+    for (mut member_indexes, pool) in pools_by_subscribers(members, partitions) {
         if pool.is_empty() {
             continue;
         }
@@ -51,6 +48,26 @@ pub(super) fn assign(members: &[MemberSpec], partitions: &BTreeMap<Uuid, i32>) -
         }
     }
     assignments
+}
+
+/// Groups the partitions into pools. A pool's key lists its subscribers, as indexes into `members`.
+fn pools_by_subscribers(
+    members: &[MemberSpec],
+    partitions: &BTreeMap<Uuid, i32>,
+) -> BTreeMap<Vec<usize>, Vec<PartitionKey>> {
+    let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
+    for (index, member) in members.iter().enumerate() {
+        for topic in &member.topics {
+            subscribers.entry(*topic).or_default().push(index);
+        }
+    }
+
+    let mut pools: BTreeMap<Vec<usize>, Vec<PartitionKey>> = BTreeMap::new();
+    for (topic, member_indexes) in subscribers {
+        let count = partitions.get(&topic).copied().unwrap_or(0);
+        pools.entry(member_indexes).or_default().extend((0..count).map(|partition| (topic, partition)));
+    }
+    pools
 }
 
 /// Distributes a pool among the members that have these previous assignments. Returns the positions in `pool` of each
@@ -79,8 +96,7 @@ fn balance(previous: &[&Assignment], pool: &[PartitionKey]) -> Vec<Vec<usize>> {
         }
     }
 
-    fill_free_seats(&mut seating.taken, seating.free_seats, quota);
-    seating.taken
+    seating.fill_free_seats(quota)
 }
 
 /// The seats of one pool. A partition is identified by its position in the pool.
@@ -129,27 +145,30 @@ impl Seating {
             member_seats.push(position);
         }
     }
-}
 
-/// Brings all members up to the quota, and gives each seat that is left to a different member.
-fn fill_free_seats(seats_by_member: &mut [Vec<usize>], free_seats: Vec<usize>, quota: usize) {
-    // Yields each partition's position once for each of its free seats.
-    let mut vacancies =
-        free_seats.into_iter().enumerate().flat_map(|(position, seats)| std::iter::repeat_n(position, seats));
+    /// Brings all members up to the quota, and gives each seat that is left to a different member. Returns each member's seats.
+    fn fill_free_seats(self, quota: usize) -> Vec<Vec<usize>> {
+        let Self { taken: mut seats_by_member, free_seats, .. } = self;
+        // Yields each partition's position once for each of its free seats.
+        let mut vacancies =
+            free_seats.into_iter().enumerate().flat_map(|(position, seats)| std::iter::repeat_n(position, seats));
 
-    // No member gets a partition twice here: if partitions have several seats, the quota is 1.
-    for positions in seats_by_member.iter_mut() {
-        let missing = quota.saturating_sub(positions.len());
-        positions.extend(vacancies.by_ref().take(missing));
-    }
-
-    for position in vacancies {
-        let member_with_room =
-            seats_by_member.iter_mut().find(|positions| positions.len() == quota && !positions.contains(&position));
-        debug_assert!(member_with_room.is_some(), "more members have room than share one partition");
-        if let Some(positions) = member_with_room {
-            positions.push(position);
+        // No member gets a partition twice here: if partitions have several seats, the quota is 1.
+        for positions in seats_by_member.iter_mut() {
+            let missing = quota.saturating_sub(positions.len());
+            positions.extend(vacancies.by_ref().take(missing));
         }
+
+        // Only extra seats are left. A member that is still at the quota has not got one yet.
+        for position in vacancies {
+            let member_with_room =
+                seats_by_member.iter_mut().find(|positions| positions.len() == quota && !positions.contains(&position));
+            debug_assert!(member_with_room.is_some(), "more members have room than share one partition");
+            if let Some(positions) = member_with_room {
+                positions.push(position);
+            }
+        }
+        seats_by_member
     }
 }
 

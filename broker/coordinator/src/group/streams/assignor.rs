@@ -4,9 +4,18 @@
 //!
 //! A *copy* of a task is the active task or one of its standbys. A *process* is an instance of the application, whose
 //! members share its disk. A member's *load* is its number of copies. Members and processes are identified by indexes.
+//! A *rack* is a process's values of the configured tags, such as `[zone-a, cluster-1]`.
 //!
-//! Active tasks are assigned first, and standbys second. Both begin with the members that already have a task's state, as far as
-//! the [`Quota`] allows, and give the rest to the least loaded members.
+//! The steps are:
+//!
+//! 1. An active task stays with its previous member, or else goes to a member that had its standby.
+//! 2. If it is still unassigned, it goes to a process that has its state on disk.
+//! 3. The remaining active tasks go to the least loaded members.
+//! 4. Standbys go to members that had a copy, or whose process has the state on disk.
+//! 5. The missing standbys go to the processes whose racks differ most from those of the task's other copies.
+//!
+//! Steps 1, 2 and 4 avoid moving state, as far as the [`Quota`] allows. For example, A runs tasks 0 to 3 when B joins.
+//! Each may have two, so step 1 leaves tasks 0 and 1 with A, and step 3 gives tasks 2 and 3 to B.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -17,8 +26,8 @@ use lockgate_messages::streams::TaskOffset;
 use super::member::{Role, TaskKey, Tasks};
 
 pub(super) const NAME: &str = "sticky";
-/// The number of fractional bits in the fixed-point result of [`Process::load`].
-const LOAD_FRACTION_BITS: u32 = 20;
+/// [`Process::load`] multiplies an average by this, to keep its fraction in an integer.
+const LOAD_SCALE: u64 = 1 << 20;
 
 pub(super) struct MemberSpec<'a> {
     pub(super) process: &'a str,
@@ -188,11 +197,12 @@ fn candidates_with_state(task: &Task, accepted_state: AcceptedState, loads: &Loa
     candidates
 }
 
-/// A member in the queue for the next task. The fields are in the order of their priority.
+/// A member in the queue for the next task. The smallest candidate is next: by `load`, then by `turn`, then by `member`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     load: usize,
-    /// The member's position in its process, so that among equally loaded members the processes take turns.
+    /// The member's position in its process, so that among equally loaded members the processes take turns. With members
+    /// A1 and A2 in one process and B1 in another, the order is A1, B1, A2.
     turn: usize,
     member: usize,
 }
@@ -202,18 +212,19 @@ fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
     let mut unassigned_tasks: Vec<_> = tasks.iter_mut().filter(|task| task.is_unassigned()).collect();
     unassigned_tasks.sort_by_key(|task| &task.subtopology.id);
 
-    let mut by_load = BinaryHeap::new();
+    // `Reverse` makes the heap pop its smallest candidate.
+    let mut queue = BinaryHeap::new();
     for process in &loads.processes {
         for (turn, &MemberLoad { load, member }) in process.members.iter().enumerate() {
-            by_load.push(Reverse(Candidate { load, turn, member }));
+            queue.push(Reverse(Candidate { load, turn, member }));
         }
     }
 
     for task in unassigned_tasks {
-        let Some(Reverse(mut next)) = by_load.pop() else { return };
+        let Some(Reverse(mut next)) = queue.pop() else { return };
         loads.add(task, next.member);
         next.load += 1;
-        by_load.push(Reverse(next));
+        queue.push(Reverse(next));
     }
 }
 
@@ -229,8 +240,11 @@ fn assign_standbys_to_members_with_state(tasks: &mut [Task], loads: &mut Loads) 
     let mut quota = Quota::new(copy_count, &loads.of_members);
 
     for task in tasks {
+        let previous_members = task.previous.iter().map(|copy| copy.member);
+        // All members of a process can use the state on its disk, so the least loaded one stands for the process.
         let members_with_state = task.stored.iter().map(|copy| loads.least_loaded_beside(copy.member));
-        let candidates: Vec<_> = task.previous.iter().map(|copy| copy.member).chain(members_with_state).collect();
+        let candidates: Vec<_> = previous_members.chain(members_with_state).collect();
+
         for member in candidates {
             if task.copies.len() >= task.wanted_copies(process_count) {
                 break;
@@ -247,9 +261,10 @@ fn assign_standbys_to_members_with_state(tasks: &mut [Task], loads: &mut Loads) 
 fn assign_missing_standbys(tasks: &mut [Task], loads: &mut Loads) {
     let process_count = loads.processes.len();
     for task in tasks {
-        for _ in task.copies.len()..task.wanted_copies(process_count) {
+        let missing_copies = task.wanted_copies(process_count).saturating_sub(task.copies.len());
+        for _ in 0..missing_copies {
             if let Some(process) = loads.best_process(task)
-                && let Some(&MemberLoad { member, .. }) = loads.processes[process].members.first()
+                && let Some(member) = loads.processes[process].least_loaded_member()
             {
                 loads.add(task, member);
             }
@@ -281,11 +296,15 @@ impl Quota {
     /// Gives a member a copy of the task, unless it has reached its quota. Returns whether the member got the copy.
     fn assign_if_allowed(&mut self, task: &mut Task, member: usize, loads: &mut Loads) -> bool {
         let load = loads.of_members[member];
-        let uses_remainder = load == self.share && self.remainder > 0;
-        if uses_remainder {
-            self.remainder -= 1;
-        } else if load >= self.share {
+        if load > self.share {
             return false;
+        }
+        if load == self.share {
+            // One more copy puts the member above the share, which uses up one of the remainder.
+            if self.remainder == 0 {
+                return false;
+            }
+            self.remainder -= 1;
         }
 
         loads.add(task, member);
@@ -317,9 +336,13 @@ struct Process<'a> {
 }
 
 impl Process<'_> {
-    /// The average load of its members. It is a fixed-point number, because floats cannot be keys of a sorted set.
+    /// The average load of its members, times [`LOAD_SCALE`]. A float could not be the key of a sorted set.
     fn load(&self) -> u64 {
-        ((self.tasks as u64) << LOAD_FRACTION_BITS) / self.members.len() as u64
+        self.tasks as u64 * LOAD_SCALE / self.members.len() as u64
+    }
+
+    fn least_loaded_member(&self) -> Option<usize> {
+        self.members.first().map(|least_loaded| least_loaded.member)
     }
 }
 
@@ -377,7 +400,7 @@ impl<'a> Loads<'a> {
     /// Returns the least loaded member of the process that `member` belongs to.
     fn least_loaded_beside(&self, member: usize) -> usize {
         let process = &self.processes[self.process_of[member]];
-        process.members.first().map_or(member, |least_loaded| least_loaded.member)
+        process.least_loaded_member().unwrap_or(member)
     }
 
     fn has_copy(&self, task: &Task, process: usize) -> bool {
@@ -385,6 +408,8 @@ impl<'a> Loads<'a> {
     }
 
     /// The number of rack tags in which a process differs from all processes that have a copy of the task.
+    ///
+    /// With one copy in `[zone-a, cluster-1]`, it is 1 for `[zone-b, cluster-1]`, and 2 for `[zone-b, cluster-2]`.
     fn diversity(&self, task: &Task, process: usize) -> usize {
         let mut different_tags = 0;
         for (tag_index, value) in self.processes[process].rack.iter().enumerate() {
@@ -406,11 +431,16 @@ impl<'a> Loads<'a> {
 
     /// Chooses the process for a task's next copy among those without one: by highest diversity, and then by lowest load.
     fn best_process(&self, task: &Task) -> Option<usize> {
-        // The processes of a rack are equally diverse, so only the least loaded one without a copy is a candidate.
-        self.racks
-            .values()
-            .filter_map(|rack| rack.iter().find(|candidate| !self.has_copy(task, candidate.process)))
-            .min_by_key(|candidate| (Reverse(self.diversity(task, candidate.process)), candidate.load))
-            .map(|candidate| candidate.process)
+        // The processes of a rack are equally diverse, so each rack has only one candidate.
+        let candidates = self.racks.values().filter_map(|rack| self.least_loaded_without_copy(task, rack));
+        let best = candidates.min_by_key(|candidate| {
+            let most_diverse_first = Reverse(self.diversity(task, candidate.process));
+            (most_diverse_first, candidate.load)
+        })?;
+        Some(best.process)
+    }
+
+    fn least_loaded_without_copy<'r>(&self, task: &Task, rack: &'r BTreeSet<ProcessLoad>) -> Option<&'r ProcessLoad> {
+        rack.iter().find(|candidate| !self.has_copy(task, candidate.process))
     }
 }

@@ -7,6 +7,12 @@
 //! 3. A new group epoch gets a new target assignment. A group that was empty first waits for more members, during the
 //!    *initial rebalance delay*.
 //! 4. The member's tasks move one step towards its target, and are sent in the response.
+//!
+//! Three sets of a member's tasks appear here: it *owns* those that it reports, is *assigned* those that it may run now,
+//! and has those that the assignor has chosen as its *target*.
+//!
+//! Stored state changes through `self.put(record)`, which applies the record at once and keeps it for the caller to append
+//! or roll back. `self.protocol` is the state that only streams groups have.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -247,18 +253,16 @@ impl StreamsGroup {
         let instance = heartbeat.reported.instance.as_ref();
 
         self.check_group_size(id, instance)?;
-        let is_new_group = self.epoch.epoch == 0;
-        if is_new_group {
-            self.put(StreamsRecord::GroupEpoch(Some(GroupEpoch { epoch: FIRST_EPOCH, metadata_hash: 0 })));
-            self.put(StreamsRecord::TargetAssignmentEpoch(Some(FIRST_EPOCH)));
-        }
+        self.store_first_epochs_if_new();
 
         // Step 1: the topology and the metadata.
+        // `old_member` is a copy from before this heartbeat, or `None` for a new member. This call also checks the member's epoch.
         let old_member = self.find_or_replace_member(id, instance, request.member_epoch, owned_tasks.as_ref())?;
         if let Some(topology) = &heartbeat.topology {
             self.set_topology(topology)?;
         }
         if self.is_empty() {
+            // The first member starts the delay. It becomes part of the group only when its metadata is stored below.
             self.protocol.delayed_until = Some(now.at + config.initial_rebalance_delay);
         }
         let needs_rebalance = self.store_metadata(id, heartbeat, old_member.as_ref().map(|member| &member.metadata))?;
@@ -267,12 +271,13 @@ impl StreamsGroup {
         // Steps 2 and 3: the group epoch and the target assignment.
         self.update_epoch(needs_rebalance, image);
         let initial_delay_left = self.initial_delay_left(now);
+        // A large assignment is followed by a pause, which ends at `next_assignment_at`.
         let is_assignment_due = self.next_assignment_at.is_none_or(|at| at <= now.at);
         if initial_delay_left.is_none() && is_assignment_due {
             self.update_target_assignment(&config, now);
         }
 
-        // Step 4: the member's own tasks.
+        // Step 4: `keep_member` moves the member's tasks towards its target, and renews its session.
         let current = self.keep_member(id, owned_tasks.as_ref(), image, now)?;
 
         // The tasks are sent if they have changed. They are also sent if the member reports another epoch or other tasks,
@@ -292,6 +297,14 @@ impl StreamsGroup {
             None => Vec::new(),
         };
         Ok(StreamsHeartbeatResult { response, missing_topics })
+    }
+
+    fn store_first_epochs_if_new(&mut self) {
+        let is_new_group = self.epoch.epoch == 0;
+        if is_new_group {
+            self.put(StreamsRecord::GroupEpoch(Some(GroupEpoch { epoch: FIRST_EPOCH, metadata_hash: 0 })));
+            self.put(StreamsRecord::TargetAssignmentEpoch(Some(FIRST_EPOCH)));
+        }
     }
 
     /// Returns the time that is left of the initial rebalance delay, or `None` if it is over.
@@ -360,6 +373,9 @@ impl StreamsGroup {
 
     /// Returns the reported tasks, with each standby that the coordinator has promoted replaced by the active task. The
     /// member may have missed the response with that promotion.
+    ///
+    /// For example, a member reports the standby of task 3, but is assigned the active task 3. It counts as owning the
+    /// active task. The same holds if it is already asked to give that active task up again (`revoking`).
     fn with_promotions(&self, id: &str, reported: &Tasks) -> Tasks {
         let Some(current) = self.members.get(id).map(|member| &member.current) else { return reported.clone() };
 
@@ -412,19 +428,7 @@ impl StreamsGroup {
             return;
         }
 
-        let mut subtopologies = Vec::new();
-        if self.is_ready()
-            && let Some(topology) = &self.protocol.topology
-            && let Some(topics) = &self.protocol.topics
-        {
-            subtopologies.extend(topology.subtopologies().map(|subtopology| SubtopologySpec {
-                id: subtopology.subtopology_id.as_str().into(),
-                tasks: topics.tasks_of(subtopology),
-                // A subtopology without changelogs has no state that a standby could keep.
-                standbys: if subtopology.state_changelog_topics.is_empty() { 0 } else { config.standby_replicas },
-            }));
-        }
-
+        let subtopologies = self.assignable_subtopologies(config);
         let no_tasks = Tasks::default();
         let members = self.members.iter().map(|(id, member)| MemberSpec {
             process: &member.metadata.process,
@@ -437,6 +441,24 @@ impl StreamsGroup {
         let task_count = assignments.iter().map(Tasks::len).sum();
         let targets: Vec<_> = self.members.keys().cloned().zip(assignments).collect();
         self.set_target_assignment(targets, task_count, now);
+    }
+
+    /// Describes the subtopologies for the assignor. Returns none unless the group is *ready*: all its topics exist, with the
+    /// right partition counts.
+    fn assignable_subtopologies(&self, config: &StreamsConfig) -> Vec<SubtopologySpec> {
+        let mut subtopologies = Vec::new();
+        if self.is_ready()
+            && let Some(topology) = &self.protocol.topology
+            && let Some(topics) = &self.protocol.topics
+        {
+            subtopologies.extend(topology.subtopologies().map(|subtopology| SubtopologySpec {
+                id: subtopology.subtopology_id.as_str().into(),
+                tasks: topics.tasks_of(subtopology),
+                // A subtopology without changelogs has no state that a standby could keep.
+                standbys: if subtopology.state_changelog_topics.is_empty() { 0 } else { config.standby_replicas },
+            }));
+        }
+        subtopologies
     }
 
     /// Lists the conditions that the response reports to the member.

@@ -8,6 +8,10 @@
 //! 1. The counts of the source topics are passed downstream to the repartition topics.
 //! 2. Topics that are joined with each other (a *copartition group*) get equal counts.
 //! 3. Each changelog gets one partition for each task of its subtopology.
+//!
+//! For example, subtopology A reads `orders` (6 partitions) and writes the repartition topic `by-user`. Subtopology B joins
+//! `by-user` with `users` (4 partitions). Step 1 gives `by-user` 6 partitions, and step 2 corrects that to 4. So B has
+//! 4 tasks, and step 3 gives each of its changelogs 4 partitions.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
 
@@ -67,6 +71,7 @@ impl ConfiguredTopics {
             return Err(StreamsStatus::MissingSourceTopics.with(format!("Source topics {names} are missing.")));
         }
 
+        // Step 1: the counts of repartition and source topics.
         let mut counts = repartition_counts(topology.subtopologies(), |name| existing_count(image, name).unwrap_or(0));
         for name in source_topics(topology) {
             if let Some(count) = existing_count(image, name) {
@@ -74,11 +79,14 @@ impl ConfiguredTopics {
             }
         }
 
+        // Step 2: equal counts for joined topics.
         for subtopology in topology.subtopologies() {
             for group in &subtopology.copartition_groups {
                 copartition(subtopology, group, &mut counts, image)?;
             }
         }
+
+        // Step 3: this adds the changelogs to `counts`, and compares all internal topics with those that exist.
         let missing = missing_internal_topics(topology, &mut counts, image)?;
 
         let problem = summary(missing.keys().copied())
@@ -136,7 +144,8 @@ fn missing_internal_topics<'a>(
     Ok(missing)
 }
 
-/// An input topic of a subtopology whose partition count is known. Inputs are ordered by that count.
+/// An input topic of a subtopology whose partition count is known. `count` is the first field, so a heap of inputs pops the
+/// one with the most partitions.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct KnownInput {
     count: i32,
@@ -172,12 +181,13 @@ pub(super) fn repartition_counts<'a>(
 
     // Pass the counts downstream, the largest first. So the first count that reaches a topic is its largest, even if the
     // topology has a cycle.
-    let mut is_done = vec![false; subtopologies.len()];
+    let mut has_passed_count_on = vec![false; subtopologies.len()];
     while let Some(KnownInput { count, reader }) = inputs.pop() {
-        if is_done[reader] {
+        if has_passed_count_on[reader] {
+            // The subtopology has another input that is at least as large.
             continue;
         }
-        is_done[reader] = true;
+        has_passed_count_on[reader] = true;
 
         for sink in &subtopologies[reader].repartition_sink_topics {
             let Some(next_reader) = waiting_readers.remove(sink.as_str()) else {
@@ -191,14 +201,15 @@ pub(super) fn repartition_counts<'a>(
     counts
 }
 
-/// Gives the topics of a join equal partition counts. Repartition topics without a count of their own are *flexible*,
-/// and take the count of the other, *fixed* topics. Fails if the fixed topics differ.
-fn copartition<'a>(
-    subtopology: &'a Subtopology,
-    group: &CopartitionGroup,
-    counts: &mut Counts<'a>,
-    image: &CatalogImage,
-) -> Result<(), Status> {
+/// The topics of a copartition group.
+struct JoinedTopics<'a> {
+    /// Source topics, and repartition topics whose partition count the application has chosen.
+    fixed_names: Vec<&'a str>,
+    /// The other repartition topics, which can take any count.
+    flexible_names: Vec<&'a str>,
+}
+
+fn joined_topics<'a>(subtopology: &'a Subtopology, group: &CopartitionGroup) -> JoinedTopics<'a> {
     // The group names its topics by their indexes in the subtopology's lists.
     let mut fixed_names: Vec<_> = group
         .source_topics
@@ -214,24 +225,21 @@ fn copartition<'a>(
             None => {}
         }
     }
+    JoinedTopics { fixed_names, flexible_names }
+}
 
-    let mut fixed_counts = BTreeMap::new();
-    for name in fixed_names {
-        if let Some(count) = counts.get(name) {
-            fixed_counts.insert(name, *count);
-        }
-    }
-
-    let are_all_equal = fixed_counts.values().min() == fixed_counts.values().max();
-    if !are_all_equal {
-        let entries: Vec<_> = fixed_counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
-        let topics = entries.join(", ");
-        return Err(incorrect(format!("Following topics do not have the same number of partitions: [{{{topics}}}]")));
-    }
+/// Gives the flexible topics of a join the partition count of its fixed topics. Fails if the fixed topics differ.
+fn copartition<'a>(
+    subtopology: &'a Subtopology,
+    group: &CopartitionGroup,
+    counts: &mut Counts<'a>,
+    image: &CatalogImage,
+) -> Result<(), Status> {
+    let JoinedTopics { fixed_names, flexible_names } = joined_topics(subtopology, group);
 
     // If no topic has a fixed count, the largest of the flexible ones decides.
-    let common_count = match fixed_counts.values().next() {
-        Some(count) => Some(*count),
+    let common_count = match common_fixed_count(fixed_names, counts)? {
+        Some(count) => Some(count),
         None => flexible_names
             .iter()
             .filter_map(|name| existing_count(image, name).or_else(|| counts.get(name).copied()))
@@ -241,6 +249,24 @@ fn copartition<'a>(
         counts.extend(flexible_names.into_iter().map(|name| (name, count)));
     }
     Ok(())
+}
+
+/// The partition count that all these topics have, or `None` if none of them has a count. Fails if their counts differ.
+fn common_fixed_count(fixed_names: Vec<&str>, counts: &Counts<'_>) -> Result<Option<i32>, Status> {
+    let mut fixed_counts = BTreeMap::new();
+    for name in fixed_names {
+        if let Some(count) = counts.get(name) {
+            fixed_counts.insert(name, *count);
+        }
+    }
+
+    let Some(&first_count) = fixed_counts.values().next() else { return Ok(None) };
+    if fixed_counts.values().any(|count| *count != first_count) {
+        let entries: Vec<_> = fixed_counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
+        let topics = entries.join(", ");
+        return Err(incorrect(format!("Following topics do not have the same number of partitions: [{{{topics}}}]")));
+    }
+    Ok(Some(first_count))
 }
 
 fn incorrect(detail: String) -> Status {

@@ -7,7 +7,19 @@
 //!    changes. Then it makes another pass.
 //! 4. The last pass becomes the response (`response.rs`).
 //!
+//! Within a session, the plan may begin with only some of the session's partitions. It grows when others change, and is *full*
+//! once it has them all.
+//!
 //! A *gap* is a read that returns nothing but an empty batch, which moves the client past offsets that have no records.
+//! Gaps get special treatment only for old clients: see [`EMPTY_BATCHES`] and [`GAP_DELAY`].
+//!
+//! A fetch has three deadlines, which differ only if the client asks for no wait or a very long one:
+//!
+//! | `max_wait_ms` | `deadline` (new records) | `load_deadline` (cold partitions) | `client_deadline` (gaps) |
+//! | ------------- | ------------------------ | --------------------------------- | ------------------------ |
+//! | 0             | now                      | [`STORED_RECORDS_WAIT`]           | now                      |
+//! | 500           | 500 ms                   | 500 ms                            | 500 ms                   |
+//! | an hour       | the broker's limit       | the broker's limit                | an hour                  |
 
 mod read;
 mod response;
@@ -143,6 +155,7 @@ struct FetchReader<'a> {
     plan: FetchPlan,
     /// The topic of each partition, if it exists.
     topics: Vec<Option<Arc<Topic>>>,
+    /// The log of each partition, or why it cannot be read. Each pass first extends this and `topics` to the length of the plan.
     partitions: Vec<Result<Arc<Partition>, LogError>>,
     isolation: IsolationLevel,
     max_bytes: usize,
@@ -228,18 +241,8 @@ impl<'a> FetchReader<'a> {
 
         while !self.is_complete(&result) {
             self.subscribe(&result, &mut subscriptions);
-            let wake_up = tokio::select! {
-                changed = timeout_at(self.deadline(&result), subscriptions.next()) => match changed {
-                    Ok(Some(key)) => WakeUp::Changed(key),
-                    // There are no subscriptions.
-                    Ok(None) => WakeUp::End,
-                    Err(_timed_out) => WakeUp::End,
-                },
-                () = self.loaded.notified() => WakeUp::Loaded,
-                () = self.services.stopping.cancelled() => WakeUp::End,
-            };
-            match wake_up {
-                WakeUp::Changed(key) => self.add_changed_after(Some(key), &mut subscriptions),
+            match self.wait_for_change(self.deadline(&result), &mut subscriptions).await {
+                WakeUp::Changed(key) => self.add_changed_including(Some(key), &mut subscriptions),
                 WakeUp::Loaded => self.add_changed(&mut subscriptions),
                 WakeUp::End => {
                     self.recheck_leases(&mut result);
@@ -267,6 +270,20 @@ impl<'a> FetchReader<'a> {
         self.into_response(result, subscriptions)
     }
 
+    /// Waits until another pass may find more records, or until the fetch has to end.
+    async fn wait_for_change(&self, deadline: Instant, subscriptions: &mut Subscriptions) -> WakeUp {
+        tokio::select! {
+            changed = timeout_at(deadline, subscriptions.next()) => match changed {
+                Ok(Some(key)) => WakeUp::Changed(key),
+                // There are no subscriptions.
+                Ok(None) => WakeUp::End,
+                Err(_timed_out) => WakeUp::End,
+            },
+            () = self.loaded.notified() => WakeUp::Loaded,
+            () = self.services.stopping.cancelled() => WakeUp::End,
+        }
+    }
+
     /// Leaves out an empty batch that would come too early for kafka-go (see [`GAP_DELAY`]). That happens if the wait was cut short,
     /// as by a stop of the broker. kafka-go asks for one partition at a time, so other responses stay as they are.
     fn drop_early_gap(&self, result: &mut ReadResult) {
@@ -280,7 +297,8 @@ impl<'a> FetchReader<'a> {
 
     /// Authorizes and looks up the partitions that were added to the plan since the last call.
     fn find_partitions(&mut self) {
-        let keys = &self.plan.partitions[self.partitions.len()..];
+        let first_added = self.partitions.len();
+        let keys = &self.plan.partitions[first_added..];
         let targets = FetchTargets { keys, by_id: self.context.version >= TOPIC_IDS, topics: Vec::new() };
         let topics = match authorize(targets, self.services.access(&self.context.session)) {
             Ok(targets) => targets.request.topics,
@@ -298,16 +316,19 @@ impl<'a> FetchReader<'a> {
 
     /// Whether the response can be sent without further waiting.
     fn is_complete(&self, result: &ReadResult) -> bool {
-        let min_bytes = if !result.cold.is_empty() {
-            // More records are in the bucket. They count as available, like those of older segments in Kafka, so any record is enough.
-            1
-        } else if result.has_only_gaps() {
+        result.has_errors || self.has_enough_bytes(result) || Instant::now() >= self.deadline(result)
+    }
+
+    fn has_enough_bytes(&self, result: &ReadResult) -> bool {
+        if result.has_only_gaps() {
             // Gaps alone never complete a fetch, even if the client's `min_bytes` is 0.
-            1
-        } else {
-            self.min_bytes
-        };
-        result.has_errors || result.bytes >= min_bytes || Instant::now() >= self.deadline(result)
+            return false;
+        }
+        if !result.cold.is_empty() {
+            // More records are in the bucket. They count as available, like those of older segments in Kafka, so any record is enough.
+            return result.bytes > 0;
+        }
+        result.bytes >= self.min_bytes
     }
 
     /// When the wait ends, given the result of the latest pass.
@@ -329,13 +350,14 @@ impl<'a> FetchReader<'a> {
         }
     }
 
-    /// Adds the partitions whose subscriptions have completed by now to the plan.
+    /// Adds the partitions whose subscriptions have completed by now to the plan. This clears their `is_subscribed`, so that the
+    /// next pass reads them again.
     fn add_changed(&mut self, subscriptions: &mut Subscriptions) {
-        self.add_changed_after(None, subscriptions);
+        self.add_changed_including(None, subscriptions);
     }
 
     /// Like [`Self::add_changed`], beginning with a key that the caller has already received from `subscriptions`.
-    fn add_changed_after(&mut self, received_key: Option<FetchKey>, subscriptions: &mut Subscriptions) {
+    fn add_changed_including(&mut self, received_key: Option<FetchKey>, subscriptions: &mut Subscriptions) {
         let mut changed_keys = Vec::new();
         changed_keys.extend(received_key);
         while let Some(key) = next_completed(subscriptions) {
@@ -357,7 +379,8 @@ impl<'a> FetchReader<'a> {
         key
     }
 
-    /// The lease is checked after every read, because another broker may have taken over while this one was suspended.
+    /// Checks that this broker still has its *lease*, the time-limited right to serve the partition. This follows every read,
+    /// because another broker may have taken over while this one was suspended.
     fn check_lease(&self, at: usize) -> Result<(), LogError> {
         let topic = self.topics[at].as_ref().ok_or(LogError::UnknownPartition)?;
         self.services.cluster.check_lease(topic, self.key(at).index, &self.context.leases)

@@ -5,6 +5,9 @@
 //!
 //! A response has limited room, so the partitions of a fetch session take turns: the next fetch starts after `last_served`, the
 //! last partition that has returned records.
+//!
+//! Loads are limited too. Suppose that partitions 0 and 3 have returned records, and that 1 and 2 are cold, but only 1 got a
+//! load. The next fetch would start at 4, and 2 would be passed over. So `last_served` is moved back from 3 to 1.
 
 use kafka_protocol::ResponseError;
 use lockgate_log::read_ahead::{ColdPartition, start_loads};
@@ -31,6 +34,31 @@ struct PartitionRead {
 }
 
 impl ReadResult {
+    /// Makes the session's next fetch start at position `at`, unless it would start earlier anyway.
+    fn start_next_fetch_no_later_than(&mut self, at: usize) {
+        if at == 0 {
+            self.last_served = None;
+        } else if self.next_fetch_start() > at {
+            self.last_served = Some(at - 1);
+        }
+    }
+
+    fn next_fetch_start(&self) -> usize {
+        match self.last_served {
+            Some(at) => at + 1,
+            None => 0,
+        }
+    }
+
+    /// Whether a partition has returned no records because they are not loaded yet.
+    fn waits_for_bucket(&self, at: usize) -> bool {
+        // `cold` is in the order of the plan.
+        match self.cold.binary_search_by_key(&at, |cold| cold.at) {
+            Ok(index) => self.cold[index].is_waiting(),
+            Err(_) => false,
+        }
+    }
+
     /// Adds a partition's read to the totals, and returns its part of the response.
     fn count_read(&mut self, at: usize, read: PartitionRead) -> FetchedPartition {
         let PartitionRead { fetched, cold, is_gap } = read;
@@ -52,6 +80,7 @@ impl ReadResult {
 impl FetchReader<'_> {
     /// Reads all partitions of the plan, except those that were at their end in `previous` and have not changed.
     pub(super) async fn read_partitions(&mut self, previous: ReadResult) -> ReadResult {
+        // The plan may have grown. This fills `self.partitions` for its new entries.
         self.find_partitions();
 
         let mut result = ReadResult { partitions: Vec::with_capacity(self.partitions.len()), ..ReadResult::default() };
@@ -73,7 +102,7 @@ impl FetchReader<'_> {
             let fetched = match &self.partitions[at] {
                 Ok(partition) => {
                     let read = self.read_partition(partition, key, position, bytes_left, at_least_one).await;
-                    // If the lease is lost, its error replaces the result of the read, even if that is an error too.
+                    // If this broker has lost its right to serve the partition (its lease), that error replaces any result of the read.
                     match self.check_lease(at).and(read) {
                         Ok(read) => result.count_read(at, read),
                         Err(error) => self.partition_error(at, &error),
@@ -96,38 +125,31 @@ impl FetchReader<'_> {
 
     /// Starts loading the records of cold partitions from the bucket, and adjusts where the session's next fetch starts.
     fn read_ahead(&self, result: &mut ReadResult) {
-        // The closure starts one load, and returns its size in bytes.
-        let first_without_load =
-            start_loads(&result.cold, self.max_bytes, |cold, bytes| match &self.partitions[cold.at] {
-                Ok(partition) => partition.read_ahead(cold.next_offset, bytes, &self.loaded),
-                Err(_) => 0,
-            });
+        // Starts one load, and returns its size in bytes.
+        let start_load = |cold: &ColdPartition, bytes: usize| match &self.partitions[cold.at] {
+            Ok(partition) => partition.read_ahead(cold.next_offset, bytes, &self.loaded),
+            Err(_) => 0,
+        };
+        // This stops when enough bytes for the next response are on their way.
+        let first_without_load = start_loads(&result.cold, self.max_bytes, start_load);
 
-        // The session's next fetch starts after `last_served`. If a cold partition got no load, move that point back before it,
-        // so that it does not starve. But records that are in memory and did not fit into this response take precedence.
+        // That partition's turn is next, unless records that are in memory did not fit into this response.
         if let Some(first_without_load) = first_without_load
             && !self.has_omitted_records(result)
         {
-            result.last_served = match result.last_served {
-                Some(last_served) if first_without_load > 0 => Some(last_served.min(first_without_load - 1)),
-                // The next fetch starts at the first partition.
-                _ => None,
-            };
+            result.start_next_fetch_no_later_than(first_without_load);
         }
     }
 
     /// Whether a partition after the last served one has records in memory, for which the response had no room.
     fn has_omitted_records(&self, result: &ReadResult) -> bool {
-        let first_unserved = result.last_served.map_or(0, |at| at + 1);
-        result.partitions.iter().enumerate().skip(first_unserved).any(|(at, fetched)| {
+        result.partitions.iter().enumerate().skip(result.next_fetch_start()).any(|(at, fetched)| {
             let end_offset = match self.isolation {
                 IsolationLevel::ReadUncommitted => fetched.high_watermark,
                 IsolationLevel::ReadCommitted => fetched.last_stable,
             };
             let has_unread_records = self.plan.partitions[at].offset < end_offset;
-            let cold_index = result.cold.binary_search_by_key(&at, |cold| cold.at);
-            let waits_for_bucket = cold_index.is_ok_and(|index| result.cold[index].is_waiting());
-            has_unread_records && !waits_for_bucket
+            has_unread_records && !result.waits_for_bucket(at)
         })
     }
 
@@ -158,7 +180,7 @@ impl FetchReader<'_> {
 
         let fetched = FetchedPartition {
             index: key.index,
-            error_code: 0,
+            error_code: NO_ERROR,
             high_watermark: log_read.bounds.high_watermark,
             last_stable: log_read.bounds.last_stable,
             log_start: log_read.bounds.log_start,
@@ -172,6 +194,8 @@ impl FetchReader<'_> {
 
     /// Checks whether the client has read records that this log does not have, because their leader epoch ended earlier here.
     /// If so, returns the epoch and the end offset to which the client has to go back.
+    ///
+    /// For example, the client is at offset 120 after a record of epoch 3, but epoch 3 ends at 100 here. It goes back to 100.
     fn diverging_epoch(&self, partition: &Partition, position: &FetchPosition) -> Result<Option<EpochEnd>, LogError> {
         if self.context.version < LAST_FETCHED_EPOCH || position.last_fetched_epoch < 0 {
             return Ok(None);
@@ -193,8 +217,9 @@ impl FetchReader<'_> {
             return Err(LogError::OffsetOutOfRange { wanted: position.offset, start: log_start, end: log_end });
         }
 
-        let differs = end.leader_epoch < position.last_fetched_epoch || end.end_offset < position.offset;
-        Ok(differs.then_some(end))
+        let log_lacks_epoch = end.leader_epoch < position.last_fetched_epoch;
+        let client_is_past_end = end.end_offset < position.offset;
+        if log_lacks_epoch || client_is_past_end { Ok(Some(end)) } else { Ok(None) }
     }
 }
 
