@@ -5,14 +5,21 @@
 //! object when it is destroyed or stops listing the object.
 //!
 //! Terraform calls the provider for one resource at a time, in any order, and does not say how resources relate. It plans in
-//! one process and applies in another one, which is called only for the resources that change. Therefore:
+//! one process and applies in another one, which is called only for the resources that change.
 //!
-//! - The plan counts the holders of each object. If a resource gives up an object that has another holder, its plan notes in
-//!   Terraform's private state that the apply must keep the object.
-//! - Terraform may refresh a holder only after another resource has planned to delete the object. The refresh then leaves
-//!   the object out of that holder's state, so that Terraform plans to create the object again.
-//! - The apply remembers which objects the applied resources need, so that a later resource does not delete them. It also
-//!   remembers which objects were released, so that a later resource knows that they may be gone.
+//! For example, the resources A and B list the same ACL, and A is destroyed. The plan sees them in one of two orders:
+//!
+//! - B first: `register_holder` counts two holders. A's `plan_change` leaves one, so A notes in Terraform's private state
+//!   that the apply must keep the ACL.
+//! - A first: A seems to be the only holder, so `plan_change` plans the removal. B learns of that from `register_holder`, and
+//!   leaves the ACL out of its state. Terraform then plans to create it again.
+//!
+//! After the second plan, both resources are applied, again in either order:
+//!
+//! - B first: `register_needed` marks the ACL as needed, so `release` tells A to keep it.
+//! - A first: A deletes the ACL after `release`, and B creates it again.
+//!
+//! A topic or a subject would lose its contents that way. For those, `plan_need` and `plan_removal` report a conflict instead.
 //!
 //! `terraform test` may use one process for all its plans and applies, and does not say where one ends. This is called a
 //! *reused* process here. It has applied every resource itself, so it ignores plans and counts holders during the applies.
@@ -47,30 +54,42 @@ pub(crate) struct Ownership {
 
 #[derive(Default)]
 struct OwnershipState {
+    // Filled while planning.
     /// The number of holders of each object, according to the stored states and the plans made so far.
     holders: HashMap<String, usize>,
     /// The objects that planned changes remove.
     planned_removals: HashSet<String>,
-    /// A resource was refreshed, which happens only in a plan.
-    has_refreshed: bool,
-    /// A resource was applied.
-    has_applied: bool,
+    /// The planned creations of credentials, by the object name of the credential.
+    planned_passwords: HashMap<String, PlannedCreation>,
+
+    // Filled while applying.
     /// The objects that applied resources need. An object is needed as long as it is a key here, even with a count of 0.
     ///
     /// The count says how many resources added the object to their state in this process. Only a reused process reads it,
     /// to find out when the last holder releases the object.
     needed: HashMap<String, usize>,
-    /// The process serves several plans and applies.
-    is_reused: bool,
-    /// The planned creations of credentials, by the object name of the credential.
-    planned_passwords: HashMap<String, PlannedCreation>,
     /// The objects that applied resources gave up, whether they were deleted or not.
     released: HashSet<String>,
+
+    // The signs of what Terraform is using this process for.
+    /// A resource was refreshed, which happens only in a plan.
+    has_refreshed: bool,
+    /// A resource was applied.
+    has_applied: bool,
+    /// The process serves several plans and applies.
+    is_reused: bool,
 }
 
 impl OwnershipState {
     fn add_holder(&mut self, object: &str) {
         *self.holders.entry(object.to_owned()).or_default() += 1;
+    }
+
+    /// Returns the number of holders that are left.
+    fn remove_holder(&mut self, object: &str) -> usize {
+        let holder_count = self.holders.entry(object.to_owned()).or_default();
+        *holder_count = holder_count.saturating_sub(1);
+        *holder_count
     }
 
     /// Subtracts one resource from those that need an object. After the last one, the object is no longer needed.
@@ -150,9 +169,8 @@ impl Ownership {
 
         let mut objects_still_held = ObjectNames::new();
         for object in before.difference(after) {
-            let holder_count = state.holders.entry(object.clone()).or_default();
-            *holder_count = holder_count.saturating_sub(1);
-            if *holder_count > 0 {
+            let remaining_holders = state.remove_holder(object);
+            if remaining_holders > 0 {
                 objects_still_held.insert(object.clone());
             } else {
                 state.planned_removals.insert(object.clone());

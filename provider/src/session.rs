@@ -4,6 +4,15 @@
 //! A plan makes one attempt, and its failure is reported once. An apply waits until the cluster is ready, because the same
 //! apply may create the cluster; a permanent error ends the wait at once. Terraform shows no message of a
 //! provider before the call has ended, so the plan warns that the apply will wait, and the apply prints the reason itself.
+//!
+//! For example, with the default timeouts and a cluster that is down:
+//!
+//! | Time  | Event                                                                             |
+//! |-------|-----------------------------------------------------------------------------------|
+//! | 0 s   | A deletion begins to wait. The limit is 15 s, as nothing is created or updated.   |
+//! | 15 s  | It fails. Further deletions get the same failure at once.                         |
+//! | 20 s  | A creation raises the limit to 600 s, still counted from 0 s, and waits again.    |
+//! | 600 s | It fails, and so does every later change.                                         |
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -382,7 +391,7 @@ impl Session {
     ) -> Result<ClusterConnection, ConnectionFailure> {
         let mut backoff = Backoff::default();
         let mut last_logged_at: Option<Instant> = None;
-        let mut unknown_host_since: Option<Instant> = None;
+        let mut retry_policy = RetryPolicy { waiting_since, unknown_host_since: None };
 
         loop {
             let error = match configured.connect().await {
@@ -390,13 +399,7 @@ impl Session {
                 Err(error) => error,
             };
 
-            let mut is_retriable = error.is_transient() || may_become_allowed(&error, waiting_since.elapsed());
-            // An unknown SSH host key is retried for a limited time, which begins with the first such error.
-            if !is_retriable && may_publish_key(&error, &configured.connector.cluster_name()) {
-                let first_seen_at = unknown_host_since.get_or_insert_with(Instant::now);
-                is_retriable = first_seen_at.elapsed() < HOST_KEY_DELAY;
-            }
-            if !is_retriable {
+            if !retry_policy.allows_retry(&error, configured) {
                 return Err(ConnectionFailure::new(error));
             }
 
@@ -485,6 +488,28 @@ impl Session {
                 Diagnostic::error(format!("Could not {what}"), format!("{summary}; see the other error for the cause."))
             }
         }
+    }
+}
+
+/// Decides which errors of one wait may go away by themselves.
+struct RetryPolicy {
+    waiting_since: Instant,
+    /// When an SSH host key was first refused.
+    unknown_host_since: Option<Instant>,
+}
+
+impl RetryPolicy {
+    fn allows_retry(&mut self, error: &Error, configured: &ConfiguredCluster) -> bool {
+        if error.is_transient() || may_become_allowed(error, self.waiting_since.elapsed()) {
+            return true;
+        }
+        if !may_publish_key(error, &configured.connector.cluster_name()) {
+            return false;
+        }
+
+        // An unknown SSH host key is retried for a limited time, which begins with the first such error.
+        let first_seen_at = self.unknown_host_since.get_or_insert_with(Instant::now);
+        first_seen_at.elapsed() < HOST_KEY_DELAY
     }
 }
 

@@ -315,6 +315,9 @@ impl AclResource {
 
     /// Creates the new ACLs and then deletes the old ones, so that no client loses a right in between. If a creation fails,
     /// nothing is deleted. `acls_to_keep` are never deleted, because other resources list them.
+    ///
+    /// For example, a change from Read and Write to Read and Describe creates Describe, and then deletes Write.
+    /// `own_operations` follows each step, so that it is the right state even after a failure.
     async fn change_operations(
         &self,
         connection: &ClusterConnection,
@@ -342,7 +345,7 @@ impl AclResource {
             let created_operations = failures.take_successes(&operations_to_create, results);
             own_operations.extend(created_operations);
         }
-        if !failures.groups.is_empty() {
+        if !failures.is_empty() {
             return ChangeResult { own_operations, failures };
         }
 
@@ -381,7 +384,11 @@ impl AclModel {
 
     /// The operations, if all are known.
     fn known_operations(&self) -> Option<BTreeSet<AclOperation>> {
-        self.operations.known()?.iter().map(|name| name.as_str()?.parse().ok()).collect()
+        let mut operations = BTreeSet::new();
+        for name in self.operations.known()?.iter() {
+            operations.insert(name.as_str()?.parse::<AclOperation>().ok()?);
+        }
+        Some(operations)
     }
 
     /// The scope and operations of a state or plan.
@@ -426,18 +433,20 @@ fn listed_operations(state: Option<&AclModel>) -> BTreeSet<AclOperation> {
 /// `TOPIC`, and that must not replace the resource.
 fn keep_prior_spelling(plan: &mut ResourcePlan<AclModel>) {
     let ResourcePlan { prior: Some(prior), state, requires_replace, .. } = plan else { return };
+    let mut cancel_replacement_for =
+        |attribute: &str| requires_replace.retain(|path| *path != AttributePath::root(attribute));
 
     if is_same::<AclResourceType>(&prior.resource_type, &state.resource_type) {
         state.resource_type = prior.resource_type.clone();
-        requires_replace.retain(|path| *path != AttributePath::root("resource_type"));
+        cancel_replacement_for("resource_type");
     }
     if is_same::<AclPatternType>(&prior.pattern_type, &state.pattern_type) {
         state.pattern_type = prior.pattern_type.clone();
-        requires_replace.retain(|path| *path != AttributePath::root("pattern_type"));
+        cancel_replacement_for("pattern_type");
     }
     if is_same::<AclPermission>(&prior.permission, &state.permission) {
         state.permission = prior.permission.clone();
-        requires_replace.retain(|path| *path != AttributePath::root("permission"));
+        cancel_replacement_for("permission");
     }
 
     if state.known_operations().is_some() && state.known_operations() == prior.known_operations() {
@@ -502,6 +511,10 @@ struct FailureGroup {
 }
 
 impl AclFailures {
+    fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+
     /// Adds the failures of a request to `self`, and returns the operations that succeeded. `results` is either the error of
     /// the whole request, or one result for each of `operations`.
     fn take_successes(
@@ -535,7 +548,7 @@ impl AclFailures {
     }
 
     fn into_error(self, what: &str) -> Option<Diagnostic> {
-        if self.groups.is_empty() {
+        if self.is_empty() {
             return None;
         }
 

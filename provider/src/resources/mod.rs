@@ -116,7 +116,11 @@ fn private_state(connection: &ClusterConnection, mut private: PrivateState) -> P
     private
 }
 
-/// Registers which objects a planned create or update needs and gives up; see [`crate::ownership`].
+/// Registers which objects, such as ACLs, a planned create or update needs and gives up; see [`crate::ownership`].
+///
+/// This may turn an update into a replacement. For example, a resource goes from the ACLs Read and Write to Read alone,
+/// and another resource also lists Write. The apply must keep Write, but Terraform passes the plan's private state only to
+/// a deletion. So the resource is replaced, and its deletion is told to keep both ACLs.
 ///
 /// `changes` lists the attributes that can add or remove objects in place, each with whether this plan changes it.
 fn plan_objects<M: PartialEq>(
@@ -136,8 +140,7 @@ fn plan_objects<M: PartialEq>(
         return;
     }
 
-    // This update gives up `shared_objects`, but other resources hold them, so the apply must not delete them. The apply learns
-    // that from the plan's private state, which Terraform passes only to a removal. So the update becomes a replacement.
+    // `shared_objects` are those that this resource gives up and another one still holds.
     let gives_up_shared_objects = !shared_objects.is_empty();
     let is_update_in_place = plan.requires_replace.is_empty();
     if gives_up_shared_objects && is_update_in_place && ownership.is_planning() {
@@ -149,7 +152,8 @@ fn plan_objects<M: PartialEq>(
     }
 
     // A replacement must also keep the objects that the resource has both before and after it.
-    let objects_to_keep = prior_objects.intersection(&planned_objects).chain(&shared_objects).cloned().collect();
+    let mut objects_to_keep = shared_objects;
+    objects_to_keep.extend(prior_objects.intersection(&planned_objects).cloned());
     store_kept_objects(private, &objects_to_keep);
 }
 

@@ -1,12 +1,15 @@
 //! Warns of changes that shorten the life of records, and stops an apply whose plan has not warned of them.
 //!
 //! A topic's retention depends on both its own configs and the cluster's defaults. These are separate resources, which
-//! Terraform plans in any order. So the resource that is planned second reports the effect of both changes.
+//! Terraform plans in any order. For example, a topic and the default both have a retention of 7 days. One run removes the
+//! topic's value, and lowers the default to 1 day. Neither change alone deletes this topic's records, but together they do.
+//! The resource that is planned second reports that.
 //!
-//! The apply has to know whether the user was warned, but it runs in a new process that learns nothing of the first
-//! plan. It does plan each resource again, and Terraform stops if a value that was known in the first plan is unknown
-//! in the second. So the attribute `record_loss` is unknown where a plan warns of a loss, and null elsewhere: a loss
-//! that only the second plan finds stops the apply.
+//! The apply runs in a new process, and has to know whether the user was warned. The attribute `record_loss` tells it:
+//!
+//! 1. A plan makes the attribute unknown if it warns that the change by itself may lose records, and otherwise null.
+//! 2. The apply plans each resource again. If the attribute was null and is now unknown, Terraform itself stops.
+//! 3. [`RecordGuard::apply`] checks a last time, just before the request.
 //!
 //! Terms:
 //!
@@ -105,7 +108,7 @@ impl RecordGuard {
     pub(super) fn protect(&self, topic: &str) -> Option<Diagnostic> {
         let mut run = self.run();
         run.protected.insert(topic.to_owned());
-        run.topic_protection_error(topic)
+        run.protection_error_of(topic)
     }
 
     /// Warns of the records that an alteration deletes. `config` is the planned attribute. It is needed for its values that are
@@ -152,20 +155,14 @@ impl RecordGuard {
         let resource = &alteration.resource;
         let earlier_changes = self.run().register(alteration, has_unknown_values);
         let own_losses = admin.record_losses(alteration).await;
-        let combined_losses = if earlier_changes == CombinedChanges::default() {
-            own_losses.clone()
-        } else {
-            admin.combined_losses(alteration, earlier_changes).await
-        };
+        let is_only_change = earlier_changes == CombinedChanges::default();
+        let combined_losses =
+            if is_only_change { own_losses.clone() } else { admin.combined_losses(alteration, earlier_changes).await };
         let mut warning_lines = loss_warnings(&combined_losses);
 
         let mut run = self.run();
         run.register_reset_losses(alteration, &combined_losses, &warning_lines);
-        let protection_error = match resource {
-            ConfigResource::Topic(topic) => run.topic_protection_error(topic),
-            ConfigResource::Broker(_) | ConfigResource::Group(_) => run.protection_error(),
-        };
-        if let Some(error) = protection_error {
+        if let Some(error) = run.protection_error(resource) {
             return LossPlan { diagnostics: error.into(), record_loss: Field::Null };
         }
         if warning_lines.is_empty() {
@@ -300,23 +297,27 @@ impl Run {
         self.applied.contains(&cluster_defaults) || self.applied.contains(&ConfigResource::Topic(topic.to_owned()))
     }
 
-    /// The error for the first protected topic that may lose records through a reset.
-    fn protection_error(&self) -> Option<Diagnostic> {
-        self.protected.iter().find_map(|topic| self.reset_error(topic))
+    /// The first error among the topics that a change of `resource` concerns. A change of the defaults concerns all topics.
+    fn protection_error(&self, resource: &ConfigResource) -> Option<Diagnostic> {
+        match resource {
+            ConfigResource::Topic(topic) => self.protection_error_of(topic),
+            ConfigResource::Broker(_) | ConfigResource::Group(_) => {
+                self.protected.iter().find_map(|topic| self.protection_error_of(topic))
+            }
+        }
     }
 
-    /// The error if this topic is protected, and may lose records through a reset.
-    fn topic_protection_error(&self, topic: &str) -> Option<Diagnostic> {
-        if self.protected.contains(topic) { self.reset_error(topic) } else { None }
-    }
-
-    /// The error if a reset makes the topic lose records, or gives it a default that is not known yet.
-    fn reset_error(&self, name: &str) -> Option<Diagnostic> {
+    /// The error if the topic is protected, and a reset makes it lose records or gives it a default that is not known yet.
+    fn protection_error_of(&self, name: &str) -> Option<Diagnostic> {
+        if !self.protected.contains(name) {
+            return None;
+        }
         if let Some(loss) = self.reset_losses.get(name) {
             return Some(protection_error(loss));
         }
 
-        let has_reset = self.planned.topics.get(name)?.iter().any(|(_, change)| *change == ConfigChange::Delete);
+        let planned_changes = self.planned.topics.get(name).map(Vec::as_slice).unwrap_or_default();
+        let has_reset = planned_changes.iter().any(|(_, change)| *change == ConfigChange::Delete);
         if has_reset && self.has_unknown_defaults {
             return Some(protection_error(&format!("The default for topic {name} is known only after apply.")));
         }

@@ -4,7 +4,16 @@
 //! under the *level*, the compatibility level that the subject will have after the apply.
 //!
 //! With `terraform destroy` or `-replace`, Terraform first plans an update that it never applies. An error in that plan would
-//! block the run, so it is dropped or made a warning. [`RunKind`] detects such runs.
+//! block the run. So the report about an existing resource depends on the [`RunKind`]:
+//!
+//! | The schema                  | Ordinary run | `-replace`, if unprotected | `destroy` |
+//! |-----------------------------|--------------|----------------------------|-----------|
+//! | does not parse              | error        | error                      | nothing   |
+//! | is invalid for the registry | error        | nothing                    | nothing   |
+//! | is incompatible             | error        | warning                    | nothing   |
+//!
+//! [`is_replaced`] recognizes that discarded update. The parameter `is_replacement` marks the plan that follows it, which
+//! creates the subject again.
 
 use lockgate_client::Error;
 use lockgate_client::registry::{RegisteredSchema, Registry, RegistryError, SchemaDefinition, optional};
@@ -82,7 +91,6 @@ pub(super) async fn check_change(
     definition: &SchemaDefinition,
     is_replacement: bool,
 ) -> Diagnostics {
-    let name = object_name(&plan.state);
     let finding = compare(connection, plan, definition, is_replacement).await;
 
     // The registry has already accepted a stored schema, so its syntax is not checked again.
@@ -91,7 +99,23 @@ pub(super) async fn check_change(
         return error.into();
     }
 
-    let diagnostic = match finding {
+    let mut diagnostics = Diagnostics::new();
+    if let Some(diagnostic) = report_finding(plan, definition, finding) {
+        diagnostics.push(diagnostic.at(AttributePath::root("schema")));
+    }
+    if plan.is_create() && !is_replacement {
+        diagnostics.extend(level_warning(connection, &plan.state).await);
+    }
+    diagnostics
+}
+
+/// The error or warning for the result of [`compare`], if it needs one.
+fn report_finding(
+    plan: &ResourcePlan<SchemaModel>,
+    definition: &SchemaDefinition,
+    finding: Result<Finding, Error>,
+) -> Option<Diagnostic> {
+    match finding {
         Ok(Finding::Stored { warning }) => warning.map(|detail| older_version_warning(&plan.state, detail)),
         Ok(Finding::New { problems }) if problems.is_empty() => None,
         Ok(Finding::New { problems }) => incompatibility(plan, &problems.join("\n")),
@@ -104,18 +128,10 @@ pub(super) async fn check_change(
         }
         // This is only a warning, because the same apply may add what is missing: a reference, an ACL, or the registry itself.
         Err(error) => {
+            let name = object_name(&plan.state);
             Some(Diagnostic::warning(format!("The schema of {name} could not be checked"), error.to_string()))
         }
-    };
-
-    let mut diagnostics = Diagnostics::new();
-    if let Some(diagnostic) = diagnostic {
-        diagnostics.push(diagnostic.at(AttributePath::root("schema")));
     }
-    if plan.is_create() && !is_replacement {
-        diagnostics.extend(level_warning(connection, &plan.state).await);
-    }
-    diagnostics
 }
 
 /// The error for a schema that the registry finds invalid. `None` if Terraform will discard this plan.

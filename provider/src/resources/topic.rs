@@ -146,16 +146,7 @@ impl Resource for TopicResource {
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<TopicModel>, private: &mut PrivateState) -> Diagnostics {
-        plan.state.record_loss = Field::Null;
-        plan.state.id = plan.state.name.clone();
-        if let Some(prior) = &plan.prior
-            && prior.replication_factor.known().is_some()
-            && plan.state.replication_factor.as_i64() == Some(DEFAULT_REPLICATION_FACTOR)
-        {
-            // An existing topic keeps its factor, as it does without the attribute.
-            plan.state.replication_factor = prior.replication_factor.clone();
-        }
-
+        plan_derived_attributes(plan);
         let errors = update_errors(plan);
         if errors.has_errors() {
             return errors;
@@ -277,6 +268,7 @@ impl Resource for TopicResource {
         let what = format!("update topic {name:?}");
 
         // Once the topic is registered as needed, no other resource of this apply deletes it.
+        // The resource holds the same topic before and after the update.
         let objects = ObjectNames::from([object_name(name)]);
         self.session.ownership().register_needed(&objects, &objects);
 
@@ -314,22 +306,23 @@ impl Resource for TopicResource {
             return ResourceOutcome::new(Some(state), private).with(error);
         }
 
-        let mut warnings = Diagnostics::new();
-        match wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await {
-            Ok(Some(info)) => {
-                // Lockgate still reports one replica. Noting that keeps a refresh from overwriting the new factor.
-                if changes_replication {
-                    private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
+        let visibility_warning =
+            match wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await {
+                Ok(Some(info)) => {
+                    // Lockgate still reports one replica. Noting that keeps a refresh from overwriting the new factor.
+                    if changes_replication {
+                        private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
+                    }
+                    None
                 }
-            }
-            Ok(None) | Err(_) => {
-                let detail = "The change was made, but the brokers do not show it yet.";
-                warnings.push(Diagnostic::warning(format!("The change of topic {name:?} is not visible yet"), detail));
-            }
-        }
+                Ok(None) | Err(_) => {
+                    let detail = "The change was made, but the brokers do not show it yet.";
+                    Some(Diagnostic::warning(format!("The change of topic {name:?} is not visible yet"), detail))
+                }
+            };
 
         let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
-        ResourceOutcome::new(Some(planned), private).with(warnings).with(dead_letters)
+        ResourceOutcome::new(Some(planned), private).with(visibility_warning).with(dead_letters)
     }
 
     async fn delete(&self, prior: TopicModel, private: PrivateState) -> ResourceOutcome<TopicModel> {
@@ -520,6 +513,7 @@ impl TopicResource {
         let name = planned.name.text();
         match connection.admin.create_topic(&new_topic(planned), /* validate_only */ false).await {
             Ok(description) => {
+                // Another resource's check for a loss of records has to know that this run has created the topic.
                 self.session.records.set_applied(ConfigResource::Topic(name.to_owned()));
                 Ok(description)
             }
@@ -591,6 +585,21 @@ impl TopicResource {
         let creation_conflict = self.register_planned_topic(planned);
         let deletion_conflict = self.register_planned_deletion(prior);
         creation_conflict.or(deletion_conflict)
+    }
+}
+
+/// Plans the attributes that follow from the others, or from the prior state.
+fn plan_derived_attributes(plan: &mut ResourcePlan<TopicModel>) {
+    // `check_records` makes this unknown if the change may lose records.
+    plan.state.record_loss = Field::Null;
+    plan.state.id = plan.state.name.clone();
+
+    if let Some(prior) = &plan.prior
+        && prior.replication_factor.known().is_some()
+        && plan.state.replication_factor.as_i64() == Some(DEFAULT_REPLICATION_FACTOR)
+    {
+        // An existing topic keeps its factor, as it does without the attribute.
+        plan.state.replication_factor = prior.replication_factor.clone();
     }
 }
 

@@ -6,6 +6,14 @@
 //! A user has one *credential* for each SCRAM mechanism. Each credential is an *object* of [`crate::ownership`], which keeps it
 //! as long as any resource lists it. A resource *gives up*, or *releases*, a credential when it is destroyed or stops listing
 //! the mechanism. In a *takeover*, one resource gives up a credential and another one creates it in the same apply.
+//!
+//! Renaming a resource without a `moved` block is such a takeover. Terraform may apply its two halves in either order:
+//!
+//! - Deletion first: the credential is deleted. The new resource finds it in `released_elsewhere`, and sets it again.
+//! - Creation first: the credential exists, so the new resource has to log in with its password to be allowed to take it.
+//!   The old resource then finds it in `needed_elsewhere`, and leaves it.
+//!
+//! The second order fails with another password, so the plan already refuses that, in `takeover_error`.
 
 use std::collections::BTreeSet;
 
@@ -156,14 +164,8 @@ impl Resource for UserResource {
             diagnostics.push(invalid_attribute("password_wo_version", detail));
         }
 
-        let Some(mechanisms) = config.mechanisms.known() else { return diagnostics };
-        if mechanisms.is_empty() {
-            let detail = "mechanisms must name at least one of: SCRAM-SHA-256, SCRAM-SHA-512.";
-            diagnostics.push(invalid_attribute("mechanisms", detail));
-        }
-        let allowed = MECHANISMS.map(ScramMechanism::name);
-        for invalid_name in mechanisms.known().filter(|name| !allowed.contains(name)) {
-            diagnostics.push(enum_error("mechanisms", invalid_name, &allowed));
+        if let Some(mechanisms) = config.mechanisms.known() {
+            diagnostics.extend(mechanism_errors(mechanisms));
         }
         diagnostics
     }
@@ -297,8 +299,7 @@ impl Resource for UserResource {
         // Taking the password out of the configuration looks like a change of the password, but the credentials stay as they are.
         let only_forgets_password = released_elsewhere.is_empty()
             && planned.password(&config).is_none()
-            && planned.parsed_mechanisms().is_subset(&prior.parsed_mechanisms())
-            && planned.iterations == prior.iterations;
+            && planned.can_reuse_credentials_of(&prior);
         let has_nothing_to_set = mechanisms_to_set.is_empty() || only_forgets_password;
         if has_nothing_to_set && mechanisms_to_delete.is_empty() {
             return ResourceOutcome::new(Some(planned), private);
@@ -551,6 +552,11 @@ impl UserModel {
             || self.iterations != prior.iterations
     }
 
+    /// Whether the plan adds no mechanism, and keeps the number of iterations.
+    fn can_reuse_credentials_of(&self, prior: &Self) -> bool {
+        self.parsed_mechanisms().is_subset(&prior.parsed_mechanisms()) && self.iterations == prior.iterations
+    }
+
     /// The planned mechanisms whose credentials an update has to set. If the hash changes, these are all of them. Otherwise they
     /// are the new ones, and those that another resource has released and may have deleted.
     fn mechanisms_to_set(&self, prior: &Self, released_elsewhere: &ObjectNames) -> BTreeSet<ScramMechanism> {
@@ -584,6 +590,19 @@ impl UserModel {
     fn password(&self, config: &Self) -> Option<Secret> {
         config.password_wo.as_str().or_else(|| self.password.as_str()).map(Secret::from)
     }
+}
+
+fn mechanism_errors(mechanisms: &StringSet) -> Diagnostics {
+    let mut diagnostics = Diagnostics::new();
+    if mechanisms.is_empty() {
+        let detail = "mechanisms must name at least one of: SCRAM-SHA-256, SCRAM-SHA-512.";
+        diagnostics.push(invalid_attribute("mechanisms", detail));
+    }
+    let allowed = MECHANISMS.map(ScramMechanism::name);
+    for invalid_name in mechanisms.known().filter(|name| !allowed.contains(name)) {
+        diagnostics.push(enum_error("mechanisms", invalid_name, &allowed));
+    }
+    diagnostics
 }
 
 /// Notes in the private state that the password was set after the cluster's last restore.

@@ -7,8 +7,15 @@
 //!
 //! A change such as a shorter retention deletes records. The plan warns of that *loss*, and the apply refuses a loss
 //! of which the plan has not warned. See [`super::record_loss`].
-//! The plan tells the apply of its warning by a *loss mark*: it makes the attribute `record_loss` unknown. A deletion has
-//! no planned attributes, so its mark is the key [`NAMED_LOSS`] in the private state.
+//! The plan tells the apply of its warning by a *loss mark*:
+//!
+//! | Change           | Loss mark                                   | Read by      |
+//! |------------------|---------------------------------------------|--------------|
+//! | create or update | the attribute `record_loss` is unknown      | `set_keys`   |
+//! | delete           | the private state has the key `named_loss`  | `reset_keys` |
+//!
+//! Three methods are named `plan_change`. This file's looks for a loss, that of `ownership` counts the resources that set
+//! each key, and that of `refusals` notes that the change may resolve another resource's error.
 
 mod model;
 #[cfg(test)]
@@ -187,15 +194,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
             return LossPlan::default();
         }
 
-        // A key that another resource also sets is not reset.
-        let keys_to_keep = kept_objects(private);
-        let mut changes = config_changes(&config_of(prior), planned.config());
-        changes.retain(|(key, change)| {
-            let resets_kept_key =
-                *change == ConfigChange::Delete && keys_to_keep.contains(&object_name(&resource, key));
-            !resets_kept_key
-        });
-
+        let changes = planned_changes(&resource, &config_of(prior), planned.config(), &kept_objects(private));
         let loss = self.session.records.plan(&self.session, &Alteration { resource, changes }, planned.config()).await;
         let warns_of_loss = loss.record_loss.is_unknown();
         if warns_of_loss {
@@ -232,6 +231,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
             // `InvalidRequest` is the answer to a config that can be set only in the brokers' config file.
             Err(error) if is_configuration_error(&error) || error.code() == Some(ErrorCode::InvalidRequest) => {
                 let refusal = request_error(&what, &error).at(AttributePath::root("config"));
+                // `review` makes it a warning if another planned change may remove its cause.
                 self.session.refusals.review(refusal).into()
             }
             // Other errors are ignored, because their cause, such as a missing ACL, may be gone by the apply.
@@ -299,6 +299,9 @@ impl<M: ConfigModel> ConfigsResource<M> {
 
     /// Tells [`crate::ownership`] which keys this change needs and which it gives up. Returns the part of the prior config
     /// against which the changes are to be computed.
+    ///
+    /// For example, the resource goes from the keys `a` and `b` to `a` alone, and another resource needs `b`. The result
+    /// then has only `a`, so the request does not reset `b`.
     fn register_applied_keys(&self, prior: Option<&M>, planned: Option<&M>, private: &PrivateState) -> ConfigField {
         let ownership = self.session.ownership();
         let prior_keys = prior.map(object_names).unwrap_or_default();
@@ -344,6 +347,21 @@ impl<M: ConfigModel> ConfigsResource<M> {
         }
         replaced_warning(&format!("config of {owner}"), &replaced_values)
     }
+}
+
+/// The changes from one config to another, without the resets of `keys_to_keep`, which another resource also sets.
+fn planned_changes(
+    owner: &ConfigResource,
+    prior: &ConfigField,
+    planned: &ConfigField,
+    keys_to_keep: &ObjectNames,
+) -> Vec<(String, ConfigChange)> {
+    let mut changes = config_changes(prior, planned);
+    changes.retain(|(key, change)| {
+        let resets_kept_key = *change == ConfigChange::Delete && keys_to_keep.contains(&object_name(owner, key));
+        !resets_kept_key
+    });
+    changes
 }
 
 /// Sends an alteration, unless it has no changes. `what` completes the error message "Could not …".

@@ -6,7 +6,13 @@
 //! - The *present* configs are those that Connect has now, secrets included.
 //! - The *wanted* configs are those to send: the plain configs, the secrets and the connector's name.
 //!
-//! A *masked* value is one that Connect hides from the provider. [`NOT_SHOWN`] is one that the provider hides from the state.
+//! A value can be hidden in three ways:
+//!
+//! - Connect *masks* it from the provider, for example as `****`.
+//! - The provider keeps it out of Terraform's state, by storing [`NOT_SHOWN`] in its place.
+//! - The provider *redacts* it from a message.
+//!
+//! A parameter `config` is the whole resource as the user has written it, so `config.config` is its attribute `config`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,6 +73,20 @@ fn changed_keys<'a>(wanted: &'a Configs, present: &Configs, has_new_version: boo
         }
     }
     changed
+}
+
+/// Replaces each wanted secret that was already a secret in `prior` by its present value, unless Connect masks that.
+fn keep_present_secrets(wanted: &mut Configs, prior: &ConnectorModel, plain: &Configs, present: &Configs) {
+    for key in prior.secret_keys.known_elements() {
+        let has_become_plain = plain.contains_key(key);
+        if !has_become_plain
+            && let Some(wanted_value) = wanted.get_mut(key)
+            && let Some(present_value) = present.get(key)
+            && !is_masked(present_value)
+        {
+            wanted_value.clone_from(present_value);
+        }
+    }
 }
 
 /// Warns of a password that is a plain config. A value `${…}` is harmless, since it only refers to one of Connect's config
@@ -201,16 +221,7 @@ impl Connector {
 
         // An ephemeral secret may differ in each run, so secrets keep their present values until the version changes.
         if prior.secrets_wo_version == config.secrets_wo_version {
-            for key in prior.secret_keys.known_elements() {
-                let has_become_plain = plain.contains_key(key);
-                if !has_become_plain
-                    && let Some(wanted_value) = wanted.get_mut(key)
-                    && let Some(present_value) = present.get(key)
-                    && !is_masked(present_value)
-                {
-                    wanted_value.clone_from(present_value);
-                }
-            }
+            keep_present_secrets(&mut wanted, prior, &plain, present);
         }
 
         // The placeholder `NOT_SHOWN` stands for the value that the connector has now.
@@ -275,6 +286,9 @@ impl Connector {
 
     /// Reports the problems that Connect's validation has found, and the passwords that are not in `secrets_wo`.
     /// The problems are only warnings if a secret changes, because the same apply may make the new secret valid.
+    ///
+    /// An entry of `result["configs"]` looks like
+    /// `{"definition": {"type": "PASSWORD"}, "value": {"name": "db.password", "errors": ["…"]}}`.
     fn validation_diagnostics(&self, result: &Value, config: &ConnectorModel, changed_keys: &[&str]) -> Diagnostics {
         let mut diagnostics = Diagnostics::new();
         let plain = config.config.entries();
@@ -379,23 +393,28 @@ impl Connector {
         }
 
         if wanted != present {
-            let target = path("connectors", &self.name) + "/config";
-            let result = self.request("PUT", &target, Some(json!(wanted))).await;
-
-            // Connect may have stored the configs despite an error, unless it has rejected them as invalid.
-            let was_rejected = result.as_ref().is_err_and(ConnectError::is_invalid_config);
-            if !was_rejected {
-                let unchanged_keys =
-                    prior.secret_keys.known_elements().filter(|key| wanted.get(*key) == present.get(*key));
-                prior.secret_keys = unchanged_keys.collect();
-            }
-            result.map_err(|failure| self.describe(&failure))?;
+            self.put_configs(&wanted, &present, prior).await?;
         }
 
         if !config.paused.is_true() {
             self.call("PUT", "/resume", None).await?;
         }
         self.call("POST", "/restart?includeTasks=true&onlyFailed=true", None).await?;
+        Ok(())
+    }
+
+    /// Sends the wanted configs, and removes the secrets that this may have replaced from `prior.secret_keys`.
+    async fn put_configs(&self, wanted: &Configs, present: &Configs, prior: &mut ConnectorModel) -> Result<(), String> {
+        let target = path("connectors", &self.name) + "/config";
+        let result = self.request("PUT", &target, Some(json!(wanted))).await;
+
+        // Connect may have stored the configs despite an error, unless it has rejected them as invalid.
+        let was_rejected = result.as_ref().is_err_and(ConnectError::is_invalid_config);
+        if !was_rejected {
+            let unchanged_keys = prior.secret_keys.known_elements().filter(|key| wanted.get(*key) == present.get(*key));
+            prior.secret_keys = unchanged_keys.collect();
+        }
+        result.map_err(|failure| self.describe(&failure))?;
         Ok(())
     }
 

@@ -4,6 +4,11 @@
 //! - A *pinned key* is the SSH key that a host showed at the first connection. It is kept in the attribute `host_keys`.
 //! - The *preview* connects to the hosts and lists what an apply would change. A host has *drifted* if it needs a change.
 //! - Planning the attribute `versions` as unknown makes Terraform run an update, and makes that update touch the hosts.
+//! - A *single broker* is a host of a fleet without `cluster`. Its disk has the only copy of its records.
+//! - The *engine* is the crate `lockgate_fleet`, which inspects and changes the hosts over SSH.
+//!
+//! [`FleetResource::plan_hosts`] first refuses what `deletion_protection` forbids. It then makes `versions` unknown for any
+//! of three reasons: an attribute that concerns the hosts has changed, the last apply has failed, or a host has drifted.
 
 use std::collections::BTreeMap;
 
@@ -126,10 +131,19 @@ fn keeps_fleet(prior: &FleetModel, planned: &FleetModel) -> bool {
 /// Checks that every host has a keytab, since a client has to log in at every broker. Keytabs for other names are
 /// accepted, so that a host can be removed before its keytab.
 fn keytabs_error(config: &FleetModel) -> Option<Diagnostic> {
-    let keytabs = config.keytabs.known().filter(|keytabs| !keytabs.is_empty())?;
-    let mut hosts = config.hosts.known()?.keys();
-    let missing = hosts.find(|host| keytabs.get(*host).is_none_or(Field::is_null))?;
-    Some(invalid_attribute("keytabs", format!("keytabs has no entry for the host {missing:?}; all hosts need one.")))
+    let (Some(keytabs), Some(hosts)) = (config.keytabs.known(), config.hosts.known()) else { return None };
+    if keytabs.is_empty() {
+        return None;
+    }
+
+    for host in hosts.keys() {
+        let has_keytab = keytabs.get(host).is_some_and(|keytab| !keytab.is_null());
+        if !has_keytab {
+            let detail = format!("keytabs has no entry for the host {host:?}; all hosts need one.");
+            return Some(invalid_attribute("keytabs", detail));
+        }
+    }
+    None
 }
 
 /// A definition that can be validated before the apply: the hosts' unknown attributes are treated as not set.
@@ -256,6 +270,16 @@ fn removed_hosts<'a>(prior: &'a FleetModel, planned: &FleetModel) -> Vec<&'a str
     removed_names
 }
 
+/// The error for a plan that removes single brokers from a protected fleet.
+fn protected_removal_error(prior: &FleetModel, planned: &FleetModel) -> Option<Diagnostic> {
+    let removed_names = removed_hosts(prior, planned);
+    let has_single_brokers = !prior.is_cluster();
+    if has_single_brokers && prior.is_protected() && !removed_names.is_empty() {
+        return Some(single_broker_error(&removed_names));
+    }
+    None
+}
+
 /// Whether an apply has to change the host.
 fn has_drifted(host: &HostPlan, config: &FleetModel) -> bool {
     if host.changes.is_empty() {
@@ -309,12 +333,11 @@ impl FleetResource {
             return deletion_protection_error(prior, "replace it").into();
         }
 
-        let removed_names = removed_hosts(prior, &plan.state);
-        let has_single_brokers = !prior.is_cluster();
-        if has_single_brokers && prior.is_protected() && !removed_names.is_empty() {
-            return single_broker_error(&removed_names).into();
+        if let Some(error) = protected_removal_error(prior, &plan.state) {
+            return error.into();
         }
 
+        // A protected single broker may not get another machine either.
         let mut diagnostics = Diagnostics::from(self.check_machines(prior, &plan.state, private).await);
         if diagnostics.has_errors() {
             return diagnostics;

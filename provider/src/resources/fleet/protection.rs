@@ -2,6 +2,14 @@
 //!
 //! A *host* is an entry of the attribute `hosts`, and its *machine* is the computer behind it. The check first compares each
 //! host's prior and planned attributes. If those show only a new address, it connects to see whether the machine is the same.
+//!
+//! | `machine_id` before and after | Address | The machine is                   |
+//! |-------------------------------|---------|----------------------------------|
+//! | equal                         | any     | the same                         |
+//! | different, or now unknown     | any     | replaced                         |
+//! | missing on either side        | same    | the same                         |
+//! | missing on either side        | unknown | taken to be replaced             |
+//! | missing on either side        | new     | identified by its SSH host key   |
 
 use std::collections::BTreeMap;
 
@@ -131,7 +139,10 @@ impl FleetResource {
             Some(pinned_key) => Some(pinned_key.clone()),
             None => self.key_of_broker(name, prior).await,
         };
-        old_key.is_none_or(|old_key| old_key == new_key)
+        match old_key {
+            Some(old_key) => old_key == new_key,
+            None => true,
+        }
     }
 
     /// Connects to one host and returns its SSH host key. Returns `None` if the host is unreachable or has no broker.
@@ -141,7 +152,8 @@ impl FleetResource {
         let connection = self.engine.open(definition, secrets(fleet, None), Purpose::Operate).await.ok()?;
 
         let status = connection.status().await.ok()?.remove(name)?;
-        if status.problem.is_some() || status.state == HostState::New {
+        let has_broker = status.problem.is_none() && status.state != HostState::New;
+        if !has_broker {
             return None;
         }
         connection.host_keys().remove(name)

@@ -4,6 +4,10 @@
 //! 2. Let the engine install or update the brokers of the *present* hosts, which are those in the plan.
 //! 3. Stop the brokers of *left machines*: those that have left the fleet, because no planned host has their address.
 //!
+//! For example, the address of the host `b1` changes from 10.0.0.1 to 10.0.0.9. Steps 1 and 2 set up 10.0.0.9, and step 3
+//! stops the broker at 10.0.0.1, unless both addresses turn out to be the same machine.
+//!
+//! The *engine* is the crate `lockgate_fleet`, which works on the hosts of a *definition* over SSH.
 //! A *key* is a machine's public SSH key. A *pinned* key is one that is kept in the state, to be required from then on.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,14 +147,7 @@ impl Rollout<'_> {
         let mut left_statuses = fleet.status().await?;
         left_statuses.retain(|host, _| names.contains(host));
 
-        let shown_keys = fleet.host_keys();
-        let mut hosts_to_stop = BTreeSet::new();
-        for (host, status) in &left_statuses {
-            let has_broker = status.problem.is_none() && status.state != HostState::New;
-            if has_broker && !self.is_still_in_fleet(status, shown_keys.get(host), present_hosts) {
-                hosts_to_stop.insert(host.clone());
-            }
-        }
+        let hosts_to_stop = self.hosts_to_stop(&left_statuses, &fleet.host_keys(), present_hosts);
 
         if self.planned.is_cluster() {
             // `remove` lets a broker hand over its shards before it stops.
@@ -167,6 +164,23 @@ impl Rollout<'_> {
                            stop the service lockgate there.";
         let problems = connection_problems(&left_statuses);
         Ok(unreachable_warning(&problems, left_statuses.len(), consequence).into())
+    }
+
+    /// Selects the left machines that answer, have a broker, and have really left.
+    fn hosts_to_stop(
+        &self,
+        left_statuses: &BTreeMap<String, HostStatus>,
+        shown_keys: &BTreeMap<String, String>,
+        present_hosts: &PresentHosts,
+    ) -> BTreeSet<String> {
+        let mut hosts_to_stop = BTreeSet::new();
+        for (host, status) in left_statuses {
+            let has_broker = status.problem.is_none() && status.state != HostState::New;
+            if has_broker && !self.is_still_in_fleet(status, shown_keys.get(host), present_hosts) {
+                hosts_to_stop.insert(host.clone());
+            }
+        }
+        hosts_to_stop
     }
 
     /// Whether a machine that seems to have left is a present host under another address, and so must keep running. It is
