@@ -7,6 +7,16 @@
 //! An exchange begins with SaslHandshake, which selects the mechanism. The tokens follow in SaslAuthenticate requests,
 //! or, from old clients, as *bare* frames without a request header. The last token creates the *session*, which has the
 //! principal.
+//!
+//! [`Authentication::handle_frame`] passes each frame of an exchange to the method for its kind:
+//!
+//! ```text
+//! SaslHandshake    -> handshake
+//! SaslAuthenticate -> token      -> authenticate
+//! bare frame       -> bare_token -> authenticate
+//! ```
+//!
+//! `authenticate` checks the token. Its two callers only unwrap the token and wrap the answer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,15 +46,26 @@ use super::processing::api_versions_response;
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
 /// The session of a connection, and the SASL exchange that is in progress.
+///
+/// | `login` | `exchange` | The client |
+/// |---|---|---|
+/// | `None` | `Some` | is authenticating for the first time |
+/// | `Some` | `None` | is authenticated, or needs no SASL |
+/// | `Some` | `Some` | is reauthenticating |
 pub(super) struct Authentication {
-    session: Option<Arc<Session>>,
+    login: Option<Login>,
+    exchange: Option<SaslExchange>,
+    /// When the last reauthentication began. It limits how often a client can start one.
+    last_reauthentication: Option<Instant>,
+}
+
+/// The result of the last successful authentication.
+struct Login {
+    session: Arc<Session>,
     /// The mechanism that authenticated the session. It is `None` without SASL.
     mechanism: Option<SaslMechanism>,
     /// When the session expires, unless the client reauthenticates.
     expires: Option<Instant>,
-    /// The exchange in progress. If there is a session too, the client is reauthenticating.
-    exchange: Option<SaslExchange>,
-    last_reauthentication: Option<Instant>,
 }
 
 struct SaslExchange {
@@ -82,10 +103,8 @@ enum TokenResult {
 impl Authentication {
     /// Starts an exchange on a listener with SASL. On other listeners, the connection gets its session at once.
     pub(super) fn new(info: &ConnectionInfo, certificate: Option<&[u8]>, services: &Services) -> Self {
-        let unauthenticated =
-            Self { session: None, mechanism: None, expires: None, exchange: None, last_reauthentication: None };
         if info.sasl.is_some() {
-            return Self { exchange: SaslExchange::start(info, services), ..unauthenticated };
+            return Self { login: None, exchange: SaslExchange::start(info, services), last_reauthentication: None };
         }
 
         let proof = certificate.and_then(|certificate| Proof::of_certificate(certificate, info.is_revoked.clone()));
@@ -93,11 +112,17 @@ impl Authentication {
             Some(proof) => info.principal.clone().with_proof(proof),
             None => info.principal.clone(),
         };
-        Self { session: Some(new_session(info, principal)), ..unauthenticated }
+        let login = Login { session: new_session(info, principal), mechanism: None, expires: None };
+        Self { login: Some(login), exchange: None, last_reauthentication: None }
     }
 
     pub(super) fn session(&self) -> Option<&Arc<Session>> {
-        self.session.as_ref()
+        self.login.as_ref().map(|login| &login.session)
+    }
+
+    /// The mechanism that authenticated the session. It is `None` before that, and without SASL.
+    fn session_mechanism(&self) -> Option<SaslMechanism> {
+        self.login.as_ref().and_then(|login| login.mechanism)
     }
 
     /// Whether [`Self::handle_frame`] has to handle the next frame.
@@ -118,7 +143,8 @@ impl Authentication {
 
     /// Whether the session has expired, so that the client may only reauthenticate.
     pub(super) fn has_expired(&self) -> bool {
-        self.expires.is_some_and(|expires| expires <= Instant::now())
+        let Some(login) = &self.login else { return false };
+        login.expires.is_some_and(|expires| expires <= Instant::now())
     }
 
     /// Handles one frame of the exchange in progress.
@@ -129,10 +155,7 @@ impl Authentication {
         services: &Services,
     ) -> Result<AuthenticationResponse, ProtocolError> {
         if let Some(exchange) = &mut self.exchange {
-            if !exchange.has_bare_tokens {
-                // A GSSAPI client may skip the handshake. Its first token then selects the mechanism.
-                exchange.has_bare_tokens = exchange.sasl.select_by_token(&frame);
-            }
+            exchange.detect_skipped_handshake(&frame);
             if exchange.has_bare_tokens {
                 return Ok(self.bare_token(&frame, info, services).await);
             }
@@ -168,7 +191,7 @@ impl Authentication {
         self.handshake(request, info, services)
     }
 
-    /// Handles SaslHandshake.
+    /// Handles SaslHandshake: selects the client's mechanism, and answers with all that the listener offers.
     fn handshake(
         &mut self,
         request: &EncodedRequest,
@@ -186,6 +209,7 @@ impl Authentication {
         let handshake_result = exchange.sasl.handshake(&handshake.mechanism);
         let failed = handshake_result.is_err();
         match handshake_result {
+            // Version 0 is older than SaslAuthenticate, so its tokens come as bare frames.
             Ok(()) => exchange.has_bare_tokens = request.version == 0,
             Err(error) => {
                 // The client has not named a user yet.
@@ -216,15 +240,9 @@ impl Authentication {
         let failed = matches!(result, TokenResult::Failed(_));
         let response = match result {
             TokenResult::Continue(token) => response.with_auth_bytes(token),
-            TokenResult::Authenticated { token, lifetime } => {
-                // Version 0 has no session lifetime. Such clients are disconnected when the session expires, as in
-                // Kafka.
-                let lifetime_ms = match lifetime {
-                    Some(lifetime) if request.version >= 1 => lifetime.as_millis(),
-                    _ => 0,
-                };
-                response.with_auth_bytes(token).with_session_lifetime_ms(lifetime_ms as i64)
-            }
+            TokenResult::Authenticated { token, lifetime } => response
+                .with_auth_bytes(token)
+                .with_session_lifetime_ms(announced_lifetime_ms(lifetime, request.version)),
             TokenResult::Failed(failure) => {
                 let message = Some(StrBytes::from_string(failure.message));
                 response.with_error_code(failure.error.code()).with_error_message(message)
@@ -245,7 +263,7 @@ impl Authentication {
         match self.authenticate(message, info, services).await {
             // GSSAPI ends with the client's token, so nothing is sent. The client would mistake even an empty frame for
             // the response to its first request.
-            TokenResult::Authenticated { .. } if self.mechanism == Some(SaslMechanism::Gssapi) => {
+            TokenResult::Authenticated { .. } if self.session_mechanism() == Some(SaslMechanism::Gssapi) => {
                 EncodedResponse::default().into()
             }
             TokenResult::Continue(token) | TokenResult::Authenticated { token, .. } => bare_response(&token).into(),
@@ -255,11 +273,13 @@ impl Authentication {
 
     /// Handles the client's next token, and creates the session after the last one.
     async fn authenticate(&mut self, message: &[u8], info: &ConnectionInfo, services: &Services) -> TokenResult {
+        let session_mechanism = self.session_mechanism();
+        // Both callers have checked that an exchange is in progress.
         let Some(exchange) = &mut self.exchange else { return TokenResult::Continue(Bytes::new()) };
         let mechanism = exchange.sasl.mechanism();
 
         // A reauthentication has to use the mechanism of the existing session.
-        let step = match (self.mechanism, mechanism) {
+        let step = match (session_mechanism, mechanism) {
             (Some(session_mechanism), Some(new_mechanism)) if new_mechanism != session_mechanism => {
                 SaslStep::Failed(other_mechanism(session_mechanism))
             }
@@ -275,7 +295,8 @@ impl Authentication {
                 TokenResult::Continue(challenge)
             }
             SaslStep::Done { principal, bytes, ends_ms } => {
-                if let Some(session) = &self.session
+                // A reauthentication must not change the principal.
+                if let Some(session) = self.session()
                     && session.principal != principal
                 {
                     let failure = other_principal(&session.principal, &principal);
@@ -299,10 +320,9 @@ impl Authentication {
         lifetime: Option<Duration>,
         services: &Services,
     ) {
-        let session = self.session.insert(session);
-        services.clients.authorizer.audit().log_login(session, mechanism.map_or("", mechanism_name));
-        self.mechanism = mechanism;
-        self.expires = lifetime.map(|lifetime| Instant::now() + lifetime);
+        services.clients.authorizer.audit().log_login(&session, mechanism.map_or("", mechanism_name));
+        let expires = lifetime.map(|lifetime| Instant::now() + lifetime);
+        self.login = Some(Login { session, mechanism, expires });
         self.exchange = None;
     }
 }
@@ -321,9 +341,26 @@ impl SaslExchange {
         let sasl = services.clients.authenticator.session(Arc::clone(mechanisms));
         Some(Self { sasl, has_bare_tokens: false, started: Instant::now() })
     }
+
+    /// A GSSAPI client may skip the handshake. If `frame` is its first token, this selects the mechanism, and switches
+    /// to bare tokens.
+    fn detect_skipped_handshake(&mut self, frame: &Bytes) {
+        if !self.has_bare_tokens {
+            self.has_bare_tokens = self.sasl.select_by_token(frame);
+        }
+    }
 }
 
-/// The response to ApiVersions and SASL requests when no exchange is in progress.
+/// The session lifetime for a SaslAuthenticate response, in which 0 stands for none. Version 0 lacks the field. Such
+/// clients are disconnected when the session expires, as in Kafka.
+fn announced_lifetime_ms(lifetime: Option<Duration>, version: i16) -> i64 {
+    match lifetime {
+        Some(lifetime) if version >= 1 => lifetime.as_millis() as i64,
+        _ => 0,
+    }
+}
+
+/// Answers ApiVersions, and refuses SASL requests, when no exchange is in progress.
 pub(super) fn respond_after_authentication(
     request: &EncodedRequest,
     services: &Services,

@@ -5,6 +5,9 @@
 //! A *frame* is a length followed by one request. If a small read cannot complete it, it is a *large frame*, whose
 //! bytes count towards the [memory budget](super::memory_budget). A frame above the [`FrameLimit`] can be discarded as
 //! it arrives.
+//!
+//! Memory follows the bytes that have arrived, because a client can claim any length. If 1 MiB of a 10 MiB frame has
+//! arrived, the reader asks for at most 1 MiB more. With 8 MiB received, it asks only for the missing 2 MiB.
 
 use std::io;
 
@@ -96,6 +99,7 @@ impl FrameReader {
         self.to_discard > 0
     }
 
+    /// Drops the buffered bytes that belong to a discarded frame, if there are any.
     fn discard_received(&mut self) {
         let count = self.to_discard.min(self.buffer.len());
         self.buffer.advance(count);
@@ -112,7 +116,9 @@ impl FrameReader {
 
         self.buffer.advance(LENGTH_BYTES);
         let bytes = self.buffer.split_to(size).freeze();
-        if size > limits::RECEIVE_BUFFER_LARGE && self.buffer.len() < limits::RECEIVE_BUFFER_LARGE {
+        let is_frame_larger_than_read = size > limits::RECEIVE_BUFFER_LARGE;
+        let is_little_left = self.buffer.len() < limits::RECEIVE_BUFFER_LARGE;
+        if is_frame_larger_than_read && is_little_left {
             // The few remaining bytes move to a new buffer. In the old one, they would keep the frame's memory
             // allocated.
             self.buffer = BytesMut::from(&self.buffer[..]);
@@ -148,20 +154,27 @@ impl FrameReader {
         let received_bytes = self.buffer.len();
         let growth_bytes = self.growth_bytes(missing_bytes);
 
-        // Unauthenticated clients do not use the budget. Their frame limit is small enough.
+        // A frame that has taken memory stays large, even when only a few bytes are missing.
         let is_large_frame = missing_bytes > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some();
+        // Unauthenticated clients do not use the budget. Their frame limit is small enough.
         if limit.is_authenticated && is_large_frame {
             let share = self.memory.get_or_insert_default();
             let frame_bytes_after_read = received_bytes + growth_bytes.min(missing_bytes);
+            // If this future is cancelled while it waits, the flag stays set, so the caller can see the cause of the delay.
             self.waits_for_memory = true;
             self.budget.increase(share, frame_bytes_after_read).await;
             self.waits_for_memory = false;
         }
 
-        self.prepare_buffer(missing_bytes, growth_bytes);
-        let free_bytes = self.buffer.capacity() - self.buffer.len();
+        self.release_idle_buffer(growth_bytes);
+        if self.free_bytes() < self.room_needed(missing_bytes) {
+            self.buffer.reserve(growth_bytes);
+        }
+
+        let free_bytes = self.free_bytes();
         let read_bytes = source.read_buf(&mut self.buffer).await?;
 
+        // A busy client gets large reads from now on, and a client that has become quiet gets small ones again.
         let has_filled_buffer = read_bytes == free_bytes;
         let is_small_new_request = read_bytes < limits::RECEIVE_BUFFER_SMALL / 2 && missing_bytes == 0;
         if has_filled_buffer && limit.is_authenticated {
@@ -185,25 +198,23 @@ impl FrameReader {
         missing_bytes.min(max_growth_bytes)
     }
 
-    /// Reserves `growth_bytes` if the buffer has too little room for the next read of a frame that lacks
-    /// `missing_bytes`.
-    fn prepare_buffer(&mut self, missing_bytes: usize, growth_bytes: usize) {
+    /// Frees the buffer of a quiet client, if it is empty and far larger than the next read needs.
+    fn release_idle_buffer(&mut self, next_read_bytes: usize) {
         let is_idle = self.buffer.is_empty() && self.read_size == limits::RECEIVE_BUFFER_SMALL;
-        if is_idle && self.buffer.capacity() > growth_bytes * MAX_IDLE_BUFFER_FACTOR {
+        if is_idle && self.buffer.capacity() > next_read_bytes * MAX_IDLE_BUFFER_FACTOR {
             self.buffer = BytesMut::new();
         }
+    }
 
-        // If one read can complete the frame, the rest of the frame has to fit. Otherwise the room for a small read is
-        // enough.
-        let needed_bytes = if missing_bytes <= self.read_size {
-            missing_bytes.max(limits::RECEIVE_BUFFER_SMALL)
-        } else {
-            limits::RECEIVE_BUFFER_SMALL
-        };
-        let free_bytes = self.buffer.capacity() - self.buffer.len();
-        if free_bytes < needed_bytes {
-            self.buffer.reserve(growth_bytes);
-        }
+    fn free_bytes(&self) -> usize {
+        self.buffer.capacity() - self.buffer.len()
+    }
+
+    /// The least free room for the next read of a frame that lacks `missing_bytes`. If one read can complete the frame,
+    /// its rest has to fit. Otherwise the room for a small read is enough.
+    fn room_needed(&self, missing_bytes: usize) -> usize {
+        let can_complete_frame = missing_bytes <= self.read_size;
+        if can_complete_frame { missing_bytes.max(limits::RECEIVE_BUFFER_SMALL) } else { limits::RECEIVE_BUFFER_SMALL }
     }
 
     /// The size of the next frame, or `None` if its length has not arrived yet.
@@ -212,15 +223,22 @@ impl FrameReader {
         let size = i32::from_be_bytes(*head);
         match usize::try_from(size) {
             Ok(size) if size <= limit.bytes => Ok(Some(size)),
-            // The length is invalid. The other arms only choose the most helpful error.
-            _ if head.starts_with(&TLS_HANDSHAKE_START) => {
-                Err(FrameError::NotKafka(": they look like TLS, but this listener has no TLS"))
-            }
-            _ if head.iter().all(|byte| byte.is_ascii_graphic() || *byte == b' ') => {
-                Err(FrameError::NotKafka(": they look like text, such as HTTP"))
-            }
-            Ok(size) => Err(FrameError::TooLarge { size, limit }),
-            Err(_) => Err(FrameError::NotKafka(": the length is negative")),
+            _ => Err(explain_invalid_length(*head, limit)),
         }
+    }
+}
+
+/// Chooses the most helpful error for first bytes that are not an acceptable length.
+fn explain_invalid_length(head: [u8; LENGTH_BYTES], limit: FrameLimit) -> FrameError {
+    if head.starts_with(&TLS_HANDSHAKE_START) {
+        return FrameError::NotKafka(": they look like TLS, but this listener has no TLS");
+    }
+    if head.iter().all(|byte| byte.is_ascii_graphic() || *byte == b' ') {
+        return FrameError::NotKafka(": they look like text, such as HTTP");
+    }
+
+    match usize::try_from(i32::from_be_bytes(head)) {
+        Ok(size) => FrameError::TooLarge { size, limit },
+        Err(_) => FrameError::NotKafka(": the length is negative"),
     }
 }

@@ -8,6 +8,9 @@
 //! 3. The *reserve* is enough for the largest request, and serves one request at a time. So partly received requests
 //!    never block each other.
 //!
+//! For example, with a budget of 500 MiB and requests of up to 100 MiB, the reserve is 100 MiB and the pool 400 MiB.
+//! One address can take 200 MiB of the pool. The spare memory is another 50 MiB.
+//!
 //! Each source is a semaphore. A [`MemoryShare`] has the permits of one request. It also has a [`Holding`], which adds
 //! the request's bytes to the total of its principal. That total decides whether the principal may use spare memory.
 
@@ -19,7 +22,7 @@ use lockgate_common::holdings::{Holding, SharedLimit};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes per semaphore permit.
+/// The bytes in one *unit*, which is one permit of the pool, of an address or of the spare memory.
 const UNIT: usize = 1 << 10;
 /// Addresses without connections are not removed while there are fewer addresses than this.
 const MIN_PRUNE_AT: usize = 64;
@@ -115,8 +118,10 @@ pub(super) struct MemoryShare {
     pool: Option<OwnedSemaphorePermit>,
     /// As many permits as in `pool`, from the semaphore of the client's address.
     address: Option<OwnedSemaphorePermit>,
+    /// Set while it is this request's turn to use the reserve.
     reserve: Option<OwnedSemaphorePermit>,
     spare: Option<OwnedSemaphorePermit>,
+    /// Counts the request's bytes towards the total of its principal.
     holding: Option<Holding>,
 }
 
@@ -124,6 +129,13 @@ pub(super) struct MemoryShare {
 struct PoolPermits {
     address: Option<OwnedSemaphorePermit>,
     pool: Option<OwnedSemaphorePermit>,
+}
+
+/// The memory that a request has been given, by its source.
+enum Grant {
+    Pool(PoolPermits),
+    Spare(OwnedSemaphorePermit),
+    Reserve(Option<OwnedSemaphorePermit>),
 }
 
 impl AddressBudget {
@@ -135,22 +147,17 @@ impl AddressBudget {
             return;
         }
 
-        let permits = u32::try_from(missing_units).unwrap_or(u32::MAX);
-
-        // The first source that has room wins. If none has, the spare memory drops out, and the request waits for the
-        // pool or the reserve. The semaphores are never closed, so `ok()` always gives a permit.
-        tokio::select! {
-            biased;
-            PoolPermits { address, pool } = self.wait_for_pool(permits) => {
+        match self.wait_for_any_source(missing_units).await {
+            Grant::Pool(PoolPermits { address, pool }) => {
                 merge(&mut share.address, address);
                 merge(&mut share.pool, pool);
                 share.units += missing_units;
             }
-            Some(spare) = async { self.try_take_spare(missing_units, permits) } => {
+            Grant::Spare(spare) => {
                 merge(&mut share.spare, Some(spare));
                 share.units += missing_units;
             }
-            reserve = Arc::clone(&self.budget.reserve).acquire_owned() => share.reserve = reserve.ok(),
+            Grant::Reserve(reserve) => share.reserve = reserve,
         }
 
         if let Some(principal) = &self.principal {
@@ -159,23 +166,40 @@ impl AddressBudget {
         }
     }
 
+    /// Takes the memory from the first source that has room. If none has, it waits for the pool or the reserve.
+    async fn wait_for_any_source(&self, missing_units: usize) -> Grant {
+        let permits = u32::try_from(missing_units).unwrap_or(u32::MAX);
+
+        // Acquiring fails only on a closed semaphore. These are never closed, so `ok()` always gives a permit.
+        tokio::select! {
+            biased;
+            pool_permits = self.wait_for_pool(permits) => Grant::Pool(pool_permits),
+            // This is tried once, and only if the pool has no room. `None` disables the branch.
+            Some(spare) = async { self.try_take_spare(missing_units, permits) } => Grant::Spare(spare),
+            reserve = Arc::clone(&self.budget.reserve).acquire_owned() => Grant::Reserve(reserve.ok()),
+        }
+    }
+
+    /// Waits for room within the address's limit, and then for room in the pool.
     async fn wait_for_pool(&self, permits: u32) -> PoolPermits {
         let address = Arc::clone(&self.address_share).acquire_many_owned(permits).await.ok();
         let pool = Arc::clone(&self.budget.pool).acquire_many_owned(permits).await.ok();
         PoolPermits { address, pool }
     }
 
-    /// Takes spare memory, if enough of it is free and the principal's total stays within [`SharedLimit::little`].
+    /// Takes spare memory, if enough of it is free, and the principal is known and holds little memory even with it.
     fn try_take_spare(&self, missing_units: usize, permits: u32) -> Option<OwnedSemaphorePermit> {
         let principal_bytes = self.principal.as_ref()?.held()?;
         let missing_bytes = (missing_units * UNIT) as u64;
-        if principal_bytes + missing_bytes > self.budget.limit.little() {
+        let max_principal_bytes = self.budget.limit.little();
+        if principal_bytes + missing_bytes > max_principal_bytes {
             return None;
         }
         Arc::clone(&self.budget.spare).try_acquire_many_owned(permits).ok()
     }
 }
 
+/// Adds permits to those that a request already has from the same semaphore.
 fn merge(held_permits: &mut Option<OwnedSemaphorePermit>, new_permits: Option<OwnedSemaphorePermit>) {
     let Some(new_permits) = new_permits else { return };
     match held_permits {

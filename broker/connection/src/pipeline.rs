@@ -5,6 +5,16 @@
 //!
 //! No request starts while one is held, while a produce request is still *appending* its records, or while the
 //! connection is *muted* because the client has exceeded a quota.
+//!
+//! For example, a client sends two Produce requests and a CreateTopics. The second Produce starts as soon as the first
+//! has appended its records. CreateTopics is held until both are answered.
+//!
+//! The connection's loop calls this module in three places:
+//!
+//! 1. [`Connection::start_requests`] takes the received frames. `start_or_hold` parses each, and `start_request` hands
+//!    it to its handler, and queues the pending response.
+//! 2. [`next_response`] drives the pending responses until the oldest is ready.
+//! 3. [`Connection::finish_request`] sends that response.
 
 use std::collections::VecDeque;
 use std::future::{poll_fn, ready};
@@ -93,6 +103,7 @@ impl<T: Transport> Connection<T> {
         Ok(())
     }
 
+    /// Takes the first of these that is there: the held request, the refusal of an oversized one, or a new frame.
     async fn start_next_request(&mut self) -> Result<StartProgress, CloseReason> {
         if self.muted_until.is_some() || self.appending.is_some() {
             return Ok(StartProgress::Blocked);
@@ -158,7 +169,7 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    /// Adds the response to a request that needs no processing.
+    /// Adds the response to a request that needs no processing. Later requests are held until it is sent.
     fn push_ready(&mut self, api: ApiKey, response: Result<ThrottledResponse, ProtocolError>) {
         self.pipelining = Pipelining::Sequential;
         self.pending.push_back(PendingResponse::new(api, Box::pin(ready(response))));
@@ -168,11 +179,13 @@ impl<T: Transport> Connection<T> {
     async fn authenticate(&mut self, frame: RequestFrame) -> Result<(), CloseReason> {
         // The last frame ends the exchange and clears its deadline, which still applies to sending the response.
         let deadline = self.authentication.deadline();
+        // The request's header names the client. A bare SASL token has no header.
         if let Ok(request) = EncodedRequest::parse(frame.bytes.clone()) {
             self.identify(&request);
         }
 
         let response = self.authentication.handle_frame(frame.bytes, &self.info, &self.services).await?;
+        // If this frame has completed the login, the connection now counts towards its principal's limit.
         self.count_for_principal()?;
         self.send_authentication_response(response, deadline).await
     }
@@ -195,6 +208,7 @@ impl<T: Transport> Connection<T> {
         if failed { Err(CloseReason::Authentication) } else { Ok(()) }
     }
 
+    /// Parses a frame, and starts its request, or holds it if it may not run beside the pending ones.
     async fn start_or_hold(&mut self, frame: RequestFrame) -> Result<(), CloseReason> {
         let size = frame.bytes.len();
         let request = match EncodedRequest::parse(frame.bytes).and_then(|request| self.check_session(request)) {
@@ -208,7 +222,8 @@ impl<T: Transport> Connection<T> {
 
         self.identify(&request);
         self.activity.count_request(request.api.key, size);
-        if self.may_start(&request, frame.memory.is_some()) {
+        let is_large = frame.memory.is_some();
+        if self.may_start(&request, is_large) {
             self.start_request(request, frame.memory).await
         } else {
             self.held = Some(HeldRequest { request, memory: frame.memory });
@@ -223,12 +238,14 @@ impl<T: Transport> Connection<T> {
         }
 
         let pipelining = request.api.pipelining;
+        let last_started_class = self.pipelining;
+        let may_run_together = pipelining.overlaps(last_started_class);
         // A connection runs only one large request at a time, so that pipelining does not use more memory.
         let is_second_large = is_large && self.pending.iter().any(|pending| pending.is_large);
         // A commit or heartbeat could change the answer to an earlier OffsetFetch.
         let overtakes_offset_fetch =
             pipelining == Pipelining::Member && self.pending.iter().any(|pending| pending.api == ApiKey::OffsetFetch);
-        pipelining.overlaps(self.pipelining) && !is_second_large && !overtakes_offset_fetch
+        may_run_together && !is_second_large && !overtakes_offset_fetch
     }
 
     /// Refuses everything but reauthentication when the session has expired.
@@ -260,13 +277,15 @@ impl<T: Transport> Connection<T> {
         })
     }
 
+    /// Hands a request to its handler, and queues the pending response. Only SaslHandshake is answered at once.
     async fn start_request(&mut self, request: EncodedRequest, memory: Option<MemoryShare>) -> Result<(), CloseReason> {
         let api = request.api;
         if api.key == ApiKey::SaslHandshake {
             let response = self.authentication.reauthenticate(&request, &self.info, &self.services)?;
-            return self.send_authentication_response(response, None).await;
+            return self.send_authentication_response(response, /* deadline */ None).await;
         }
 
+        // There is always a context here, because frames before the login go to `authenticate`.
         let Some(context) = self.request_context(&request) else { return Ok(()) };
         self.pipelining = api.pipelining;
         self.check_server_name(api, &context);
@@ -296,6 +315,7 @@ impl<T: Transport> Connection<T> {
         // The connection is muted before the response is ready, so that requests pipelined behind this one do not
         // exceed the quota, too.
         self.mute(throttle_ms);
+        // If the records are appended already, nothing blocks the next request, and the memory is released here.
         self.appending = appended.map(|appended| Appending { appended, _memory: memory });
         PendingResponse::new(api.key, response)
     }
@@ -331,15 +351,7 @@ impl<T: Transport> Connection<T> {
         self.last_activity = now;
         let outcome = if response.is_ok() { RequestOutcome::Answered } else { RequestOutcome::Failed };
         self.remove_first(outcome, now);
-        let ThrottledResponse { mut response, mut throttle_ms } = response?;
-
-        // Joining ends at a response with a throttle time, because the connection has to be muted right after it.
-        while throttle_ms == 0 && response.len() < MAX_JOINED_BYTES {
-            let Some(next) = self.pending.front_mut().and_then(PendingResponse::take_if_small) else { break };
-            self.remove_first(RequestOutcome::Answered, now);
-            response.parts.extend(next.response.parts);
-            throttle_ms = next.throttle_ms;
-        }
+        let ThrottledResponse { response, throttle_ms } = self.join_ready_responses(response?, now);
 
         // A produce request with acks=0 has an empty response.
         if !response.is_empty() {
@@ -348,6 +360,20 @@ impl<T: Transport> Connection<T> {
         // The connection is muted only after the response, which tells the client the throttle time (KIP-219).
         self.mute(throttle_ms);
         Ok(())
+    }
+
+    /// Appends the small responses that are ready at the front of the queue to `first`, and removes them from the queue.
+    fn join_ready_responses(&mut self, first: ThrottledResponse, now: Instant) -> ThrottledResponse {
+        let ThrottledResponse { mut response, mut throttle_ms } = first;
+
+        // Joining ends at a response with a throttle time, because the connection has to be muted right after it.
+        while throttle_ms == 0 && response.len() < MAX_JOINED_BYTES {
+            let Some(next) = self.pending.front_mut().and_then(PendingResponse::take_if_small) else { break };
+            self.remove_first(RequestOutcome::Answered, now);
+            response.parts.extend(next.response.parts);
+            throttle_ms = next.throttle_ms;
+        }
+        ThrottledResponse { response, throttle_ms }
     }
 
     /// Removes the first pending response, and records its request in the metrics.

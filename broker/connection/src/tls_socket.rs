@@ -6,6 +6,14 @@
 //! That interface is a state machine without I/O, which [`TlsSocket::process_records`] advances by one step. A step
 //! decrypts from the receive buffer, or writes into the send buffer. The handshake, reads, writes and the shutdown each
 //! repeat that step, and move bytes between the buffers and the socket.
+//!
+//! ```text
+//! read:  socket -> receive_buffer -> rustls -> the reader's buffer, and the rest into `decrypted`
+//! write: the writer's bytes -> rustls -> send_buffer -> socket
+//! ```
+//!
+//! rustls reports one state per step, and offers to encrypt only when it has no received record left to process. So a
+//! write may have to decrypt first. That plaintext waits in `decrypted` for the next read.
 
 use std::io;
 use std::pin::Pin;
@@ -36,7 +44,7 @@ pub struct TlsSocket<S> {
     /// Decrypted bytes that did not fit into the reader's buffer.
     decrypted: Vec<u8>,
     send_buffer: SendBuffer,
-    /// The number of plaintext bytes that the reader has announced with [`Socket::expect`].
+    /// The number of plaintext bytes that the reader still needs. The socket need not wake it for fewer.
     expected: usize,
 }
 
@@ -84,8 +92,10 @@ impl From<EncryptError> for WriteError {
 
 /// The data to encrypt when the connection is ready for it.
 enum OutgoingData<'a> {
+    /// The caller only reads, or advances the handshake.
     Nothing,
     Data(&'a [u8]),
+    /// The TLS message that ends this side of the connection.
     CloseNotify,
 }
 
@@ -140,12 +150,7 @@ impl<S: Socket> TlsSocket<S> {
         while self.tls.is_handshaking() {
             let progress = self.process_without_reader(&OutgoingData::Nothing)?;
             if let TlsProgress::Receive = progress {
-                self.flush().await?;
-                let received_bytes =
-                    std::future::poll_fn(|context| self.receive_buffer.poll_fill(&mut self.socket, context)).await?;
-                if received_bytes == 0 {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
+                self.exchange_handshake_messages().await?;
             }
         }
 
@@ -155,6 +160,17 @@ impl<S: Socket> TlsSocket<S> {
         if self.tls.protocol_version() == Some(ProtocolVersion::TLSv1_2) {
             self.queue_pending_messages()?;
             self.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the server's queued messages, and waits for more bytes from the client.
+    async fn exchange_handshake_messages(&mut self) -> io::Result<()> {
+        self.flush().await?;
+        let received_bytes =
+            std::future::poll_fn(|context| self.receive_buffer.poll_fill(&mut self.socket, context)).await?;
+        if received_bytes == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok(())
     }
@@ -187,6 +203,18 @@ impl<S: Socket> TlsSocket<S> {
             match self.process_without_reader(&OutgoingData::CloseNotify) {
                 Ok(TlsProgress::Continue | TlsProgress::PeerClosed) => {}
                 Ok(TlsProgress::Encrypted | TlsProgress::Receive | TlsProgress::Closed) | Err(_) => return,
+            }
+        }
+    }
+
+    /// Encrypts `plaintext` into the send buffer, after processing the records that were received before.
+    fn queue_data(&mut self, plaintext: &[u8]) -> io::Result<()> {
+        loop {
+            match self.process_without_reader(&OutgoingData::Data(plaintext))? {
+                TlsProgress::Encrypted => return Ok(()),
+                // Clients may close their side and still read responses.
+                TlsProgress::Continue | TlsProgress::PeerClosed => {}
+                TlsProgress::Receive | TlsProgress::Closed => return Err(io::ErrorKind::NotConnected.into()),
             }
         }
     }
@@ -229,18 +257,21 @@ impl<S: Socket> TlsSocket<S> {
         outgoing: &OutgoingData<'_>,
     ) -> io::Result<TlsProgress> {
         let Self { tls, receive_buffer, decrypted, send_buffer, .. } = self;
+        // `discard` is the number of received bytes that rustls is done with.
         let UnbufferedStatus { discard: mut processed_bytes, state } =
             tls.process_tls_records(&mut receive_buffer.buffer[receive_buffer.start..receive_buffer.end]);
 
-        let progress = match state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))? {
+        let progress = match state.map_err(tls_error)? {
+            // Records with application data have arrived.
             ConnectionState::ReadTraffic(mut traffic) => {
                 while let Some(record) = traffic.next_record() {
-                    let record = record.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+                    let record = record.map_err(tls_error)?;
                     processed_bytes += record.discard;
                     deliver_plaintext(record.payload, out.as_deref_mut(), decrypted);
                 }
                 TlsProgress::Continue
             }
+            // rustls has a message of its own to send, such as a part of the handshake or an alert.
             ConnectionState::EncodeTlsData(mut data) => {
                 send_buffer.extend(|buffer| Ok(data.encode(buffer)?))?;
                 TlsProgress::Continue
@@ -250,6 +281,7 @@ impl<S: Socket> TlsSocket<S> {
                 transmit.done();
                 TlsProgress::Continue
             }
+            // No complete record is left to process, so the caller's data can be encrypted now.
             ConnectionState::WriteTraffic(mut traffic) => match outgoing {
                 OutgoingData::Nothing => TlsProgress::Receive,
                 OutgoingData::Data(data) => {
@@ -273,6 +305,10 @@ impl<S: Socket> TlsSocket<S> {
     }
 }
 
+fn tls_error(error: rustls::Error) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
 /// Copies as much plaintext as fits into the reader's buffer, if there is a reader, and the rest into `overflow`.
 fn deliver_plaintext(plaintext: &[u8], out: Option<&mut ReadBuf<'_>>, overflow: &mut Vec<u8>) {
     let Some(out) = out else {
@@ -292,18 +328,10 @@ impl ReceiveBuffer {
         socket: &mut (impl AsyncRead + Unpin),
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        // Move the unprocessed bytes to the front, to make room behind them.
-        if self.start > 0 {
-            self.buffer.copy_within(self.start..self.end, 0);
-            self.end -= self.start;
-            self.start = 0;
-        }
-
-        if self.end == self.buffer.len() {
-            if self.end >= self.max_size {
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "a TLS message without an end")));
-            }
-            self.buffer.resize(self.max_size, 0);
+        self.move_unprocessed_to_front();
+        self.grow_if_full();
+        if self.is_full() {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "a TLS message without an end")));
         }
 
         let mut free_space = ReadBuf::new(&mut self.buffer[self.end..]);
@@ -312,10 +340,27 @@ impl ReceiveBuffer {
         self.end += count;
 
         // A read that fills the small buffer shows a busy client, whose next reads get the large one.
-        if self.end == self.buffer.len() && self.end < self.max_size {
+        self.grow_if_full();
+        Poll::Ready(Ok(count))
+    }
+
+    fn move_unprocessed_to_front(&mut self) {
+        if self.start > 0 {
+            self.buffer.copy_within(self.start..self.end, 0);
+            self.end -= self.start;
+            self.start = 0;
+        }
+    }
+
+    /// Grows a full buffer to its maximum size, in one step.
+    fn grow_if_full(&mut self) {
+        if self.is_full() && self.buffer.len() < self.max_size {
             self.buffer.resize(self.max_size, 0);
         }
-        Poll::Ready(Ok(count))
+    }
+
+    fn is_full(&self) -> bool {
+        self.end == self.buffer.len()
     }
 }
 
@@ -372,11 +417,12 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
                 }
             };
 
+            let has_plaintext = out.filled().len() > filled_at_start;
             match progress {
                 TlsProgress::Continue | TlsProgress::Encrypted => {}
                 TlsProgress::PeerClosed | TlsProgress::Closed => break,
                 // The reader gets the bytes that are decrypted so far, instead of waiting for more.
-                TlsProgress::Receive if out.filled().len() > filled_at_start => break,
+                TlsProgress::Receive if has_plaintext => break,
                 TlsProgress::Receive => {
                     let received_bytes = ready!(this.poll_receive(context))?;
                     if received_bytes == 0 {
@@ -392,19 +438,11 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
 impl<S: Socket> AsyncWrite for TlsSocket<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = &mut *self;
+        // Earlier bytes are sent first, so that the send buffer does not grow while the socket is full.
         ready!(this.send_buffer.poll_send(&mut this.socket, context))?;
 
         let piece = &bytes[..bytes.len().min(MAX_WRITE)];
-        loop {
-            match this.process_without_reader(&OutgoingData::Data(piece))? {
-                TlsProgress::Encrypted => break,
-                // Clients may close their side and still read responses.
-                TlsProgress::Continue | TlsProgress::PeerClosed => {}
-                TlsProgress::Receive | TlsProgress::Closed => {
-                    return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
-                }
-            }
-        }
+        this.queue_data(piece)?;
 
         // The piece counts as written even if the socket is full. The next write or flush sends the rest.
         if let Poll::Ready(Err(error)) = this.send_buffer.poll_send(&mut this.socket, context) {

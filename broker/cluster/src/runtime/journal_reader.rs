@@ -6,6 +6,12 @@
 //!
 //! The shard stays offline until a member returns the writes, or all members count as *lost*. A member that cannot be
 //! reached is *silent*. It counts as lost when an operator says so, or after a configured time.
+//!
+//! A member is one run of a broker's process, its *incarnation*. A restarted broker is another incarnation, and has the
+//! writes only if its *journal folder*, a copy in files, has survived.
+//!
+//! The work has three levels: `search` covers all members, `await_answer` repeats the attempts for one of them, and `ask`
+//! is a single attempt.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,6 +50,7 @@ pub(super) struct PeerJournalReader {
     accepts_loss: bool,
     /// Silent members count as lost after this time (ms). With `None`, only an operator ends the wait.
     limit_ms: Option<u64>,
+    /// Sends reports to the controller, and knows which members an operator has declared lost.
     pub(super) waits: Arc<MemberWaits>,
     /// How often a shard was opened without its journal, because its owner and all members had failed.
     pub(super) lost: AtomicU64,
@@ -105,6 +112,7 @@ impl PeerJournalReader {
         after: Sequence,
     ) -> Result<Vec<(Sequence, Bytes)>, StoreError> {
         let mut search = TailSearch::new(row, after);
+        // Owners are identified by their epochs: `epoch` is this broker's, and `owner` is that of the previous owner.
         let request = TailRequest { shard, epoch, owner: row.epoch, after };
         let mut answers = FuturesUnordered::new();
         for member in search.unanswered().iter().cloned() {
@@ -134,7 +142,7 @@ impl PeerJournalReader {
         member: &JournalMember,
         request: TailRequest,
     ) -> Result<TailAnswer<Bytes>, StoreError> {
-        let TailRequest { shard, epoch, .. } = request;
+        let shard = request.shard;
         let mut next_reminder = Instant::now();
 
         let answer = loop {
@@ -155,15 +163,7 @@ impl PeerJournalReader {
             if let Some(wait) = &wait
                 && wait.is_overdue()
             {
-                let silent_ms = wait.silent_ms;
-                let member = &*member.address;
-                tracing::warn!(
-                    shard,
-                    epoch,
-                    member,
-                    silent_ms,
-                    "journal member counts as lost: `cluster.journal_wait_ms` has passed"
-                );
+                log_overdue_member(request, member, wait);
                 // This return skips `report_end_of_wait` on purpose. The controller then still has the member as
                 // overdue, so another attempt to open the shard need not wait again.
                 return Ok(TailAnswer::Lost);
@@ -197,11 +197,18 @@ impl PeerJournalReader {
     fn after_failure(&self, error: &TailError, shard: ShardId, member: &JournalMember) -> AfterFailure {
         match error {
             TailError::NewerOwner => AfterFailure::GiveUpShard,
-            // An operator has declared the member lost.
+            // An operator has declared the member lost, which ends the wait after any other error.
             _ if self.waits.is_forgotten(shard, member) => AfterFailure::CountAsLost,
-            // `TailError::Lost` means that the process which had the writes has ended.
-            TailError::Lost if self.accepts_loss || member.incarnation == self.own => AfterFailure::CountAsLost,
-            TailError::Lost => AfterFailure::KeepWaiting(MemberState::Restarted),
+            // The member's process has ended, and its writes are gone.
+            TailError::Lost => {
+                let needs_operator = !self.accepts_loss && member.incarnation != self.own;
+                if needs_operator {
+                    AfterFailure::KeepWaiting(MemberState::Restarted)
+                } else {
+                    AfterFailure::CountAsLost
+                }
+            }
+            // The member shows a sign of life, but the read has failed.
             TailError::Interrupted(_) => AfterFailure::KeepWaiting(MemberState::Running),
             TailError::Unreachable(_) => AfterFailure::KeepWaiting(MemberState::Silent),
         }
@@ -216,7 +223,7 @@ impl PeerJournalReader {
 
     /// Makes one attempt to get a member's tail. It looks in up to three places:
     ///
-    /// 1. On this broker, which may be the member, or may have the member's *journal folder* (its writes on disk).
+    /// 1. On this broker, which may be the member, or may have the member's journal folder.
     /// 2. At the member's address.
     /// 3. On all other brokers, because a restarted container keeps its journal folder but may get another address.
     async fn ask(&self, member: &JournalMember, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
@@ -226,8 +233,9 @@ impl PeerJournalReader {
         }
 
         let remote_result = self.mesh.read_writes(member, request).await;
-        if self.keeper.has_folder()
-            && matches!(remote_result, Err(TailError::Lost | TailError::Unreachable(_)))
+        let is_gone_from_address = matches!(remote_result, Err(TailError::Lost | TailError::Unreachable(_)));
+        if self.members_have_folders()
+            && is_gone_from_address
             && let Some(writes) = self.ask_other_brokers(member, request).await
         {
             return Ok(writes);
@@ -237,6 +245,11 @@ impl PeerJournalReader {
             Err(TailError::Unreachable(error)) => Err(self.explain_unreachable(member, request.shard, error).await),
             result => result,
         }
+    }
+
+    /// Other brokers are assumed to have journal folders if this one has.
+    fn members_have_folders(&self) -> bool {
+        self.keeper.has_folder()
     }
 
     /// Looks for the member's journal folder at the addresses of all other brokers.
@@ -258,20 +271,22 @@ impl PeerJournalReader {
         None
     }
 
-    /// Returns `Unreachable` for a silent member, and `Interrupted` for a restarted member that cannot use the bucket. The
-    /// latter may have the writes in its journal folder, so the time limit for silent members must not apply to it.
+    /// Decides whether a member that cannot be reached is silent (`Unreachable`), or may still return the writes from its
+    /// journal folder (`Interrupted`). The time limit applies only to silent members.
+    ///
+    /// A restarted broker that cannot use the bucket is unreachable, although it may have the writes. There are two cases.
     async fn explain_unreachable(&self, member: &JournalMember, shard: ShardId, error: PeerError) -> TailError {
-        // If the broker has completed the TLS handshake, it has lost the bucket only after its start. Only starting
-        // brokers answer `HeldFiles::are_at`, so this one is assumed to have a journal folder if we have one.
+        // It has lost the bucket after its start. It then completes the TLS handshake, but cannot be asked for its files.
         let has_completed_handshake = matches!(error, PeerError::Unreachable { running: Some(_), .. });
         if has_completed_handshake {
-            return if self.keeper.has_folder() {
+            return if self.members_have_folders() {
                 TailError::Interrupted(error)
             } else {
                 TailError::Unreachable(error)
             };
         }
 
+        // It is still starting, and says whether it has the member's files.
         if HeldFiles::are_at(member, shard).await {
             let reason = "it has the journal files, but cannot use the bucket yet".to_owned();
             return TailError::Interrupted(PeerError::Refused { address: member.address.clone(), reason });
@@ -300,4 +315,17 @@ impl PeerJournalReader {
             "journal member not reached, retrying"
         );
     }
+}
+
+fn log_overdue_member(request: TailRequest, member: &JournalMember, wait: &AwaitedMember) {
+    let TailRequest { shard, epoch, .. } = request;
+    let silent_ms = wait.silent_ms;
+    let member = &*member.address;
+    tracing::warn!(
+        shard,
+        epoch,
+        member,
+        silent_ms,
+        "journal member counts as lost: `cluster.journal_wait_ms` has passed"
+    );
 }

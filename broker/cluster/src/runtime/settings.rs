@@ -6,6 +6,9 @@
 //!
 //! The *file defaults* are the section `[topic_defaults]` of a broker's config file. [`agreed_log_config`] combines those of
 //! all brokers. A default that disappears from the files can stay in force, because the catalog has *remembered* it.
+//!
+//! For example, broker A's file sets `retention.ms` to 7 days, and B's to 1 day. Both then keep records for 7 days. When B
+//! starts, it deletes nothing until it has learned the defaults of the others.
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
@@ -52,33 +55,31 @@ pub(super) struct SettingsExchange {
     pub(super) file_defaults: watch::Sender<FileDefaults>,
 }
 
+/// What the exchange keeps from one check to the next.
+#[derive(Default)]
+struct Observations {
+    /// Since when each broker is absent, by its incarnation: the id of one run of its process.
+    absent_since: HashMap<Uuid, Instant>,
+    /// When the catalog first showed this broker's report.
+    own_report_seen_at: Option<Instant>,
+}
+
 impl SettingsExchange {
     /// Keeps this broker's report in the catalog, and follows the reports of the others. Never returns.
     pub(super) async fn run(self) {
         let mut versions = self.catalog.watch();
-        let mut absent_since = HashMap::new();
-        let mut own_report_seen_at = None;
+        let mut observations = Observations::default();
         let mut defaults_log = DefaultsLog::default();
 
         loop {
             let image = self.catalog.image();
             let view = self.handle.status().borrow().view.clone();
-            let settings = &image.broker_settings;
             // In a new cluster, nothing is reported until the controller has written the catalog's first records. The
             // number of data shards is written last.
             let is_catalog_initialized = image.data_shards > 0;
             if is_catalog_initialized && is_registered(&view, self.report.incarnation) {
                 defaults_log.observe(&image, &self.own_defaults);
-
-                // The whole report is compared, because a controller of an earlier release may have dropped a field.
-                let stored_report = settings.report_of(&self.address, self.report.incarnation);
-                if stored_report == Some(&self.report) {
-                    let time_since_own_report = own_report_seen_at.get_or_insert_with(Instant::now).elapsed();
-                    self.publish_defaults(settings, &view, time_since_own_report);
-                    self.remove_absent(settings, &view, &mut absent_since).await;
-                } else {
-                    self.store(|_| vec![CatalogRecord::settings_of(&self.address, Some(&self.report))]).await;
-                }
+                self.exchange_reports(&image.broker_settings, &view, &mut observations).await;
             }
 
             // Wait for a change of the catalog or for the next check, without keeping the old image in memory.
@@ -86,6 +87,20 @@ impl SettingsExchange {
             let next_check = sleep_about(CHECK_INTERVAL).deadline();
             _ = timeout_at(next_check, versions.changed()).await;
         }
+    }
+
+    /// Stores this broker's report if the catalog lacks it. Once it is there, acts on the reports of all brokers.
+    async fn exchange_reports(&self, settings: &BrokerSettings, view: &View, observations: &mut Observations) {
+        // The whole report is compared, because a controller of an earlier release may have dropped a field.
+        let stored_report = settings.report_of(&self.address, self.report.incarnation);
+        if stored_report != Some(&self.report) {
+            self.store(|_| vec![CatalogRecord::settings_of(&self.address, Some(&self.report))]).await;
+            return;
+        }
+
+        let time_since_own_report = observations.own_report_seen_at.get_or_insert_with(Instant::now).elapsed();
+        self.publish_defaults(settings, view, time_since_own_report);
+        self.remove_absent(settings, view, &mut observations.absent_since).await;
     }
 
     /// Passes the file defaults of all brokers on to the shards. Nothing is passed on until all brokers have reported,
@@ -104,18 +119,13 @@ impl SettingsExchange {
             return;
         }
 
-        let distinct_defaults: BTreeSet<_> =
-            settings.reports.values().map(SettingsReport::changed_topic_defaults).collect();
-        if distinct_defaults.len() > 1 {
-            tracing::warn!(
-                "topic defaults differ between brokers, so the longest apply: see `lockgate cluster status`"
-            );
-        }
+        warn_if_defaults_differ(settings);
         self.file_defaults.send_replace(Some(sections));
     }
 
     /// Updates `absent_since`, which says since when each incarnation is absent, and removes the reports that have expired.
     async fn remove_absent(&self, settings: &BrokerSettings, view: &View, absent_since: &mut HashMap<Uuid, Instant>) {
+        // The map is built anew, so that brokers which are back, or have no report any more, drop out.
         let previously_absent = std::mem::take(absent_since);
         for report in settings.reports.values().filter(|report| !is_registered(view, report.incarnation)) {
             let since = previously_absent.get(&report.incarnation).copied();
@@ -157,6 +167,14 @@ impl SettingsExchange {
         if let Err(error) = change.await {
             tracing::debug!(%error, "settings of brokers not updated, retrying");
         }
+    }
+}
+
+fn warn_if_defaults_differ(settings: &BrokerSettings) {
+    let distinct_defaults: BTreeSet<_> =
+        settings.reports.values().map(SettingsReport::changed_topic_defaults).collect();
+    if distinct_defaults.len() > 1 {
+        tracing::warn!("topic defaults differ between brokers, so the longest apply: see `lockgate cluster status`");
     }
 }
 
@@ -204,6 +222,7 @@ pub(super) fn agreed_log_config(topic: &Topic, own_defaults: &TopicDefaults, all
     for file in sections {
         let other_defaults = TopicDefaults { file, ..*own_defaults };
         let other = topic_config::log_config(&topic.configs, &other_defaults, /* is_internal */ false);
+        // Deletion and compaction remove different records, so neither policy is the safer one.
         if other.cleanup != config.cleanup {
             return keep_everything(config);
         }

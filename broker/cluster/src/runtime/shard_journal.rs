@@ -1,4 +1,5 @@
 //! The journal of a shard that this broker owns: names the members, and streams the shard's writes to them.
+//! The *members* are other brokers that keep the newest writes, so that producers need not wait for the bucket.
 //!
 //! The owner *names* members by writing a *row* with their list to the shard, where the next owner finds it. A *follower*
 //! is a member to which writes are being streamed. A write is *durable* when the bucket has it.
@@ -10,6 +11,14 @@
 //!
 //! A write that is too large for the journal is *skipped*, and only the bucket can acknowledge it. The writes after it are
 //! *deferred* until it is durable. A member that is too slow, or whose stream ends, has *failed*, and a new row replaces it.
+//!
+//! | Event | The followers get | Acknowledged up to |
+//! |---|---|---|
+//! | Write 7 arrives, and all followers answer. | write 7 | 7 |
+//! | Write 8 is too large, and is skipped. | nothing | 7 |
+//! | Write 9 is deferred. | nothing | 7 |
+//! | The bucket has write 8. | write 9, and "8 is durable" | 8 |
+//! | All followers answer. | nothing | 9 |
 //!
 //! Each message of a stream is a *part*: it has any number of writes, and the sequence number of the last durable write.
 
@@ -71,6 +80,7 @@ struct JournalState {
     /// The members of a row that the shard was asked to write, and has not written yet.
     proposed: Option<Vec<JournalMember>>,
     followers: Vec<Follower>,
+    /// Former followers whose streams stay open until the bucket has their writes.
     failed: Vec<FailedFollower>,
     /// The shard's newest write.
     last: Sequence,
@@ -78,7 +88,8 @@ struct JournalState {
     skipped: Sequence,
     /// The writes after `skipped`. They are sent when `skipped` is durable, so that the members' writes have no gap.
     deferred: Vec<(Sequence, Bytes)>,
-    /// The write whose wait is being timed. It is `None` while no write waits for the members.
+    /// The one write whose wait is being timed, or `None` while no write waits for the members. After [`MEMBER_ACK_WAIT`]
+    /// the shard is flushed, and after [`MEMBER_TIMEOUT`] the members that lack the write have failed.
     unacknowledged: Option<WaitingWrite>,
     /// Members that have failed within the last [`MEMBER_RETRY_DELAY`]. They are not named again yet.
     backing_off: Vec<RecentFailure>,
@@ -170,7 +181,9 @@ impl OwnedJournal {
                 () = stop.cancelled() => break,
                 changed = status.changed() => if changed.is_err() { break },
                 () = self.changed.notified() => {}
+                // A member that has failed may be named again by now.
                 () = tokio::time::sleep(MEMBER_RETRY_DELAY) => {}
+                // This returns when a slow member has failed, and has to be replaced.
                 () = self.watch_members() => {}
             }
         }
@@ -184,9 +197,7 @@ impl OwnedJournal {
     /// Has the shard write a row that names other members, if the view calls for them and no such row is under way.
     fn propose_members(&self, view: &View) {
         let mut state = self.state.lock();
-        state.backing_off.retain(|failure| failure.failed_at.elapsed() < MEMBER_RETRY_DELAY);
-        let failed_members = state.backing_off.iter().map(|failure| failure.member);
-        let excluded_brokers: Vec<_> = std::iter::once(self.settings.own).chain(failed_members).collect();
+        let excluded_brokers = state.excluded_brokers(self.settings.own);
 
         // An empty view has no candidates, so a journal that is not needed loses its members.
         let candidates = if state.is_needed { view } else { &View::default() };
@@ -194,7 +205,8 @@ impl OwnedJournal {
             // The members stay as they are.
             return;
         };
-        if state.closed || state.proposed.is_some() {
+        let is_row_under_way = state.proposed.is_some();
+        if state.closed || is_row_under_way {
             return;
         }
         let Some(shard) = self.shard.upgrade() else { return };
@@ -203,6 +215,7 @@ impl OwnedJournal {
         // A journal without members has no row.
         let encoded_row = if members.is_empty() { None } else { Some(Bytes::from(row.encode())) };
         state.proposed = Some(members);
+        // The shard writes the row, and then calls `written`, which starts the streams to the new members.
         // This fails only if the shard has failed, which then needs no members.
         let _ = shard.name_journal_members(encoded_row);
     }
@@ -244,14 +257,15 @@ impl OwnedJournal {
         let lagging_members = state.owner.lagging(sequence);
         for (member, joined) in &lagging_members {
             if let Some(follower) = state.followers.iter().find(|follower| follower.member == *member) {
-                let shard = self.number;
-                let epoch = self.epoch;
-                let reason = "it is too slow";
-                tracing::info!(shard, epoch, member = &*follower.address, reason, "journal member failed");
+                self.log_failure(&follower.address, "it is too slow");
             }
             state.fail(*member, *joined);
         }
         !lagging_members.is_empty()
+    }
+
+    fn log_failure(&self, member: &str, reason: &str) {
+        tracing::info!(shard = self.number, epoch = self.epoch, member, reason, "journal member failed");
     }
 
     /// Starts to stream to those of `members` that are new. They get all writes after their row, the write `row_sequence`.
@@ -288,12 +302,13 @@ impl OwnedJournal {
         });
         let journal = self.clone();
         let on_held = move |last_held| journal.held(membership.member, joined, last_held);
+        // This sends the parts, calls `on_held` for each answer, and returns why the stream has ended.
         let reason = self.settings.mesh.keep_writes(&member, membership, parts, on_held).await;
 
         // The stream has ended. That is a failure only if the member was still meant to get writes.
         let mut state = self.state.lock();
         if !state.closed && state.is_following(member.incarnation, joined) {
-            tracing::info!(shard, epoch, member = &*member.address, reason, "journal member failed");
+            self.log_failure(&member.address, &reason);
             state.fail(member.incarnation, joined);
             drop(state);
             self.changed.notify_one();
@@ -304,13 +319,7 @@ impl OwnedJournal {
     fn held(&self, member: Incarnation, joined: Sequence, last_held: Sequence) {
         let last_acknowledged = {
             let mut state = self.state.lock();
-            state.owner.held(member, joined, last_held);
-            for follower in &mut state.followers {
-                if follower.is(member, joined) {
-                    follower.has_answered = true;
-                }
-            }
-            state.advance_waiting_write();
+            state.note_answer(member, joined, last_held);
             state.acknowledged()
         };
         self.acknowledge(last_acknowledged);
@@ -319,9 +328,9 @@ impl OwnedJournal {
     /// Acknowledges the writes up to `sequence`, but only while this broker has the shard's lease. If the process was
     /// paused, the members' answers may date from before another broker took the shard over.
     fn acknowledge(&self, sequence: Sequence) {
-        if let Some(shard) = self.shard.upgrade()
-            && self.settings.handle.may_read(self.number)
-        {
+        let Some(shard) = self.shard.upgrade() else { return };
+        let has_lease = self.settings.handle.may_read(self.number);
+        if has_lease {
             shard.acknowledge(sequence);
         }
     }
@@ -360,6 +369,29 @@ impl JournalState {
             is_needed: false,
             closed: false,
         }
+    }
+
+    /// Forgets old failures, and lists the brokers that must not be named: this one, and then those that failed recently.
+    fn excluded_brokers(&mut self, own: Incarnation) -> Vec<Incarnation> {
+        self.backing_off.retain(|failure| failure.failed_at.elapsed() < MEMBER_RETRY_DELAY);
+        let failed_members = self.backing_off.iter().map(|failure| failure.member);
+        std::iter::once(own).chain(failed_members).collect()
+    }
+
+    /// Notes that a follower holds all writes up to `last_held`.
+    fn note_answer(&mut self, member: Incarnation, joined: Sequence, last_held: Sequence) {
+        self.owner.held(member, joined, last_held);
+        for follower in &mut self.followers {
+            if follower.is(member, joined) {
+                follower.has_answered = true;
+            }
+        }
+        self.advance_waiting_write();
+    }
+
+    /// Whether a row is written, but not durable yet. The members cannot change again until it is.
+    fn has_unflushed_row(&self) -> bool {
+        !self.owner.may_change()
     }
 
     /// Sends a new write to the followers, or defers it. A write without content is one that the journal has to skip.
@@ -404,6 +436,7 @@ impl JournalState {
         }
     }
 
+    /// Queues one part with these writes for each follower.
     fn send_part(&self, writes: &[(Sequence, Bytes)]) {
         let durable = self.owner.durable_sequence();
         for follower in &self.followers {
@@ -429,11 +462,14 @@ impl JournalState {
 
     /// If the write that is being timed is acknowledged, starts to time the newest write, unless that is acknowledged too.
     fn advance_waiting_write(&mut self) {
+        let Some(timed_write) = self.unacknowledged else { return };
         let last_acknowledged = self.acknowledged();
-        if self.unacknowledged.is_some_and(|write| write.sequence <= last_acknowledged) {
-            self.unacknowledged =
-                if last_acknowledged < self.last { Some(WaitingWrite::starting_now(self.last)) } else { None };
+        if timed_write.sequence > last_acknowledged {
+            return;
         }
+
+        let are_all_acknowledged = last_acknowledged >= self.last;
+        self.unacknowledged = if are_all_acknowledged { None } else { Some(WaitingWrite::starting_now(self.last)) };
     }
 
     /// Whether new writes are held back from the members, because a skipped write is not durable yet.
@@ -508,8 +544,7 @@ impl ShardJournal for OwnedJournal {
                 return;
             }
 
-            // `may_change` is false while a row waits for its flush.
-            let had_unflushed_row = !state.owner.may_change();
+            let had_unflushed_row = state.has_unflushed_row();
             state.owner.durable(sequence);
             state.dismiss_failed();
             if state.closed {
@@ -522,7 +557,7 @@ impl ShardJournal for OwnedJournal {
             state.send_after_flush();
 
             // Only one row is under way at a time. If it has just become durable, `run` may propose the next one.
-            if had_unflushed_row && state.owner.may_change() {
+            if had_unflushed_row && !state.has_unflushed_row() {
                 self.changed.notify_one();
             }
 
@@ -538,6 +573,7 @@ impl ShardJournal for OwnedJournal {
         state.owner.acknowledges() && !state.is_deferring() && !state.are_members_late()
     }
 
+    /// The number of brokers that keep new writes, including this one. It is 0 while the journal is not in use.
     fn copies(&self) -> u32 {
         let state = self.state.lock();
         if state.closed || !state.is_needed {

@@ -1,4 +1,6 @@
 //! The list of groups, the consumers of a topic, and a group's members, lag and deliveries.
+//!
+//! The numbers come from several brokers. If some are missing, a page shows the rest, with a *note* that says so.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -263,6 +265,34 @@ fn lag_row<'a>(context: &PageContext, group: &str, lag: &'a PartitionProgress) -
     }
 }
 
+/// A group's lag in records, summed over the partitions for which it is known.
+struct TotalLag {
+    records: i64,
+    /// Whether the lag of every partition is known.
+    is_complete: bool,
+}
+
+impl TotalLag {
+    fn text(&self) -> String {
+        if self.is_complete { count(self.records) } else { format!("at least {}", count(self.records)) }
+    }
+}
+
+/// Draws the lag over time, from the samples of all brokers and the current lag.
+fn lag_chart(context: &PageContext, histories: Vec<(i32, Vec<LagSample>)>, current_lag: &TotalLag) -> Charts {
+    let mut points = BTreeMap::new();
+    for (_broker, samples) in histories {
+        points.extend(samples.into_iter().map(|(at_ms, lag)| (at_ms, lag as f64)));
+    }
+
+    // The chart gets the current lag only if it is complete, because a part of the lag would look like a drop.
+    if current_lag.is_complete {
+        points.insert(context.services.clock.now_ms(), current_lag.records as f64);
+    }
+    Charts { charts: vec![chart("Lag in records", &Vec::from_iter(points), |value| count(value as i64))] }
+}
+
+/// The page of one group.
 pub(super) async fn details(context: &PageContext) -> Page {
     let name = context.request.field("group");
     let group = describe(context, name).await?;
@@ -280,6 +310,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
         notes.append(&mut share.notes);
     }
     notes.extend(clients_response.missing_brokers.iter().map(|broker| format!("No rebalances from {broker}.")));
+    // A broker that is down causes the same note for several queries.
     notes.sort();
     notes.dedup();
 
@@ -292,18 +323,13 @@ pub(super) async fn details(context: &PageContext) -> Page {
     if unknown_lag_count > 0 {
         notes.push(missing_partitions(unknown_lag_count));
     }
-    let total = all_lags.iter().filter_map(|partition| partition.lag).sum::<i64>();
-    let is_complete = has_offsets && unknown_lag_count == 0;
+    let total_lag = TotalLag {
+        records: all_lags.iter().filter_map(|partition| partition.lag).sum(),
+        is_complete: has_offsets && unknown_lag_count == 0,
+    };
+    let charts = lag_chart(context, histories, &total_lag);
 
-    let mut points = BTreeMap::new();
-    for (_broker, samples) in histories {
-        points.extend(samples.into_iter().map(|(at_ms, lag)| (at_ms, lag as f64)));
-    }
-    // The chart gets the current lag only if it is complete, because a part of the lag would look like a drop.
-    if is_complete {
-        points.insert(context.services.clock.now_ms(), total as f64);
-    }
-
+    // The lag in seconds is fetched only for the partitions on this page.
     let (lags, paging) = context.page_of(&all_lags)?;
     let mut lags = lags.to_vec();
     if let Err(error) = context.admin.add_backlogs(&mut lags).await {
@@ -316,9 +342,9 @@ pub(super) async fn details(context: &PageContext) -> Page {
         kind: group.group_type,
         rebalances: clients_response.rebalances,
         member_count: count(group.members.len() as i64),
-        lag: format!("{}{}", if is_complete { "" } else { "at least " }, count(total)),
+        lag: total_lag.text(),
         share,
-        charts: Charts { charts: vec![chart("Lag in records", &Vec::from_iter(points), |value| count(value as i64))] },
+        charts,
         lags: lags.iter().map(|lag| lag_row(context, name, lag)).collect(),
         may_reset,
         paging,
@@ -326,9 +352,14 @@ pub(super) async fn details(context: &PageContext) -> Page {
         has_more_members: group.members.len() > MAX_MEMBERS,
     };
 
+    let view = View::new(name, &content).live().notes(notes);
+    Ok(with_group_actions(view, context, name, may_reset).into())
+}
+
+/// Adds the buttons for the changes that the user may make to the group.
+fn with_group_actions(view: View, context: &PageContext, name: &str, may_reset: bool) -> View {
     let reset = Action::new("Reset offsets", link("change", [("kind", "reset-offsets"), ("group", name)]));
     let delete = link("change", [("kind", "delete-group"), ("preview", "1"), ("group", name)]);
-    let view = View::new(name, &content).live().notes(notes).action_if(may_reset, reset);
     let may_delete = context.may_on_group(Operation::Delete, name);
-    Ok(view.action_if(may_delete, Action::destructive("Delete the group", delete)).into())
+    view.action_if(may_reset, reset).action_if(may_delete, Action::destructive("Delete the group", delete))
 }

@@ -5,6 +5,13 @@
 //! between the same two shards go through these steps together, as a *batch*.
 //! A move is finished when the catalog has the partition's new shard, its *placement*.
 //!
+//! One task drives all batches, and each move passes these places:
+//!
+//! 1. `new_batches` finds it in the catalog, and `finish_batch` repeats attempts for its batch.
+//! 2. `attempt` seals and imports it, and adds it to `Shared::imported`.
+//! 3. `store_placements` writes its placement to the catalog, and passes it on to `Shared::finishing`.
+//! 4. `log_finished` logs and forgets it when the catalog shows the placement.
+//!
 //! Invariant: only the catalog and the shards have state. Every step can be repeated, so a new controller starts each move
 //! from its beginning, and a late request of an earlier controller changes nothing.
 
@@ -41,7 +48,7 @@ type Backoff = lockgate_common::Backoff<50, 500>;
 /// A failover is over within this time. A move that fails for longer gets a warning, which is repeated at this interval.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A partition and the number of its move.
+/// A partition and the number of its move. Each partition counts its moves from 1.
 type MoveId = (PartitionId, u32);
 
 /// Sends a step of a batch to the owner of the shard that has to do it.
@@ -128,7 +135,10 @@ impl Mover {
             let result = self.attempt(&batch, shared).await;
             let image = self.catalog.image();
             batch.moves.retain(|move_id| is_running(&image, move_id));
-            let Some((first_partition, _)) = batch.moves.first() else { return };
+            let Some((first_partition, _)) = batch.moves.first() else {
+                // No move is left.
+                return;
+            };
 
             if let Err(error) = result {
                 let from = batch.source;
@@ -158,22 +168,31 @@ impl Mover {
         let target_epoch = self.step(MoveStep::Import, &mut attempt).await?;
         drop(permit);
 
-        let source_leader = self.membership.leader(batch.source);
-        let target_leader = self.membership.leader(batch.target);
-        let outcome = MoveOutcome {
-            // The higher epoch counts: the source may have been opened again since the seal, and the partition's next leader
-            // epoch has to exceed all that clients have seen.
-            source_epoch: source_leader.map_or(source_epoch, |leader| leader.epoch.max(source_epoch)),
-            target_epoch,
-            from_broker: source_leader.map(|leader| leader.id),
-            to_broker: target_leader.map(|leader| leader.id),
-        };
-
+        let outcome = self.outcome_of(batch, source_epoch, target_epoch);
         shared.imported.lock().extend(attempt.batch.moves.iter().map(|&id| ImportedMove { id, outcome }));
         self.store_placements(shared).await?;
         match attempt.first_failure {
             Some(reason) => Err(anyhow::anyhow!(reason)),
             None => Ok(()),
+        }
+    }
+
+    /// Describes an imported batch for the catalog. The epochs are those in which the shards did the seal and the import.
+    fn outcome_of(&self, batch: &MoveBatch, seal_epoch: i32, import_epoch: i32) -> MoveOutcome {
+        let source_leader = self.membership.leader(batch.source);
+        let target_leader = self.membership.leader(batch.target);
+
+        // The higher epoch counts: the source may have been opened again since the seal, and the partition's next leader
+        // epoch has to exceed all that clients have seen.
+        let source_epoch = match source_leader {
+            Some(leader) => leader.epoch.max(seal_epoch),
+            None => seal_epoch,
+        };
+        MoveOutcome {
+            source_epoch,
+            target_epoch: import_epoch,
+            from_broker: source_leader.map(|leader| leader.id),
+            to_broker: target_leader.map(|leader| leader.id),
         }
     }
 
@@ -197,6 +216,7 @@ impl Mover {
     async fn store_placements(&self, shared: &Shared) -> anyhow::Result<()> {
         let change = self.catalog.change(|image| {
             let mut plan = MovePlan::new(image, self.clock.now_ms());
+            // The list is empty if the change of another batch has taken this batch's moves along.
             let imported_moves = std::mem::take(&mut *shared.imported.lock());
 
             let mut finishing_moves = shared.finishing.lock();
@@ -216,8 +236,10 @@ impl Mover {
     /// Logs the moves whose placement `image` has, and forgets all moves that no longer run.
     fn log_finished(&self, image: &CatalogImage, shared: &Shared) {
         let mut finishing_moves = shared.finishing.lock();
-        for (&(id, number), finished_move) in finishing_moves.iter() {
-            if image.placement(id).is_some_and(|placement| placement.move_number >= number) {
+        for (&(partition, move_number), finished_move) in finishing_moves.iter() {
+            // The partition may even have moved again since.
+            let is_stored = image.placement(partition).is_some_and(|placement| placement.move_number >= move_number);
+            if is_stored {
                 self.log(finished_move);
             }
         }

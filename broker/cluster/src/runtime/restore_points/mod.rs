@@ -5,6 +5,16 @@
 //!
 //! The creating broker sends each owner three [steps](PeerRequest): `Prepare`, `Hold` and `Release`. It then writes the
 //! point's record, which lists the checkpoints. If any step fails, the attempt is *void*, and is repeated.
+//!
+//! ```text
+//! the creating broker:  create -> attempt -> ask_all (once per step) -> ask (once per owner)
+//! each owner:           answer -> step
+//! ```
+//!
+//! For its own shards, the creating broker calls `step` directly. Points are created for an operator (`respond`), by the
+//! [`schedule`], and before the first broker of a rollout joins (`before_join`).
+//!
+//! A checkpoint is identified by the id of a *manifest*, which lists the files of the shard's database at that moment.
 
 mod schedule;
 
@@ -106,7 +116,9 @@ pub(super) struct RestorePoints {
 pub(super) struct State {
     /// The holds on this broker's shards, between the steps `Hold` and `Release`.
     held: Mutex<Option<HeldShards>>,
-    /// This lock is held while the broker creates a point. Its value is the last version that got a point before it joined.
+    /// This lock is held while the broker creates a point, so that it creates one at a time.
+    ///
+    /// Only `before_join` uses the value: the last version whose rollout has got its point.
     creating: tokio::sync::Mutex<Option<Version>>,
     /// This lock is held while a listing searches for damage. Concurrent listings skip the search, to limit the use of memory.
     verifying: tokio::sync::Mutex<()>,
@@ -158,17 +170,7 @@ impl RestorePoints {
     ///
     /// `why` is stored as the point's reason.
     async fn create(&self, why: &str, retention: PointRetention) -> Result<RestorePointStatus, ControlError> {
-        let point_count = self.points().ids().await.map_err(failed)?.len();
-        if point_count >= RESTORE_POINTS {
-            let reason = format!("restore point limit reached: the limit is {RESTORE_POINTS}; delete some first");
-            return Err(ControlError { code: ResponseError::PolicyViolation, reason });
-        }
-        let has_ca_key = self.points().trust_files().await.map_err(failed)?.contains_key(CA_KEY);
-        if !has_ca_key {
-            let reason = format!("{CA_KEY} is missing in the bucket, and no broker can start without it; restore it");
-            return Err(ControlError { code: ResponseError::UnknownServerError, reason });
-        }
-        self.cluster.require_feature(Feature::Backups).await?;
+        self.check_preconditions().await?;
 
         let retention_ms = self.retention_ms(retention);
         let began = Instant::now();
@@ -191,6 +193,24 @@ impl RestorePoints {
         }
     }
 
+    /// Fails if there are too many points, if a new one could not be restored, or if the cluster lacks the feature.
+    async fn check_preconditions(&self) -> Result<(), ControlError> {
+        let point_count = self.points().ids().await.map_err(failed)?.len();
+        if point_count >= RESTORE_POINTS {
+            let reason = format!("restore point limit reached: the limit is {RESTORE_POINTS}; delete some first");
+            return Err(ControlError { code: ResponseError::PolicyViolation, reason });
+        }
+
+        let has_ca_key = self.points().trust_files().await.map_err(failed)?.contains_key(CA_KEY);
+        if !has_ca_key {
+            let reason = format!("{CA_KEY} is missing in the bucket, and no broker can start without it; restore it");
+            return Err(ControlError { code: ResponseError::UnknownServerError, reason });
+        }
+
+        self.cluster.require_feature(Feature::Backups).await?;
+        Ok(())
+    }
+
     fn retention_ms(&self, retention: PointRetention) -> i64 {
         let ms = match retention {
             PointRetention::Requested { ms } => ms,
@@ -211,11 +231,7 @@ impl RestorePoints {
 
         let created_ms = self.clock.now_ms();
         let id = RestorePoint::id_at(created_ms);
-        // The release is sent even if a hold has failed, so that the other shards continue at once.
-        let hold_result = self.ask_all(&owners, PeerRequest::Hold(id.clone())).await;
-        let release_result = self.ask_all(&owners, PeerRequest::Release(id.clone())).await;
-        hold_result?;
-        let OwnedShards { shards: manifests, catalog_id, .. } = release_result?;
+        let OwnedShards { shards: manifests, catalog_id, .. } = self.take_checkpoints(&owners, &id).await?;
 
         // The trust files hold the passwords of the cluster's first users. If the files have changed since they were
         // read above, they may not match the catalog in the checkpoint.
@@ -223,6 +239,7 @@ impl RestorePoints {
             return Err(void("a secret is being rotated"));
         }
 
+        // The point's origin tells this cluster apart from a restored or a new one with the same URL and id.
         let image = self.cluster.catalog.image();
         let restored_ms = image.restored.as_ref().map_or(0, |restored| restored.at_ms);
         // The catalog id from the controller is preferred, because this broker may still have the image of a lost catalog.
@@ -242,6 +259,15 @@ impl RestorePoints {
         // The record is written last: only it makes the checkpoints a restore point.
         points.write(&point).await?;
         Ok(point)
+    }
+
+    /// Holds the writers of all shards, and releases them again. Returns the checkpoints that were taken in between.
+    async fn take_checkpoints(&self, owners: &BTreeSet<Owner>, point: &str) -> Result<OwnedShards, StoreError> {
+        // The release is sent even if a hold has failed, so that the other shards continue at once.
+        let hold_result = self.ask_all(owners, PeerRequest::Hold(point.to_owned())).await;
+        let release_result = self.ask_all(owners, PeerRequest::Release(point.to_owned())).await;
+        hold_result?;
+        release_result
     }
 
     /// The owners of all shards in the current view, including the controller, which owns shard 0.
@@ -287,6 +313,7 @@ impl RestorePoints {
         Ok(combined)
     }
 
+    /// Has one owner do a step.
     async fn ask(&self, owner: &Owner, request: &PeerRequest) -> Result<OwnedShards, StoreError> {
         let Owner::Peer(address) = owner else { return self.step(request.clone()).await };
         let answer = self.mesh.exchange_restore_point(address, request).await.map_err(void)?;
@@ -349,8 +376,11 @@ impl RestorePoints {
     fn step_answer(&self, shards: BTreeMap<u32, u64>) -> Result<OwnedShards, StoreError> {
         let catalog = &self.cluster.catalog;
         let mut catalog_id = None;
-        if shards.contains_key(&CATALOG_SHARD) {
-            if !catalog.leads() || catalog.image().data_shards == 0 {
+        let is_controller = shards.contains_key(&CATALOG_SHARD);
+        if is_controller {
+            // A new catalog has no data shards until the controller has written its first records.
+            let is_catalog_open = catalog.leads() && catalog.image().data_shards > 0;
+            if !is_catalog_open {
                 return Err(void("the controller has not opened the catalog"));
             }
             catalog_id = self.catalog_id();

@@ -3,6 +3,15 @@
 //! After each change of the catalog, [`ShardServer::sync`] opens or reconfigures the assigned partitions, *releases* (closes
 //! without deleting) those that have moved, and deletes those of deleted topics. It is repeated until all of that succeeds.
 //!
+//! | The partition is | Step of `sync` | Result |
+//! |---|---|---|
+//! | assigned to this shard | `open` | created, opened or reconfigured |
+//! | open, but assigned to another shard | `remove_others` | released |
+//! | open, and its topic is deleted | `remove_others` | deleted |
+//! | only stored, and its topic is deleted | `delete_leftovers` | deleted |
+//!
+//! An *image* is a snapshot of this broker's copy of the catalog, which may lag behind the controller's.
+//!
 //! Invariants:
 //!
 //! - A partition is deleted only when its topic has been deleted, and any grace period is over.
@@ -59,7 +68,9 @@ pub(super) struct ShardServer {
     pub(super) logs: Arc<LogManager>,
     pub(super) groups: Arc<group::GroupCoordinator>,
     pub(super) transactions: Arc<txn::TransactionCoordinator>,
+    /// Loads and unloads the two coordinators above as the partitions of their topics come and go.
     pub(super) coordinators: CoordinatorClaims,
+    /// The topic defaults in the config files of all brokers.
     pub(super) file_defaults: watch::Receiver<FileDefaults>,
 }
 
@@ -106,9 +117,24 @@ struct FailedOpening {
     error: LogError,
 }
 
+impl FailedOpening {
+    /// Logs this failure as the first of `failure_count`.
+    fn log(self, failure_count: i32) {
+        let Self { topic, partition, error } = self;
+        tracing::warn!(
+            topic = %topic.name.as_str(),
+            partition,
+            partitions = failure_count,
+            %error,
+            "partition not opened, retrying"
+        );
+    }
+}
+
 /// The partitions that a shard's task has opened.
 #[derive(Default)]
 struct OpenPartitions {
+    /// The partitions that were opened successfully, each with the sources of its config.
     partitions: HashMap<PartitionId, ConfigSources>,
     /// All partitions whose opening has started. A cancelled opening may have succeeded unnoticed, so this set, and
     /// not `partitions`, says which partitions have to be released.
@@ -120,6 +146,12 @@ struct OpenPartitions {
 }
 
 impl OpenPartitions {
+    /// Makes the next sync configure all partitions again. They stay open meanwhile.
+    fn forget_configs(&mut self) {
+        self.partitions.clear();
+        self.up_to_date_with = None;
+    }
+
     /// Whether the partition is open with the current configs of its topic and the current defaults.
     fn is_configured(&self, id: PartitionId, topic: &Arc<Topic>, image: &CatalogImage) -> bool {
         let Some(sources) = self.partitions.get(&id) else { return false };
@@ -140,6 +172,7 @@ impl OpenPartitions {
 impl ShardServer {
     /// Serves the shard until `stop`, or until the shard fails, and then releases its partitions.
     pub(super) async fn run(&self, shard: Arc<Shard>, stop: CancellationToken) {
+        // The guard also stops the journal when this function returns because the shard has failed.
         let journal_stop = stop.child_token();
         let _journal_guard = journal_stop.clone().drop_guard();
         let journal = self.start_journal(&shard, journal_stop);
@@ -157,6 +190,7 @@ impl ShardServer {
             let sync = self.sync(&shard, journal.as_deref(), &mut open_partitions);
             let is_complete = stop.run_until_cancelled(sync).await.unwrap_or(false);
 
+            // After a complete sync, only a change of the catalog brings new work. An incomplete one is repeated soon.
             let change_or_retry = async {
                 if is_complete {
                     _ = changes.changed().await;
@@ -167,15 +201,12 @@ impl ShardServer {
             tokio::select! {
                 () = stop.cancelled() => break,
                 _ = shard_failure.wait_for(Option::is_some) => break,
+                // This happens once. The next sync creates the partitions that `open` has postponed.
                 () = &mut catalog_caught_up, if !open_partitions.has_current_catalog => {
                     open_partitions.has_current_catalog = true;
                     self.warn_of_unknown_partitions(&shard);
                 }
-                Ok(()) = file_defaults.changed() => {
-                    // Forgetting how the partitions were configured makes the next sync configure all of them again.
-                    open_partitions.partitions.clear();
-                    open_partitions.up_to_date_with = None;
-                }
+                Ok(()) = file_defaults.changed() => open_partitions.forget_configs(),
                 () = change_or_retry => {}
             }
         }
@@ -225,6 +256,7 @@ impl ShardServer {
         open_partitions: &mut OpenPartitions,
     ) -> bool {
         let image = self.catalog.image();
+        // When the cluster has switched to the storage format with data objects, each shard follows.
         if image.has_format(Feature::DataObjects)
             && let Err(error) = shard.enable_format(Feature::DataObjects).await
         {
@@ -273,8 +305,10 @@ impl ShardServer {
         open_partitions: &mut OpenPartitions,
     ) -> bool {
         // There is nothing to do for partitions that are up to date, or that have left the shard.
-        partitions
-            .retain(|(id, topic)| !open_partitions.is_configured(*id, topic, image) && !shard.has_moved_away(*id));
+        partitions.retain(|(id, topic)| {
+            let needs_nothing = open_partitions.is_configured(*id, topic, image) || shard.has_moved_away(*id);
+            !needs_nothing
+        });
 
         let existing_ids: HashSet<_> = shard.partitions().into_iter().collect();
         let mut has_postponed_creations = false;
@@ -302,6 +336,7 @@ impl ShardServer {
         partitions: Vec<(PartitionId, &Arc<Topic>)>,
         open_partitions: &mut OpenPartitions,
     ) -> bool {
+        // The partitions of a topic share one config.
         let mut configs: HashMap<_, Arc<LogConfig>> = HashMap::new();
         let mut openings = Vec::new();
         for (id, topic) in partitions {
@@ -335,16 +370,10 @@ impl ShardServer {
         }
 
         // Only the first failure is logged, because the others usually have the same cause.
-        if let Some(FailedOpening { topic, partition, error }) = first_failure
+        if let Some(failure) = first_failure
             && !shard.is_ending()
         {
-            tracing::warn!(
-                topic = %topic.name.as_str(),
-                partition,
-                partitions = failure_count,
-                %error,
-                "partition not opened, retrying"
-            );
+            failure.log(failure_count);
         }
         is_complete
     }
@@ -359,6 +388,7 @@ impl ShardServer {
         Placement { move_number, epoch_offset, .. }: Placement,
     ) -> Result<(), LogError> {
         if let Some(coordinator) = self.coordinator_of(topic) {
+            // If the partition comes from another shard of this broker, the claim unloads the coordinator's old state.
             self.coordinators.claim(id, shard.number(), move_number, coordinator);
         }
         let placement = PartitionPlacement { last_move: move_number, epoch_offset };
@@ -372,7 +402,8 @@ impl ShardServer {
     /// Whether a partition is leaving the place that it has in `image`, or has left it.
     fn has_left(&self, id: PartitionId, image: &CatalogImage) -> bool {
         let newest_image = self.catalog.image();
-        newest_image.moves.running.contains_key(&id) || newest_image.placement(id) != image.placement(id)
+        let is_moving = newest_image.moves.running.contains_key(&id);
+        is_moving || newest_image.placement(id) != image.placement(id)
     }
 
     /// Releases the partitions that have moved, and deletes those of deleted topics. Returns false if something has to be
