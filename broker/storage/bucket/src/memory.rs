@@ -4,6 +4,15 @@
 //! - *Recent* batches are durable, and stay in memory for the consumers at the end of the log.
 //! - SlateDB's *memtables* have the writes that are not in its files yet.
 //!
+//! [`ShardMemory`] counts them for one shard, and keeps the totals in [`BrokerMemory`] up to date until it is closed:
+//!
+//! | bytes | counted from | until |
+//! | --- | --- | --- |
+//! | undurable | `reserve` | `release` |
+//! | undurable and sent to the journal's brokers | `add_journaled` | `remove_journaled` |
+//! | recent | `release` | newer batches of any shard displace them |
+//! | in memtables | `add_to_memtable` | `release_memtable` |
+//!
 //! The limits in [`BucketSettings`] apply to all shards of a broker together. Nothing here waits or refuses records:
 //! [`super::throttle`] slows producers before they append.
 
@@ -70,15 +79,10 @@ impl BrokerMemory {
     /// The id of the shard with the largest memtable, if all memtables together are too large. Flushing one shard at a time
     /// gives larger files than flushing all at once, and needs less memory for copies.
     fn next_to_flush(&self, settings: &BucketSettings) -> Option<usize> {
-        // The limit is a little more than one full memtable, but between a quarter and three quarters of the memtable budget.
-        let above_one_memtable = settings.l0_bytes / 8 * 9;
-        let quarter_budget = settings.memtable_bytes / 4;
-        let limit = above_one_memtable.clamp(quarter_budget, quarter_budget * 3);
-
         let active = self.active.lock();
         // A shard counts with at most one full memtable, because SlateDB flushes a full one by itself.
         let total_bytes: usize = active.values().map(|bytes| settings.l0_bytes.min(*bytes)).sum();
-        if total_bytes <= limit {
+        if total_bytes <= memtable_flush_threshold(settings) {
             return None;
         }
         active.iter().max_by_key(|(_, bytes)| **bytes).map(|(shard, _)| *shard)
@@ -113,6 +117,24 @@ impl BrokerMemory {
             }
         }
     }
+}
+
+/// The total size of the memtables above which the largest is flushed: an eighth more than one full memtable, but between
+/// a quarter and three quarters of their budget. With memtables of 32 MiB and a budget of 128 MiB, that is 36 MiB.
+fn memtable_flush_threshold(settings: &BucketSettings) -> usize {
+    let full_memtable = settings.l0_bytes;
+    let quarter_budget = settings.memtable_bytes / 4;
+    (full_memtable / 8 * 9).clamp(quarter_budget, quarter_budget * 3)
+}
+
+/// How many bytes of recent batches are kept while the memtables have `memtable_bytes`.
+///
+/// Large memtables have most of the newest batches anyway, so half of their size is deducted from the budget. At least a
+/// quarter remains: of 64 MiB, memtables of 40 MiB leave 44 MiB, and those of 96 MiB or more leave 16 MiB.
+fn recent_batches_limit(settings: &BucketSettings, memtable_bytes: usize) -> usize {
+    let max_deduction = settings.recent_bytes / 4 * 3;
+    let deduction = (memtable_bytes / 2).min(max_deduction);
+    settings.recent_bytes - deduction
 }
 
 /// One shard's part of the broker's memory.
@@ -199,12 +221,7 @@ impl ShardMemory {
         settings: &BucketSettings,
     ) {
         self.subtract_undurable(&batches, next_write_since);
-
-        // Large memtables have most of the newest batches anyway. So half of their size is deducted from the budget for recent
-        // batches, of which at least a quarter remains.
-        let max_deduction = settings.recent_bytes / 4 * 3;
-        let deduction = (self.broker.memtable_bytes() / 2).min(max_deduction);
-        self.broker.keep_recent(batches, settings.recent_bytes - deduction);
+        self.broker.keep_recent(batches, recent_batches_limit(settings, self.broker.memtable_bytes()));
     }
 
     /// Subtracts `batches` from the undurable bytes, and reports their waiting time to the flush observer.

@@ -6,7 +6,18 @@
 //!
 //! A segment's *prefix* is the start of its batches' keys: a retention class and a time span, see [`SegmentPrefix`].
 //!
-//! Each opening starts a new *generation*, and returns a handle for it.
+//! Each opening starts a new *generation*, and returns a handle for it. [`PartitionLog`] has several ways to end a handle.
+//! All of them make [`PartitionLog::check_usable`] fail:
+//!
+//! | method | occasion | earlier appends | other effect |
+//! | --- | --- | --- | --- |
+//! | `start_closing` | the handle is closed | are still confirmed | |
+//! | `refuse_appends` | the shard goes to another broker | are still confirmed | the error is `NotOwner` |
+//! | `seal` | the partition goes to another shard | are still confirmed | it cannot be opened again |
+//! | `fail` | for example, the shard has failed | their waiters get an error | |
+//! | `invalidate_handle` | reopening, deletion, setting aside | their waiters get an error | a new generation starts |
+//!
+//! The *journal* is the brokers that keep a shard's newest writes until the bucket has them.
 //!
 //! Invariant: only the handle with the current generation works. The shard's single writer task keeps the order of the appends
 //! of all handles.
@@ -63,8 +74,25 @@ impl BucketSegment {
         Self { start, row: SegmentRow::empty(prefix, start) }
     }
 
+    /// Extends the segment by a batch of `size` bytes. The first batch decides its prefix, and starts its age.
+    fn add_batch(&mut self, batch: &NewBatch<'_>, size: u64, prefix: SegmentPrefix, now_ms: i64) {
+        let row = &mut self.row;
+        if row.bytes == 0 {
+            row.prefix = prefix;
+        }
+        // The time is -1 until the first append.
+        if row.first_append_ms < 0 {
+            row.first_append_ms = now_ms;
+        }
+
+        row.end = batch.last_offset + 1;
+        row.bytes += size;
+        row.max_timestamp = row.max_timestamp.max(batch.max_timestamp);
+    }
+
     /// The write that stores the segment's row. `moves` are those of its partition, and decide the row's version.
     pub(super) fn put_op(&self, number: PartitionNumber, moves: RowMoves) -> WriteOp {
+        // `made_by` is the number of the move that brought the partition here, or 0 if it was created here.
         let was_imported = moves.made_by > 0;
         let row = if was_imported { self.row.encode_version_2() } else { self.row.encode() };
         WriteOp::Put(keys::segment(number, self.start), row)
@@ -341,6 +369,9 @@ impl PartitionLog {
     }
 
     /// Records that a write follows, and returns its route. The caller has to send that write before it releases the lock.
+    ///
+    /// For example, if the second of four writes bypasses the journal, the routes are `Journal`, `Bucket`, `Withheld` and
+    /// `Journal`. `Withheld` keeps that write and all later ones from the journal until the bucket has it.
     pub(super) fn next_route(&mut self) -> WriteRoute {
         self.has_writes = true;
         let uses_journal = self.options.journaled && !self.bypasses_journal;
@@ -392,20 +423,11 @@ impl PartitionLog {
             self.push_segment(BucketSegment::empty(batch.base_offset, prefix));
         }
 
-        let segment = self.open_segment(prefix);
-        // A segment gets its prefix with its first batch.
-        if segment.row.bytes == 0 {
-            segment.row.prefix = prefix;
-        }
-        segment.row.end = batch.last_offset + 1;
-        segment.row.bytes += bytes.len() as u64;
-        segment.row.max_timestamp = segment.row.max_timestamp.max(batch.max_timestamp);
-        // The time is -1 until the first append.
-        if segment.row.first_append_ms < 0 {
-            segment.row.first_append_ms = now_ms;
-        }
+        let open_segment = self.open_segment(prefix);
+        open_segment.add_batch(batch, bytes.len() as u64, prefix, now_ms);
+        let segment = *open_segment;
 
-        let segment = *segment;
+        // One write stores the batch, its segment's row, and the changes of state, such as the producer's sequence number.
         let key = keys::batch(segment.row.prefix, number, batch.last_offset);
         let mut ops = vec![WriteOp::Put(key, bytes.clone()), segment.put_op(number, self.moves)];
         let state_changes = (batch.delta)();

@@ -136,20 +136,20 @@ impl PinnedObjects {
     /// Returns the objects of `dead` that no restore point needs, and remembers the others. `dead` must be sorted.
     pub(crate) async fn unpinned(
         &mut self,
-        shard: &ShardContext,
+        context: &ShardContext,
         mut dead: Vec<ObjectName>,
     ) -> Result<Vec<ObjectName>, StoreError> {
-        if dead.is_empty() || !shard.registry.read().formats.contains(&Feature::Backups) {
+        if dead.is_empty() || !context.registry.read().formats.contains(&Feature::Backups) {
             return Ok(dead);
         }
         // A pending checkpoint may have rows of these objects, so all have to stay. A checkpoint that begins after this
         // check cannot have them, because the objects are already dead.
-        if shard.registry.read().pending_checkpoints > 0 {
+        if context.registry.read().pending_checkpoints > 0 {
             return Ok(Vec::new());
         }
 
-        shard.db.refresh_manifest().await.map_err(unknown)?;
-        let points = PointCheckpoint::all(&shard.db.manifest());
+        context.db.refresh_manifest().await.map_err(unknown)?;
+        let points = PointCheckpoint::all(&context.db.manifest());
         let manifests = BTreeSet::from_iter(points.iter().map(|point| point.manifest));
         // Objects that an earlier call has found in a point stay pinned as long as that point exists.
         self.pinned_by.retain(|_, manifest| manifests.contains(manifest));
@@ -157,7 +157,7 @@ impl PinnedObjects {
 
         let mut snapshots = BTreeMap::new();
         for names in dead.chunk_by(|one, other| one.prefix == other.prefix) {
-            self.find_points(shard, &points, names.to_vec(), &mut snapshots).await?;
+            self.find_points(context, &points, names.to_vec(), &mut snapshots).await?;
         }
         dead.retain(|name| !self.pinned_by.contains_key(name));
         Ok(dead)
@@ -166,9 +166,19 @@ impl PinnedObjects {
     /// Finds the newest point that has each object's row, and adds it to `pinned_by`. A row is in all points between
     /// the object's upload and the row's removal, which allows a binary search. `snapshots` caches the points that were
     /// read, by manifest id.
+    ///
+    /// Example: of the points 0 to 4, only 1 and 2 have an object's row. Each step examines one point, the *pivot*:
+    ///
+    /// | candidates | pivot | finding | consequence |
+    /// | --- | --- | --- | --- |
+    /// | `0..5` | 4 | uploaded earlier, but no row | look at older points |
+    /// | `0..4` | 2 | has the row | pinned by 2; look for a newer point |
+    /// | `3..4` | 3 | uploaded earlier, but no row | no candidate is left, so 2 is the newest |
+    ///
+    /// All `names` are searched together: each step divides them between the older and the newer candidates.
     async fn find_points(
         &mut self,
-        shard: &ShardContext,
+        context: &ShardContext,
         points: &[PointCheckpoint],
         names: Vec<ObjectName>,
         snapshots: &mut BTreeMap<u64, Snapshot>,
@@ -188,7 +198,7 @@ impl PinnedObjects {
             // The pivot is read only if one of the objects was uploaded before it.
             let pivot_objects = match names.iter().rfind(|name| name.id <= last_object) {
                 Some(&last_before_pivot) => {
-                    let snapshot = cached_snapshot(shard, manifest, snapshots).await?;
+                    let snapshot = cached_snapshot(context, manifest, snapshots).await?;
                     object_rows(snapshot, names[0]..=last_before_pivot).await?
                 }
                 None => BTreeSet::new(),
@@ -218,14 +228,15 @@ impl PinnedObjects {
 
 /// Returns the shard's snapshot at this manifest id. Reads it and adds it to `cache` if it is not there yet.
 async fn cached_snapshot<'a>(
-    shard: &ShardContext,
+    context: &ShardContext,
     manifest: u64,
     cache: &'a mut BTreeMap<u64, Snapshot>,
 ) -> Result<&'a Snapshot, StoreError> {
     match cache.entry(manifest) {
         Entry::Occupied(entry) => Ok(entry.into_mut()),
         Entry::Vacant(entry) => {
-            let snapshot = Snapshot::of_manifest(&shard.moves.bucket, shard.moves.number, manifest).await?;
+            let shard_number = context.moves.number;
+            let snapshot = Snapshot::of_manifest(&context.moves.bucket, shard_number, manifest).await?;
             Ok(entry.insert(snapshot))
         }
     }

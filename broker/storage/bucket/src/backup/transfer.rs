@@ -7,6 +7,18 @@
 //! [`Transfers::run`] starts a [`Job`] for each object, which is one of SlateDB's *files* or a data object. A *large*
 //! file is streamed in parts; all other objects are held in memory as a whole. A [`Fingerprint`] is the store's own
 //! checksum of an object.
+//!
+//! A job's methods call each other as follows:
+//!
+//! ```text
+//! attempt              does the planned action
+//!   copy               tries the copier, and falls back on pass_through
+//!   pass_through       upload_whole or upload_in_parts, and then check_target
+//!   check_target       accepts a fingerprint that the backup has recorded, or else calls read
+//!   read               downloads the object from either bucket, and verifies it, by one of:
+//!     load             downloads a whole object, and leaves the verification to read
+//!     stream           downloads and verifies a large file part by part
+//! ```
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -178,13 +190,9 @@ impl Transfers {
             // they are read again.
             let mut rows = ObjectRows::of_prefix(&plan.source, prefix);
             while let Some((name, row)) = rows.next().await? {
-                // The plan has at most one action for an object.
-                for (&action, sizes) in &plan.objects {
-                    if let Some(size) = sizes.get(name) {
-                        let job = new_job(Object::Data(name, row), size, action);
-                        self.spawn_and_wait_for_room(job, tasks).await?;
-                        break;
-                    }
+                if let Some((action, size)) = planned_action_and_size(plan, name) {
+                    let job = new_job(Object::Data(name, row), size, action);
+                    self.spawn_and_wait_for_room(job, tasks).await?;
                 }
             }
         }
@@ -200,6 +208,11 @@ impl Transfers {
         tasks.spawn(job.run());
         join_until(tasks, self.max_objects - 1).await
     }
+}
+
+/// Looks up a data object in the plan, which has at most one action for it.
+fn planned_action_and_size(plan: &ShardPlan, name: ObjectName) -> Option<(Action, u64)> {
+    plan.objects.iter().find_map(|(&action, sizes)| sizes.get(name).map(|size| (action, size)))
 }
 
 /// Waits until at most `max_remaining` tasks are left, or until one has failed.
@@ -303,15 +316,21 @@ impl Job {
             return Ok(fault);
         }
 
-        let is_first_verdict = copier_works.set(false).is_ok();
+        self.give_up_untested_copier(answer.as_ref().err());
+        Ok(None)
+    }
+
+    /// Turns server-side copies off and reports why, unless an earlier copy has already shown whether they work.
+    /// `error` is `None` if the store had claimed success.
+    fn give_up_untested_copier(&self, error: Option<&Error>) {
+        let is_first_verdict = self.transfers.copier_works.set(false).is_ok();
         if is_first_verdict {
-            let reason = match answer {
-                Ok(()) => "it reported a copy that was missing or differed".to_owned(),
-                Err(error) => store_error_reason(&error),
+            let reason = match error {
+                None => "it reported a copy that was missing or differed".to_owned(),
+                Some(error) => store_error_reason(error),
             };
             self.transfers.copy_refusal.send_replace(Some(reason));
         }
-        Ok(None)
     }
 
     /// Whether the target is a backup. That follows from `corrupt_objects`: a backup skips them, and a restore copies
@@ -320,23 +339,31 @@ impl Job {
         self.corrupt_objects == CorruptObjects::Skip
     }
 
-    /// Verifies a server-side copy. A backup may be in another region. So if the store reports the same checksum for
-    /// both objects, the source's object is read instead of the backup's.
+    /// Verifies a server-side copy.
     async fn is_intact_copy(&self) -> Result<bool, StoreError> {
-        if self.fills_backup() {
-            let (source_fingerprint, target_fingerprint) =
-                tokio::try_join!(self.fingerprint(&self.source.bucket), self.fingerprint(&self.target))?;
-            if let Some(fingerprint) = target_fingerprint
-                && source_fingerprint == target_fingerprint
-            {
-                let found = self.read(&self.source.bucket).await?;
-                if found.fault.is_none() && found.fingerprint == target_fingerprint {
-                    self.checksums.add_verified(fingerprint);
-                    return Ok(true);
-                }
-            }
+        // A backup may be in another region, so reading the source's object is preferred to reading the backup's.
+        if self.fills_backup() && self.verify_copy_by_source().await? {
+            return Ok(true);
         }
         Ok(self.check_target().await?.fault.is_none())
+    }
+
+    /// Tries to verify the copy without reading it: it is intact if it has the fingerprint of an intact source object.
+    /// A result of `false` proves no damage.
+    async fn verify_copy_by_source(&self) -> Result<bool, StoreError> {
+        let (source_fingerprint, target_fingerprint) =
+            tokio::try_join!(self.fingerprint(&self.source.bucket), self.fingerprint(&self.target))?;
+        let Some(fingerprint) = target_fingerprint else { return Ok(false) };
+        if source_fingerprint != Some(fingerprint) {
+            return Ok(false);
+        }
+
+        let original = self.read(&self.source.bucket).await?;
+        let is_verified = original.fault.is_none() && original.fingerprint == Some(fingerprint);
+        if is_verified {
+            self.checksums.add_verified(fingerprint);
+        }
+        Ok(is_verified)
     }
 
     /// Verifies the target's object: by a checksum that the backup has recorded, or else by reading it.
@@ -378,8 +405,12 @@ impl Job {
     }
 
     /// Whether an object with this fault in the source is written to the target.
-    fn is_wanted(&self, fault: Option<Fault>) -> bool {
-        fault.is_none_or(|fault| fault == Fault::Corrupt && self.corrupt_objects == CorruptObjects::Copy)
+    fn should_upload(&self, fault: Option<Fault>) -> bool {
+        match fault {
+            None => true,
+            Some(Fault::Corrupt) => self.corrupt_objects == CorruptObjects::Copy,
+            Some(Fault::Missing | Fault::RepairUnfinished) => false,
+        }
     }
 
     async fn upload_in_parts(&self, file: &StoredFile, to: &Path) -> Result<Option<Fault>, StoreError> {
@@ -387,7 +418,7 @@ impl Job {
         let mut upload = self.target.store.put_multipart(to).await.map_err(write_error)?;
         let read_result = self.stream(&self.source.bucket, file, Some(&mut upload)).await;
 
-        if read_result.as_ref().is_ok_and(|found| self.is_wanted(found.fault)) {
+        if read_result.as_ref().is_ok_and(|found| self.should_upload(found.fault)) {
             upload.complete().await.map_err(write_error)?;
         } else {
             _ = upload.abort().await;
@@ -402,7 +433,8 @@ impl Job {
             return Ok(fault);
         };
 
-        // A copy that looks damaged may really be another data object with the same name.
+        // A copy that looks damaged may really be another data object, because a bucket that was rolled back reuses
+        // names. Such an object has intact batches with other content, and must not be overwritten.
         if let Some(copy) = damaged_copy.filter(|copy| !copy.is_empty())
             && matches!(self.object, Object::Data(..))
             && fault.is_none()
@@ -411,7 +443,7 @@ impl Job {
             return Err(differs(to));
         }
 
-        if self.is_wanted(fault) {
+        if self.should_upload(fault) {
             let mut options = PutOptions::default();
             options.extensions.insert(BulkUpload);
             self.target
@@ -432,7 +464,9 @@ impl Job {
         let Some((meta, bytes)) = self.load(bucket).await? else { return Ok(Found::missing()) };
         let mut fingerprint = Fingerprint::of(&meta);
         let is_intact = match &self.object {
+            // The object has exactly the batches that its row lists.
             Object::Data(_, row) if matches_row(&bytes, row) => true,
+            // After a repair or a log compaction, a usable object can differ from its row.
             Object::Data(name, row) => {
                 // Only the batches that this point needs are checked. Other points may need the rest, so the object's
                 // fingerprint must not be recorded as verified.

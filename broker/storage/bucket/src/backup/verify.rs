@@ -158,40 +158,32 @@ async fn verify_shard(
     checksums: Option<&Arc<Transfers>>,
 ) -> Result<BTreeMap<PointIndex, Faults>, StoreError> {
     let listing = Inventory::list(data, number).await?;
-    // The objects whose checksums are still to be verified. Points share objects, and each is read only once.
-    let mut unread = if checksums.is_some() { listing.clone() } else { Inventory::default() };
+    let unread = if checksums.is_some() { listing.clone() } else { Inventory::default() };
+    let mut objects = ShardObjects { listing, unread };
     // Each entry has the ids of a prefix's files, in which an earlier point had no damage. If a later point has the
     // same files, they need no second scan.
     let mut intact_file_sets = BTreeSet::new();
     let mut faults_by_point = BTreeMap::new();
 
     for (index, manifest) in manifests {
-        let shard = Arc::new(listing.snapshot(data, number, manifest).await?);
-        let records = shard.folder("records");
-        let mut plan = ShardPlan::empty(shard.clone(), data);
-        for file in shard.files.values().flatten() {
-            let was_unread = unread.files.remove(&file.meta.location).is_some();
-            if was_unread {
-                plan.add_file(file, Action::Verify);
-            }
-        }
+        let shard = Arc::new(objects.listing.snapshot(data, number, manifest).await?);
+        let mut prefixes_to_scan = Vec::from_iter(shard.files.keys().copied());
+        prefixes_to_scan.retain(|prefix| !intact_file_sets.contains(&file_ids(&shard, *prefix)));
 
-        let mut prefixes = Vec::from_iter(shard.files.keys().copied());
-        prefixes.retain(|prefix| !intact_file_sets.contains(&file_ids(&shard, *prefix)));
-        let mut scans = needed_objects(&shard, prefixes.clone());
+        // Compare the point with the listing, and collect the objects to read. Every step notes its faults in `shard`.
+        let mut read_plan = ShardPlan::empty(shard.clone(), data);
+        objects.plan_unread_files(&shard, &mut read_plan);
+        let mut scans = needed_objects(&shard, prefixes_to_scan.clone());
         while let Some((prefix, needed_sizes)) = scans.try_next().await? {
-            check_data_objects(prefix, needed_sizes, &listing, &mut unread, &mut plan);
+            objects.check_data_objects(prefix, needed_sizes, &mut read_plan);
         }
 
         if let Some(transfers) = checksums {
-            transfers.run(&[plan], CorruptObjects::Skip).await?;
-            // A damaged object is read again for each later point that needs it.
-            for path in faults_of(&shard).keys() {
-                unread.add_from(&listing, &records, path);
-            }
+            transfers.run(&[read_plan], CorruptObjects::Skip).await?;
+            objects.mark_damaged_as_unread(&shard);
         }
 
-        for prefix in prefixes {
+        for prefix in prefixes_to_scan {
             if !shard.lacks_rows(prefix) {
                 intact_file_sets.insert(file_ids(&shard, prefix));
             }
@@ -201,31 +193,54 @@ async fn verify_shard(
     Ok(faults_by_point)
 }
 
-/// Notes in `plan.source` which of the needed data objects are missing or too short. Moves the others from `unread` to
-/// the plan.
-fn check_data_objects(
-    prefix: SegmentPrefix,
-    needed_sizes: ObjectSizes,
-    listing: &Inventory,
-    unread: &mut Inventory,
-    plan: &mut ShardPlan,
-) {
-    let records = plan.source.folder("records");
-    let mut noted_faults = 0;
-    for (name, least_size) in needed_sizes.into_entries() {
-        let fault = match listing.objects.get(name) {
-            None => Some(Fault::Missing),
-            Some(size) if size < least_size => Some(Fault::Corrupt),
-            Some(_) => None,
-        };
-        if let Some(fault) = fault
-            && noted_faults < MAX_NAMED_OBJECTS
-        {
-            plan.source.note(name.path(&records), fault, Some(prefix));
-            noted_faults += 1;
-        } else if let Some(size) = unread.objects.get(name) {
-            unread.objects.remove(name);
-            plan.add_object(name, size, Action::Verify);
+/// The objects of one shard, while its points are verified one after the other.
+struct ShardObjects {
+    /// All objects that the bucket has.
+    listing: Inventory,
+    /// Those whose checksums are still to be verified. Points share objects, and an intact one is read only for the
+    /// first point that needs it. Empty if checksums are not verified.
+    unread: Inventory,
+}
+
+impl ShardObjects {
+    /// Moves the point's files from `unread` to the plan.
+    fn plan_unread_files(&mut self, shard: &Snapshot, plan: &mut ShardPlan) {
+        for file in shard.files.values().flatten() {
+            let was_unread = self.unread.files.remove(&file.meta.location).is_some();
+            if was_unread {
+                plan.add_file(file, Action::Verify);
+            }
+        }
+    }
+
+    /// Notes in `plan.source` which of the needed data objects are missing or too short, up to [`MAX_NAMED_OBJECTS`].
+    /// Moves the others from `unread` to the plan.
+    fn check_data_objects(&mut self, prefix: SegmentPrefix, needed_sizes: ObjectSizes, plan: &mut ShardPlan) {
+        let records = plan.source.folder("records");
+        let mut noted_faults = 0;
+        for (name, least_size) in needed_sizes.into_entries() {
+            let fault = match self.listing.objects.get(name) {
+                None => Some(Fault::Missing),
+                Some(size) if size < least_size => Some(Fault::Corrupt),
+                Some(_) => None,
+            };
+            if let Some(fault) = fault
+                && noted_faults < MAX_NAMED_OBJECTS
+            {
+                plan.source.note(name.path(&records), fault, Some(prefix));
+                noted_faults += 1;
+            } else if let Some(size) = self.unread.objects.get(name) {
+                self.unread.objects.remove(name);
+                plan.add_object(name, size, Action::Verify);
+            }
+        }
+    }
+
+    /// Lets later points read the damaged objects again, so that each point that needs one reports it.
+    fn mark_damaged_as_unread(&mut self, shard: &Snapshot) {
+        let records = shard.folder("records");
+        for path in faults_of(shard).keys() {
+            self.unread.add_from(&self.listing, &records, path);
         }
     }
 }

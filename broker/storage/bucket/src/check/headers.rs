@@ -5,6 +5,16 @@
 //! the old shard *seals* its row, which makes it read-only, and *lends* its batches; the new shard *imports* the row
 //! and *borrows* them. A borrowed segment names the lender as its *home*.
 //!
+//! For example, move 1 takes a partition with the offsets `0..100` from shard 3 to shard 5:
+//!
+//! | shard | partition's row | segments |
+//! | --- | --- | --- |
+//! | 3, the lender | `made_by: 0` (created here), seal with `number: 1, target: 5` | `0..100` without a home |
+//! | 5, the borrower | `made_by: 1`, no seal | `0..100` with its home in shard 3; later ones without a home |
+//!
+//! If shard 3 loses these rows, [`Headers::add_loans`] derives them from those of shard 5. In the opposite case,
+//! [`Headers::lost_imports`] does.
+//!
 //! A partition that is *set aside* keeps its data, but cannot be found by its id. One that is neither sealed nor set
 //! aside is *served*.
 //!
@@ -85,6 +95,7 @@ impl Headers {
                 self.partition(number).segments.push(BucketSegment { start, row });
             }
             other => {
+                // Even if only its state is left of a partition, its number must not be used again.
                 if let ShardKey::State(number) = other {
                     self.next_number = self.next_number.max(number + 1);
                 }
@@ -107,7 +118,7 @@ impl Headers {
     /// Returns the offsets that were not lent before.
     fn add_loans(&mut self, shard: u32, moved: &MovedRows) -> Vec<PartitionOffsets> {
         let mut newly_lent_offsets = Vec::new();
-        for (location, borrower) in moved.iter().filter(|(_, partition)| partition.is_served()) {
+        for (borrower_location, borrower) in moved.iter().filter(|(_, partition)| partition.is_served()) {
             for segment in borrower.segments.iter().filter(|segment| segment.row.end > borrower.row.log_start) {
                 let Some(home) = segment.row.home.filter(|home| home.shard == shard) else { continue };
                 let first_needed = segment.start.max(borrower.row.log_start);
@@ -115,7 +126,7 @@ impl Headers {
                     BucketSegment { start: segment.start, row: SegmentRow { home: None, ..segment.row } };
 
                 let lender = self.partition(home.number);
-                if let Some(offsets) = lender.lend(lent_segment, first_needed, &borrower.row, location.shard) {
+                if let Some(offsets) = lender.lend(lent_segment, first_needed, &borrower.row, borrower_location.shard) {
                     newly_lent_offsets.push(PartitionOffsets { id: borrower.row.id, offsets });
                 }
             }
@@ -129,12 +140,9 @@ impl Headers {
         let mut imports = Vec::new();
         for (home, source) in moved {
             let Some(seal) = source.row.moves.seal.filter(|seal| seal.target == shard) else { continue };
-            // `made_by` is the number of the move that created a row.
-            let is_imported = self
-                .partitions
-                .values()
-                .chain(moved.iter().map(|(_, other)| other))
-                .any(|other| other.row.id == source.row.id && other.row.moves.made_by >= seal.number);
+            let mut known_partitions = self.partitions.values().chain(moved.iter().map(|(_, other)| other));
+            let is_imported =
+                known_partitions.any(|other| other.row.id == source.row.id && other.row.moves.made_by >= seal.number);
             if is_imported {
                 continue;
             }
@@ -185,7 +193,8 @@ impl ShardScan {
         let mut served_ids = BTreeSet::new();
         for partition in self.headers.partitions.values_mut().rev() {
             // The first partition of shard 0 is the catalog, even if its row is lost.
-            if self.shard.number == 0 && partition.row.id == (PartitionId { topic: Uuid::nil(), index: 0 }) {
+            let is_first_placeholder = partition.is_placeholder() && partition.row.id.index == 0;
+            if self.shard.number == 0 && is_first_placeholder {
                 partition.row = PartitionRow { id: CATALOG_PARTITION, aside: false, ..partition.row };
             }
             // If a seal or a deletion was lost, two rows claim the same id. The older one is set aside.
@@ -254,14 +263,14 @@ impl ShardScan {
             };
             match segments[..index].last_mut() {
                 // The previous segment is empty, and can take the batch.
-                Some(previous) if previous.start == previous.row.end => previous.row = new_row,
+                Some(previous) if is_empty(previous) => previous.row = new_row,
                 // The previous segment is stored in the same place, and can be extended.
-                Some(BucketSegment { row, .. })
-                    if row.prefix == prefix && row.home.is_none() && added_bytes < MAX_SEGMENT_BYTES =>
-                {
-                    let max_timestamp = row.max_timestamp.max(new_row.max_timestamp);
-                    *row = SegmentRow { end: new_row.end, bytes: UNKNOWN_BYTES, max_timestamp, ..*row };
+                Some(previous) if is_stored_here(previous, prefix) && added_bytes < MAX_SEGMENT_BYTES => {
+                    previous.row.end = new_row.end;
+                    previous.row.bytes = UNKNOWN_BYTES;
+                    previous.row.max_timestamp = previous.row.max_timestamp.max(new_row.max_timestamp);
                 }
+                // The key has only the batch's last offset. `close_holes` later extends the new segment downwards.
                 _ => {
                     segments.insert(index, BucketSegment { start: last_offset, row: new_row });
                     added_bytes = 0;
@@ -272,7 +281,21 @@ impl ShardScan {
     }
 }
 
+fn is_empty(segment: &BucketSegment) -> bool {
+    segment.start == segment.row.end
+}
+
+/// Whether the segment's batches are in this shard, with keys that begin with `prefix`.
+fn is_stored_here(segment: &BucketSegment, prefix: SegmentPrefix) -> bool {
+    segment.row.prefix == prefix && segment.row.home.is_none()
+}
+
 impl StoredPartition {
+    /// Whether the partition's own row is lost, so that it still has the one from [`Headers::partition`].
+    fn is_placeholder(&self) -> bool {
+        self.row.id.topic.is_nil()
+    }
+
     pub(super) fn is_served(&self) -> bool {
         !self.row.aside && self.row.moves.seal.is_none()
     }
@@ -285,9 +308,7 @@ impl StoredPartition {
     /// Whether a segment that is stored in this shard under `prefix` includes the offset.
     fn covers(&self, prefix: SegmentPrefix, offset: Offset) -> bool {
         let index = self.segments.partition_point(|segment| segment.row.end <= offset);
-        self.segments.get(index).is_some_and(|segment| {
-            segment.start <= offset && segment.row.prefix == prefix && segment.row.home.is_none()
-        })
+        self.segments.get(index).is_some_and(|segment| segment.start <= offset && is_stored_here(segment, prefix))
     }
 
     /// Makes this partition lend `segment`, from the offset `first_needed` on, to `borrower`. Returns the offsets that
@@ -299,22 +320,15 @@ impl StoredPartition {
         borrower: &PartitionRow,
         borrower_shard: u32,
     ) -> Option<Range<Offset>> {
-        let is_sealed = self.row.id == borrower.id && self.row.moves.seal.is_some();
-        let has_segment = self.covers(segment.row.prefix, segment.row.end - 1);
-        let unlent_offsets = if is_sealed && has_segment {
-            // The segment is already lent, except for its part below this partition's log start.
-            first_needed..self.row.log_start.min(segment.row.end)
-        } else {
-            first_needed..segment.row.end
-        };
+        let unlent_offsets = self.unlent_offsets(&segment, first_needed, borrower.id);
         if unlent_offsets.is_empty() {
             return None;
         }
 
-        // A placeholder row takes the borrower's id.
-        if self.row.id.topic.is_nil() {
+        if self.is_placeholder() {
             self.row = PartitionRow { id: borrower.id, aside: false, log_start: first_needed, ..self.row };
         }
+        // The row of another partition is left alone. The offsets are reported all the same.
         if self.row.id == borrower.id {
             if self.row.moves.seal.is_none() {
                 self.row.moves.seal =
@@ -324,6 +338,18 @@ impl StoredPartition {
             self.add_lent_segment(segment);
         }
         Some(unlent_offsets)
+    }
+
+    /// The offsets of `segment`, from `first_needed` on, that the partition `borrower` cannot read from these rows.
+    fn unlent_offsets(&self, segment: &BucketSegment, first_needed: Offset, borrower: PartitionId) -> Range<Offset> {
+        let is_sealed = self.row.id == borrower && self.row.moves.seal.is_some();
+        let has_segment = self.covers(segment.row.prefix, segment.row.end - 1);
+        if is_sealed && has_segment {
+            // The segment is already lent, except for its part below this partition's log start.
+            first_needed..self.row.log_start.min(segment.row.end)
+        } else {
+            first_needed..segment.row.end
+        }
     }
 
     fn add_lent_segment(&mut self, lent_segment: BucketSegment) {
@@ -339,6 +365,8 @@ impl StoredPartition {
 
     /// Sorts the segments. Where two overlap, the wider one counts: the other is an earlier version, or was merged into
     /// it.
+    ///
+    /// For example, `0..50`, `0..100`, `50..100` and `100..120` become `0..100` and `100..120`.
     fn remove_overlaps(&mut self) {
         self.segments.sort_by_key(|segment| (segment.start, Reverse(segment.row.end)));
         self.segments.dedup_by(|next, previous| next.start < previous.row.end || next.start == previous.start);

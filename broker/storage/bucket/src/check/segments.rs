@@ -5,6 +5,12 @@
 //!
 //! A *hole* is a range of offsets without a batch, which Kafka's compaction may have left. A *gap* is a range of
 //! offsets whose records count as lost.
+//!
+//! For example, the segment `0..30` has the batches `0..10` and `20..30`, so `10..20` is a hole. If the two batches add
+//! up to the size in the segment's row, compaction has removed the rest. If they are smaller, the hole is a gap.
+//!
+//! Keys, files and data objects are grouped by *prefix*. [`ShardScan::examine`] goes through the prefixes, and calls
+//! [`ShardScan::read_segment`] for each of their segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -117,18 +123,28 @@ impl ShardScan {
     ) -> Result<(), StoreError> {
         let only_prefixes = if self.lacks_headers { None } else { only_prefixes };
         let scan_result = self.examine_segments(only_prefixes, position, report).await;
+        self.report_damaged_objects(report);
+        self.report_partitions(report);
+        scan_result
+    }
 
+    /// Adds the objects that reads have noted as damaged, and their prefixes, which a repair has to write again.
+    fn report_damaged_objects(&self, report: &mut ShardReport) {
         for (path, damage) in self.shard.damaged.lock().iter() {
             report.objects.insert(path.clone(), damage.fault);
             if let Some(prefix) = damage.prefix {
                 report.prefixes.insert(prefix);
             }
         }
+    }
 
+    /// Sets the parts of the report that follow from the headers. They replace those of an interrupted scan.
+    fn report_partitions(&self, report: &mut ShardReport) {
         report.ends.clear();
         report.unnamed.clear();
         for partition in self.headers.partitions.values() {
             let PartitionOffsets { id, offsets } = partition.offsets();
+            // A partition that is set aside keeps its data, but its id no longer refers to that data.
             if !partition.row.aside {
                 report.ends.insert(id, offsets.end);
             }
@@ -140,7 +156,6 @@ impl ShardScan {
 
         report.offline = self.offline.clone();
         report.lacks_writes = self.lacks_headers;
-        scan_result
     }
 
     async fn examine_segments(
@@ -157,18 +172,18 @@ impl ShardScan {
                 continue;
             }
 
-            let mut rows = Cursor::new(&self.shard, prefix, position.clone());
+            let mut cursor = Cursor::new(&self.shard, prefix, position.clone());
             for (number, segment) in self.segments(prefix) {
                 let is_segment_done = keys::batch(prefix, number, segment.start) < *position;
                 if is_segment_done {
                     continue;
                 }
 
-                let row = self.headers.partitions[&number].row;
-                for offsets in self.read_segment(&mut rows, number, segment).await?.gaps {
+                let partition_row = self.headers.partitions[&number].row;
+                for offsets in self.read_segment(&mut cursor, number, segment).await?.gaps {
                     report.prefixes.insert(prefix);
-                    if !row.aside {
-                        report.lost.push(PartitionOffsets { id: row.id, offsets });
+                    if !partition_row.aside {
+                        report.lost.push(PartitionOffsets { id: partition_row.id, offsets });
                     }
                 }
                 // The segment's row was reconstructed, so a repair has to write it even if no batch is lost.
@@ -179,7 +194,7 @@ impl ShardScan {
             }
 
             // The blocks after the last segment are checked too, because damage in them would make merges fail.
-            check_blocks_before(&mut rows, &end).await?;
+            check_blocks_before(&mut cursor, &end).await?;
             *position = end;
         }
         Ok(())
@@ -206,13 +221,14 @@ impl ShardScan {
             }
         }
 
-        let has_known_damage = self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix);
-        let has_wrong_size = if has_known_damage {
+        let is_partly_trimmed = from > start;
+        let has_wrong_size = if self.has_known_damage(prefix) {
             found_bytes != segment.bytes
+        } else if is_partly_trimmed {
+            // The size proves nothing, because SlateDB's merges drop the batches below the log start.
+            false
         } else {
-            // A partly trimmed segment may be smaller, because merges drop the batches below the log start.
-            let is_partly_trimmed = from > start;
-            found_bytes < segment.bytes && !is_partly_trimmed
+            found_bytes < segment.bytes
         };
 
         let runs = rows.chunk_by(|(_, value), (_, next_value)| object_of(value) == object_of(next_value));
@@ -226,6 +242,11 @@ impl ShardScan {
         let is_size_unreliable = self.shard.lacks_rows(prefix) && segment.compacted != Compacted::Never;
         let is_incomplete = has_wrong_size || is_size_unreliable;
         Ok(SegmentContent::new(rows, verdicts, from..segment.end, is_incomplete))
+    }
+
+    /// Whether the headers, or a file of this prefix, have already turned out to be damaged.
+    fn has_known_damage(&self, prefix: SegmentPrefix) -> bool {
+        self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix)
     }
 
     /// Checks a run of rows, which are either all batches or all pointers into one data object. Returns a result for

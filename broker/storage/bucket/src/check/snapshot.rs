@@ -13,6 +13,16 @@
 //!
 //! Unlike SlateDB, a snapshot does not fail at damage. It *notes* the object in [`Snapshot::damaged`], and continues
 //! with what is left. *Headers* are the rows under [`SegmentPrefix::META`], which describe partitions and segments.
+//!
+//! Two things can prove that the newest objects are lost: the boundaries, and the shard's *floor*, which is a writer
+//! epoch and a write-ahead log id that the shard is known to have reached.
+//!
+//! | `manifest` | `is_manifest_lost` | meaning | `files` come from |
+//! | --- | --- | --- | --- |
+//! | `Some` | no | the newest manifest, or an older one whose files and log are complete | the manifest |
+//! | `Some` | yes | the manifest is outdated, or cannot be relied on | the listing |
+//! | `None` | yes | no manifest can be read | the listing |
+//! | `None` | no | nothing shows that the shard has existed | nowhere |
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -168,19 +178,14 @@ impl Snapshot {
         shard.read_compactions().await?;
         shard.read_manifest().await?;
 
-        // The files have all writes of the write-ahead log up to this id.
-        let last_flushed_wal = shard.manifest.as_ref().map_or(0, VersionedManifest::replay_after_wal_id);
-        let wal = shard.list_wal(last_flushed_wal).await?;
+        let wal = shard.list_wal(shard.last_flushed_wal()).await?;
         let files = list(&*bucket.store, &shard.folder("compacted")).await?;
         // The loss of a whole folder leaves no hole in any numbering, so it needs a check of its own.
         if wal.is_empty() || shard.manifest.is_none() {
             shard.find_missing_folders().await?;
         }
 
-        let last_wal_in_manifest =
-            shard.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
-        let last_listed_wal = wal.keys().next_back().copied().unwrap_or(0);
-        shard.last_wal = last_listed_wal.max(last_flushed_wal).max(last_wal_in_manifest).max(shard.floor.wal_id);
+        shard.last_wal = shard.highest_known_wal_id(&wal);
 
         // An earlier manifest can stand in for a lost one if all its files and the write-ahead log after it still
         // exist. That is better than using all listed files, which include those of fenced owners.
@@ -188,27 +193,53 @@ impl Snapshot {
             shard.is_manifest_lost = false;
         }
         if !shard.is_manifest_lost {
-            let missing_ids = (last_flushed_wal + 1..=shard.last_wal).filter(|id| !wal.contains_key(id));
-            for id in missing_ids.take(MAX_NAMED_HOLES) {
-                shard.note(shard.numbered("wal", id), Fault::Missing, Some(SegmentPrefix::META));
-            }
+            shard.note_wal_holes(&wal);
         }
 
-        let lacks_first_wal = last_flushed_wal < shard.last_wal && !wal.contains_key(&(last_flushed_wal + 1));
-        let wal_start = if lacks_first_wal && !shard.has_writes_up_to(last_flushed_wal).await? {
-            WalStart::MaybeCollected
-        } else {
-            WalStart::NotCollected
-        };
+        let wal_start = shard.examine_wal_start(&wal).await?;
         shard.add_files(files, wal_start).await?;
         shard.add_wal(wal, WalPart::Current).await?;
         Ok(shard)
     }
 
+    /// The id up to which the manifest's files have all writes of the write-ahead log. It is 0 without a manifest.
+    fn last_flushed_wal(&self) -> u64 {
+        self.manifest.as_ref().map_or(0, VersionedManifest::replay_after_wal_id)
+    }
+
+    /// The highest id of the write-ahead log that its listing, the manifest or the floor mentions.
+    fn highest_known_wal_id(&self, wal: &BTreeMap<u64, ObjectMeta>) -> u64 {
+        let in_listing = wal.keys().next_back().copied().unwrap_or(0);
+        let in_manifest = self.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
+        in_listing.max(self.last_flushed_wal()).max(in_manifest).max(self.floor.wal_id)
+    }
+
+    /// Notes the objects that an opening would have to replay, and that the listing `wal` lacks. For example, if the
+    /// log is flushed up to 7, `last_wal` is 11, and 8 and 10 are listed, then 9 and 11 are missing.
+    fn note_wal_holes(&self, wal: &BTreeMap<u64, ObjectMeta>) {
+        let needed_ids = self.last_flushed_wal() + 1..=self.last_wal;
+        for id in needed_ids.filter(|id| !wal.contains_key(id)).take(MAX_NAMED_HOLES) {
+            self.note(self.numbered("wal", id), Fault::Missing, Some(SegmentPrefix::META));
+        }
+    }
+
+    /// Finds out whether garbage collection can explain a hole at the start of `wal`. It deletes only flushed objects,
+    /// so that would point to a later manifest that is lost.
+    async fn examine_wal_start(&self, wal: &BTreeMap<u64, ObjectMeta>) -> Result<WalStart, StoreError> {
+        let last_flushed = self.last_flushed_wal();
+        let lacks_first_object = last_flushed < self.last_wal && !wal.contains_key(&(last_flushed + 1));
+        if lacks_first_object && !self.has_writes_up_to(last_flushed).await? {
+            return Ok(WalStart::MaybeCollected);
+        }
+        Ok(WalStart::NotCollected)
+    }
+
     /// Whether the bucket has all files of the manifest, and the whole write-ahead log after it.
     fn has_complete_manifest(&self, files: &BTreeMap<Path, ObjectMeta>, wal: &BTreeMap<u64, ObjectMeta>) -> bool {
         let Some(manifest) = &self.manifest else { return false };
-        manifest.segment_extractor_name() == Some(SegmentPrefixExtractor.name())
+        // The manifest with which a repair locks the shard has another extractor name.
+        let is_regular = manifest.segment_extractor_name() == Some(SegmentPrefixExtractor.name());
+        is_regular
             && manifest.all_sst_views().all(|view| files.contains_key(&file_path(&self.path, view.sst.id)))
             && (manifest.replay_after_wal_id() + 1..=self.last_wal).all(|id| wal.contains_key(&id))
     }
@@ -247,6 +278,7 @@ impl Snapshot {
                 _ => {}
             }
         } else if self.manifest.is_none() && !self.is_manifest_lost {
+            // The damage that was noted already proves that the shard has existed.
             self.lose_manifest(self.folder("manifest"), Fault::Missing);
         }
         Ok(())
@@ -270,6 +302,7 @@ impl Snapshot {
             self.note_without_prefix(path, Fault::Corrupt);
             list(&*self.bucket.store, &self.folder(folder)).await?
         } else {
+            // This store speeds up the listing by means of the boundary, so it needs an intact one.
             list(&DatabaseStore::new(&self.bucket, &self.path), &self.folder(folder)).await?
         };
 
@@ -448,34 +481,44 @@ impl Snapshot {
             })
             .buffered(PARALLEL_READS);
 
-        let flushed_sequence = self.manifest.as_ref().map_or(0, VersionedManifest::last_l0_seq);
         while let Some((meta, rows)) = objects.try_next().await? {
             // An object that cannot be decoded yields no rows. Only an empty object rightly has none.
             let rows = rows.unwrap_or_default();
             if rows.is_empty() && meta.size > 0 && part == WalPart::Current {
                 self.note(meta.location, Fault::Corrupt, Some(SegmentPrefix::META));
             }
-            for row in rows {
-                let is_header = SegmentPrefix::parse(&row.key) == Some(SegmentPrefix::META);
-                let is_wanted = is_header || row.seq > flushed_sequence;
-                let is_newest = self.wal.get(&row.key).is_none_or(|other_row| other_row.seq < row.seq);
-                if is_wanted && is_newest {
-                    self.wal.insert(row.key.clone(), row);
-                }
-            }
+            self.merge_wal_rows(rows);
         }
 
-        // Without a manifest, the files include those of fenced owners, which may have other batches at the same
-        // offsets. The batches of the write-ahead log get its highest sequence number, so that they take precedence.
         if self.is_manifest_lost && part == WalPart::Current {
-            let highest_sequence = self.wal.values().map(|row| row.seq).max().unwrap_or(0);
-            let batches =
-                self.wal.values_mut().filter(|row| matches!(ShardKey::parse(&row.key), Some(ShardKey::Batch(..))));
-            for row in batches {
-                row.seq = highest_sequence;
-            }
+            self.prefer_wal_batches();
         }
         Ok(())
+    }
+
+    /// Keeps the newest row of each key. Rows that the files have too are left out, except for headers: the log may be
+    /// the only place where those survive.
+    fn merge_wal_rows(&mut self, rows: Vec<RowEntry>) {
+        let flushed_sequence = self.manifest.as_ref().map_or(0, VersionedManifest::last_l0_seq);
+        for row in rows {
+            let is_header = SegmentPrefix::parse(&row.key) == Some(SegmentPrefix::META);
+            let is_wanted = is_header || row.seq > flushed_sequence;
+            let is_newest = self.wal.get(&row.key).is_none_or(|other_row| other_row.seq < row.seq);
+            if is_wanted && is_newest {
+                self.wal.insert(row.key.clone(), row);
+            }
+        }
+    }
+
+    /// Gives the batches of the write-ahead log its highest sequence number, so that they take precedence. Without a
+    /// manifest, the files include those of fenced owners, which may have other batches at the same offsets.
+    fn prefer_wal_batches(&mut self) {
+        let highest_sequence = self.wal.values().map(|row| row.seq).max().unwrap_or(0);
+        let batches =
+            self.wal.values_mut().filter(|row| matches!(ShardKey::parse(&row.key), Some(ShardKey::Batch(..))));
+        for row in batches {
+            row.seq = highest_sequence;
+        }
     }
 }
 

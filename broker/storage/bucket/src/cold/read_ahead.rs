@@ -15,6 +15,14 @@
 //!
 //! Chunks end where the partition's *tail* starts: its newest batches, which are in memory anyway.
 //!
+//! A consumer thus stays one chunk behind the loads. For example:
+//!
+//! | fetch at offset | finds | load that it starts |
+//! | --- | --- | --- |
+//! | 0 | nothing, and waits | a small chunk at 0, which turns out to end at 100 |
+//! | 0, woken | chunk `0..100`, and takes `0..60` | at 100, sized by the [`Position`] of the first chunk |
+//! | 60 | the rest of that chunk | none: it has not begun to read the chunk at 100 |
+//!
 //! Invariant: a loaded chunk has every batch of the log whose last offset is between its start and its end.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -155,6 +163,13 @@ enum ChunkRead {
     Stopped(ReadEnd),
 }
 
+/// The consecutive batches of a chunk that a read can take.
+struct Selection {
+    count: usize,
+    /// Why the read takes no more.
+    outcome: ChunkRead,
+}
+
 impl LoadedChunk {
     fn len(&self) -> usize {
         self.batches.last().map_or(0, |batch| batch.end_byte)
@@ -173,33 +188,19 @@ impl LoadedChunk {
     /// Adds the batches from the offset `from` on to `slice`, within the limits of `read`.
     fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> ChunkRead {
         let first_index = self.seek(from);
+        let Selection { count, outcome } = self.select_batches(first_index, read, slice.len());
+        let end_index = first_index + count;
         let start_byte = self.bytes_before(first_index);
-        let initial_slice_bytes = slice.len();
-
-        let mut end_byte = start_byte;
-        let mut count = 0;
-        let mut outcome = ChunkRead::Finished;
-        for batch in &self.batches[first_index..] {
-            if batch.last_offset >= read.until {
-                outcome = ChunkRead::Stopped(ReadEnd::Until);
-                break;
-            }
-            let slice_bytes = initial_slice_bytes + end_byte - start_byte;
-            let batch_bytes = batch.end_byte - end_byte;
-            if !read.fits(slice_bytes, batch_bytes) {
-                outcome = ChunkRead::Stopped(ReadEnd::Full);
-                break;
-            }
-            end_byte = batch.end_byte;
-            count += 1;
-            slice.next_offset = batch.last_offset + 1;
+        let end_byte = self.bytes_before(end_index);
+        if let Some(last_batch) = self.batches[first_index..end_index].last() {
+            slice.next_offset = last_batch.last_offset + 1;
         }
 
         match &self.bytes {
             ChunkBytes::Joined(_) if count == 0 => {}
             ChunkBytes::Joined(bytes) => slice.pieces.push(ByteSource::Memory(bytes.slice(start_byte..end_byte))),
             ChunkBytes::Separate(batches) => {
-                slice.pieces.extend(batches[first_index..first_index + count].iter().cloned().map(ByteSource::Memory));
+                slice.pieces.extend(batches[first_index..end_index].iter().cloned().map(ByteSource::Memory));
             }
         }
 
@@ -210,6 +211,22 @@ impl LoadedChunk {
             self.is_started = true;
         }
         outcome
+    }
+
+    /// Counts the batches from `first_index` on that `read` allows, if its slice already has `slice_bytes`.
+    fn select_batches(&self, first_index: usize, read: &ReadRange, mut slice_bytes: usize) -> Selection {
+        let candidates = &self.batches[first_index..];
+        for (count, batch) in candidates.iter().enumerate() {
+            if batch.last_offset >= read.until {
+                return Selection { count, outcome: ChunkRead::Stopped(ReadEnd::Until) };
+            }
+            let batch_bytes = batch.end_byte - self.bytes_before(first_index + count);
+            if !read.fits(slice_bytes, batch_bytes) {
+                return Selection { count, outcome: ChunkRead::Stopped(ReadEnd::Full) };
+            }
+            slice_bytes += batch_bytes;
+        }
+        Selection { count: candidates.len(), outcome: ChunkRead::Finished }
     }
 }
 
@@ -245,7 +262,8 @@ impl Chunk {
         }
     }
 
-    /// How much longer the chunk is kept.
+    /// How much longer the chunk is kept. Normally each use extends its life. While other loads wait for memory, only
+    /// its age counts, and a chunk that was read to its end goes at once.
     fn time_left(&self, is_memory_full: bool) -> Duration {
         match &self.state {
             ChunkState::Loaded(chunk) if is_memory_full && chunk.is_consumed => Duration::ZERO,
@@ -267,12 +285,14 @@ impl Chunks {
     /// Finds the chunk that has or is loading the batch at `offset`, and marks it as used. Returns it with its start
     /// offset.
     fn find(&mut self, offset: Offset) -> Option<(Offset, &mut Chunk)> {
+        // Chunks of different consumers may overlap, so the one with the nearest start need not be the right one.
         let mut candidates = self.by_start.range_mut(..=offset).rev().take(MAX_SEARCHED_CHUNKS);
         let (start, chunk) = candidates.find(|(start, chunk)| chunk.covers(**start, offset))?;
         chunk.used = Instant::now();
         Some((*start, chunk))
     }
 
+    /// The chunk of a particular load, unless it was removed. Unlike [`Self::find`], this does not count as a use.
     fn get(&mut self, start: Offset, id: u64) -> Option<&mut Chunk> {
         self.by_start.get_mut(&start).filter(|chunk| chunk.id == id)
     }
@@ -475,6 +495,7 @@ impl BucketPartitionHandle {
         bytes
     }
 
+    /// Waits for the broker's limits on loads and memory, and then loads the chunk if it is still wanted.
     async fn load_chunk(&self, load: &Load) -> LoadOutcome {
         let limits = &self.shard.reads.broker;
         let _permit = limits.loads.acquire().await;
@@ -493,6 +514,7 @@ impl BucketPartitionHandle {
         }
     }
 
+    /// Finds the rows, adjusts the reserved memory to the real size of their batches, and fetches those.
     async fn scan_and_load(
         &self,
         load: &Load,
@@ -508,9 +530,10 @@ impl BucketPartitionHandle {
         self.with_read_timeout(load.from, self.load_rows(read, rows, memory)).await
     }
 
+    /// Finds the rows of about `load.bytes` of batches: at least one, unless the range has none.
     async fn scan_chunk(&self, read: ReadRange, load: &Load) -> Result<Vec<BatchRow>, StoreError> {
         // The scan estimates its end from a segment's average record size. Sizes may change within a segment, so the
-        // previous chunk gives a second estimate.
+        // previous chunk gives a second estimate: if it had 100 offsets in 32 KiB, a load of 64 KiB scans at most 200.
         let mut offsets_per_batch = 1;
         let mut max_offsets = Offset::MAX;
         if let Some(previous) = load.previous {
@@ -526,6 +549,7 @@ impl BucketPartitionHandle {
         Ok(scan.rows)
     }
 
+    /// Builds a chunk from the batches of `rows`. It ends before the first batch that is missing or damaged.
     async fn load_rows(
         &self,
         read: ReadRange,

@@ -6,15 +6,29 @@
 //! its offset, time and sequence number. So each number is sent as its difference from a *guess*, which the receiver can make too.
 //! Records are copied uncompressed, so that their size on the network reveals nothing about their content.
 //!
-//! A packed write has its time, and for each change the index of a [`Layout`], the lengths, the differences, and the remaining
-//! bytes. Differences come in groups of eight, after a byte that marks those that are not zero. Numbers are zigzag varints.
+//! A packed write begins with its time. Each change then has:
+//!
+//! 1. the index of its [`Layout`], which divides the start of the row into numeric *fields*;
+//! 2. the length of the key, unless the layout fixes it, and the length of the value;
+//! 3. for each group of eight fields, a byte that *marks* those that differ from their guess, and their differences;
+//! 4. the bytes after the last field, unchanged.
+//!
+//! Time, lengths and differences are zigzag varints. For example, a batch with the offsets 1000 to 1002 is followed by
+//! the row of its segment:
+//!
+//! | field | value | guess | sent |
+//! | --- | --- | --- | --- |
+//! | batch's last offset | 1002 | 0, as the write has had no offset yet | 1002 |
+//! | batch's base offset | 1000 | 1002 | -2 |
+//! | batch's magic | 2 | 2 | nothing |
+//! | segment's end | 1003 | 1000 | 3 |
 //!
 //! Invariant: unpacking returns the same bytes, also for a row that differs from its layout. Brokers of different releases must
 //! have the same layouts, so they never change.
 
 use bytes::{Buf, BufMut, Bytes};
 
-use self::Guess::{Near, Next, Usually};
+use self::Guess::{Near, Updates, Usually};
 use self::Quantity::{Offset, Partition, Prefix, Producer, Sequence, Time};
 use super::DELETED;
 use crate::keys::ShardKey;
@@ -46,7 +60,7 @@ enum Guess {
     /// The field is close to the quantity's last value.
     Near(Quantity),
     /// The field is close to the quantity's last value, and replaces it.
-    Next(Quantity),
+    Updates(Quantity),
 }
 
 /// The width of a big-endian number (bytes), and its guess.
@@ -72,25 +86,27 @@ const LAYOUTS: [Layout; 4] = [
     Layout { key_len: Some(19), fields: PRODUCER_STATE },
 ];
 
+/// The key of a batch (prefix, partition, last offset), and then the header of Kafka's record batch.
 const BATCH: &[Field] = &[
-    (5, Next(Prefix)),
-    (4, Next(Partition)),
-    (8, Next(Offset)), // last offset
-    (8, Next(Offset)), // base offset
-    (4, Usually(0)),   // length
-    (4, Usually(0)),   // leader epoch
-    (1, Usually(2)),   // magic
-    (4, Usually(0)),   // CRC
-    (2, Usually(0)),   // attributes
-    (4, Usually(0)),   // last offset delta
-    (8, Next(Time)),   // base timestamp
-    (8, Next(Time)),   // largest timestamp
-    (8, Next(Producer)),
+    (5, Updates(Prefix)),
+    (4, Updates(Partition)),
+    (8, Updates(Offset)), // last offset
+    (8, Updates(Offset)), // base offset
+    (4, Usually(0)),      // length
+    (4, Usually(0)),      // leader epoch
+    (1, Usually(2)),      // magic
+    (4, Usually(0)),      // CRC
+    (2, Usually(0)),      // attributes
+    (4, Usually(0)),      // last offset delta
+    (8, Updates(Time)),   // base timestamp
+    (8, Updates(Time)),   // largest timestamp
+    (8, Updates(Producer)),
     (2, Usually(0)), // producer epoch
-    (4, Next(Sequence)),
+    (4, Updates(Sequence)),
     (4, Usually(1)), // records
 ];
 
+/// The key of a segment (the first three fields), and then its value.
 const SEGMENT: &[Field] = &[
     (6, Usually(2)), // kind of key
     (4, Near(Partition)),
@@ -103,6 +119,7 @@ const SEGMENT: &[Field] = &[
     (8, Near(Time)),   // first append
 ];
 
+/// The key of a producer's state (the first four fields), and then its value.
 const PRODUCER_STATE: &[Field] = &[
     (6, Usually(3)), // kind of key
     (4, Near(Partition)),
@@ -179,13 +196,13 @@ impl LastValues {
     fn guess(&self, guess: Guess) -> i64 {
         match guess {
             Usually(value) => value,
-            Near(quantity) | Next(quantity) => self.0[quantity as usize],
+            Near(quantity) | Updates(quantity) => self.0[quantity as usize],
         }
     }
 
-    /// Remembers a field's value for later guesses, if its guess is [`Guess::Next`].
+    /// Remembers a field's value for later guesses, if its guess is [`Guess::Updates`].
     fn learn(&mut self, guess: Guess, value: i64) {
-        if let Next(quantity) = guess {
+        if let Updates(quantity) = guess {
             self.0[quantity as usize] = value;
         }
     }
@@ -204,10 +221,8 @@ fn row_len(key_len: usize, value_len: u32) -> usize {
     if value_len == DELETED { key_len } else { key_len + value_len as usize }
 }
 
-/// Packs an encoded write. Returns `None` if that is not worthwhile, or if the bytes are not a write.
-pub fn pack_write(write: &[u8]) -> Option<Bytes> {
-    let mut rest = write;
-    let written_ms = rest.try_get_i64().ok()?;
+/// Splits what follows the time in an encoded write. Returns `None` if the last change is incomplete.
+fn parse_changes(mut rest: &[u8]) -> Option<Vec<Change<'_>>> {
     let mut changes = Vec::new();
     while !rest.is_empty() {
         let key_len = rest.try_get_u32().ok()? as usize;
@@ -215,6 +230,14 @@ pub fn pack_write(write: &[u8]) -> Option<Bytes> {
         let row = rest.split_off(..row_len(key_len, value_len))?;
         changes.push(Change { key_len, value_len, row });
     }
+    Some(changes)
+}
+
+/// Packs an encoded write. Returns `None` if that is not worthwhile, or if the bytes are not a write.
+pub fn pack_write(write: &[u8]) -> Option<Bytes> {
+    let mut rest = write;
+    let written_ms = rest.try_get_i64().ok()?;
+    let changes = parse_changes(rest)?;
 
     if write.len() > changes.len().max(1) * MAX_AVERAGE_CHANGE {
         return None;
@@ -302,9 +325,18 @@ fn unpack_change(packed: &mut &[u8], last_values: &mut LastValues, write: &mut V
     Some(())
 }
 
-/// Writes a zigzag varint: the sign moves to the lowest bit, and each byte has seven bits and a flag for "more follow".
+/// Maps 0, -1, 1, -2, ... to 0, 1, 2, 3, ..., so that small negative numbers are short too.
+fn to_zigzag(number: i64) -> u64 {
+    ((number << 1) ^ (number >> 63)) as u64
+}
+
+fn from_zigzag(zigzag: u64) -> i64 {
+    (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)
+}
+
+/// Writes a zigzag varint: seven bits in each byte, the lowest first. The bit `0x80` means that more bytes follow.
 fn put_number(packed: &mut Vec<u8>, number: i64) {
-    let mut rest = ((number << 1) ^ (number >> 63)) as u64;
+    let mut rest = to_zigzag(number);
     while rest >= 0x80 {
         packed.put_u8(rest as u8 | 0x80);
         rest >>= 7;
@@ -319,7 +351,7 @@ fn take_number(packed: &mut &[u8]) -> Option<i64> {
         let byte = packed.try_get_u8().ok()?;
         zigzag |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            return Some((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
+            return Some(from_zigzag(zigzag));
         }
     }
     None

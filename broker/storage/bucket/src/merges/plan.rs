@@ -17,7 +17,15 @@
 //! So records are merged once or twice, unless their prefix gets more than about 20,000 full L0 files.
 //!
 //! A cleanup starts with the L0 files, because they may hold the tombstones of records in the runs. Then it merges the runs, from
-//! the oldest to the newest. [`Cleanup`] records how far it has got.
+//! the oldest to the newest. [`Cleanup`] records how far it has got. For example, with the runs 1 to 19:
+//!
+//! | merge | result | progress |
+//! | --- | --- | --- |
+//! | the L0 files | run 20 | `L0Merged` |
+//! | runs 1 to 16 | run 1 | `MergedUpTo(16)` |
+//! | runs 17 to 20 | run 17 | `Finished` |
+//!
+//! A planned merge starts when it gets a *slot*, the broker's permission to run one merge of its [`MergeKind`].
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -112,9 +120,11 @@ pub(crate) struct Merge {
 /// group of newer ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cleanup {
+    /// The merge of L0 files has started. The runs come next.
     L0Merged,
     /// The runs up to the one with this id are merged. Newer runs have higher ids.
     MergedUpTo(u32),
+    /// All runs were merged. If the prefix still has too many deleted bytes, another cleanup begins.
     Finished,
 }
 
@@ -224,9 +234,11 @@ impl MergePlanner {
         };
 
         if is_cleaning_runs || files.l0.is_empty() {
+            // It is the turn of the runs. New L0 files are merged as usual meanwhile.
             let runs = cleanup_merge(files, cleanup).or_else(|| self.run_merge(files));
             PrefixMerges { l0: self.l0_merge(files), runs }
         } else if are_idle(&files.runs) {
+            // A cleanup begins, with the L0 files.
             PrefixMerges { l0: l0_cleanup_merge(files), runs: self.run_merge(files) }
         } else {
             // The cleanup starts when the runs are no longer busy.
@@ -298,26 +310,38 @@ impl MergePlanner {
         }
 
         let is_at_limit = runs.len() > MAX_RUNS;
-        let mut worthwhile_merges =
-            runs.windows(MAX_SOURCES).filter(|sources| self.is_worthwhile(sources, is_at_limit));
-        match worthwhile_merges.clone().map(total_bytes).min() {
-            Some(cheapest_bytes) => {
-                // Take the oldest merge that costs at most 50% more, so that no small runs are left between larger ones.
-                let max_bytes = cheapest_bytes + cheapest_bytes / 2;
-                worthwhile_merges.rfind(|sources| total_bytes(sources) <= max_bytes)
-            }
-            // No merge is worthwhile, but the number of runs has to fall. Take the cheapest.
-            None if is_at_limit => runs.windows(MAX_SOURCES).min_by_key(|sources| total_bytes(sources)),
-            None => None,
+        let possible_merges = runs.windows(MAX_SOURCES);
+        let worthwhile_merges: Vec<&[Source]> =
+            possible_merges.clone().filter(|sources| self.is_worthwhile(sources, is_at_limit)).collect();
+        if worthwhile_merges.is_empty() && is_at_limit {
+            // The number of runs has to fall all the same. Take the cheapest merge.
+            return possible_merges.min_by_key(|sources| total_bytes(sources));
         }
+        oldest_cheap_merge(&worthwhile_merges)
     }
 
     /// Whether merging these runs is worth rewriting the largest of them.
     fn is_worthwhile(&self, sources: &[Source], is_at_limit: bool) -> bool {
         let largest_bytes = sources.iter().map(|run| run.bytes).max().unwrap_or(0);
         let grows_enough = largest_bytes <= total_bytes(sources) / MIN_RUN_GROWTH;
-        grows_enough && (is_at_limit || largest_bytes <= LARGE_RUN * self.l0_bytes)
+        let has_large_run = largest_bytes > LARGE_RUN * self.l0_bytes;
+        grows_enough && (is_at_limit || !has_large_run)
     }
+}
+
+/// The oldest of `merges` (newest first) that reads at most 50% more than the cheapest one. Preferring old runs leaves no
+/// small ones behind between larger ones.
+fn oldest_cheap_merge<'a>(merges: &[&'a [Source]]) -> Option<&'a [Source]> {
+    let cheapest_bytes = merges.iter().copied().map(total_bytes).min()?;
+    let max_bytes = cheapest_bytes + cheapest_bytes / 2;
+    merges.iter().copied().rfind(|sources| total_bytes(sources) <= max_bytes)
+}
+
+/// The runs that a cleanup still has to merge. If it has left none, it starts over with all.
+fn runs_left_to_clean(runs: &[Source], cleanup: Option<Cleanup>) -> &[Source] {
+    let Some(Cleanup::MergedUpTo(last_merged)) = cleanup else { return runs };
+    let newer_count = runs.iter().take_while(|source| source.run().is_some_and(|run| run > last_merged)).count();
+    if newer_count == 0 { runs } else { &runs[..newer_count] }
 }
 
 /// The merge that starts a cleanup. It takes the oldest L0 files, even if there is only one.
@@ -334,15 +358,7 @@ fn cleanup_merge(files: &PrefixFiles, cleanup: Option<Cleanup>) -> Option<Merge>
         return None;
     }
 
-    let remaining = match cleanup {
-        Some(Cleanup::MergedUpTo(last_merged)) => {
-            let newer_runs =
-                files.runs.iter().take_while(|source| source.run().is_some_and(|run| run > last_merged)).count();
-            // Without newer runs, the cleanup starts over.
-            if newer_runs > 0 { &files.runs[..newer_runs] } else { &files.runs[..] }
-        }
-        Some(Cleanup::L0Merged | Cleanup::Finished) | None => &files.runs[..],
-    };
+    let remaining = runs_left_to_clean(&files.runs, cleanup);
     let sources = oldest(remaining);
 
     let newest_run = sources.first()?.run()?;

@@ -3,8 +3,15 @@
 //! Each data object has a *row* in SlateDB, which lists its *runs*. A run is the object's batches of one partition. SlateDB also
 //! has a *pointer* to each of these batches, until log compaction *replaces* the batch.
 //!
-//! An object is dead if it has no row, or if no run in its row has a batch above the durable log start of an existing partition.
-//! It has no row if its owner ended between upload and rows, if its segment prefix was drained, or if a sweep removed the row.
+//! A run is *live* while one of its batches is neither replaced nor deleted. An object is *dead* if it has no live run,
+//! or no row. The row is absent if the shard's owner stopped between the upload and the write of the row, if retention
+//! has dropped all keys of the object's prefix, or if a sweep has removed the row.
+//!
+//! For example, an object has the offsets 0 to 9 of partition A, and 50 to 59 of B. When A's log start reaches 10, its
+//! first run dies. When B is deleted too, the object dies. Both changes count only once they are *durable* (in the bucket).
+//!
+//! An object passes three fields of [`Sweeper`]: `uploaded` until its row is durable, `index` while it is live, and
+//! `dead` until it is deleted.
 //!
 //! A round does this:
 //!
@@ -114,6 +121,15 @@ struct DeadObject {
     /// When the object was found dead, on the clock of [`SweptShard::now`].
     since: Duration,
     bytes: u32,
+}
+
+/// What the rows of some objects say about them.
+#[derive(Default)]
+struct Findings {
+    live_objects: Vec<LiveObject>,
+    dead_objects: Vec<ObjectName>,
+    /// The rows to replace, and with `None` those to remove.
+    row_changes: Vec<(ObjectName, Option<ObjectRow>)>,
 }
 
 struct Sweeper {
@@ -253,39 +269,12 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Reads the rows of adjacent blocks, updates them, and moves the dead objects from the index to `self.dead`.
+    /// Steps 4 and 5 for adjacent blocks: updates their rows, and moves the dead objects from the index to `self.dead`.
     async fn examine(&mut self, shard: &impl SweptShard, names: RangeInclusive<ObjectName>) -> Result<(), StoreError> {
-        let mut stored_rows = shard.rows(names.clone()).await?;
-        let mut rows = Vec::new();
-        let mut dead_objects = Vec::new();
-        for name in self.index.names(&names) {
-            match stored_rows.remove(&name) {
-                Some(row) => rows.push((name, row)),
-                None => dead_objects.push(name),
-            }
-        }
-
-        let pointers = self.remaining_pointers(shard, names.start().prefix, &rows).await?;
-        let mut live_objects = Vec::new();
-        let mut writes = Vec::new();
-        for (name, stored_row) in rows {
-            let row = self.without_replaced_batches(&stored_row, name.id, &pointers);
-            let live_runs: Vec<_> = row.runs.iter().copied().filter(|run| is_live(shard, run)).collect();
-            if live_runs.is_empty() {
-                // Writing `None` removes the row.
-                writes.push((name, None));
-                dead_objects.push(name);
-            } else {
-                if row != stored_row {
-                    writes.push((name, Some(row)));
-                }
-                live_objects.push(LiveObject { name, runs: live_runs });
-            }
-        }
-
-        if !writes.is_empty() || !dead_objects.is_empty() {
+        let Findings { live_objects, dead_objects, row_changes } = self.classify_objects(shard, &names).await?;
+        if !row_changes.is_empty() || !dead_objects.is_empty() {
             // Even without rows to write, wait for durability: the reads above may have seen replacements that a crash would undo.
-            shard.write_rows(writes).await?;
+            shard.write_rows(row_changes).await?;
         }
 
         let since = shard.now();
@@ -296,6 +285,39 @@ impl Sweeper {
         }
         self.index.set_live_runs(&names, live_objects);
         Ok(())
+    }
+
+    /// Reads the rows of the indexed objects in a range, and tells the live objects from the dead. Changes nothing.
+    async fn classify_objects(
+        &self,
+        shard: &impl SweptShard,
+        names: &RangeInclusive<ObjectName>,
+    ) -> Result<Findings, StoreError> {
+        let mut findings = Findings::default();
+        let mut stored_rows = shard.rows(names.clone()).await?;
+        let mut rows = Vec::new();
+        for name in self.index.names(names) {
+            match stored_rows.remove(&name) {
+                Some(row) => rows.push((name, row)),
+                None => findings.dead_objects.push(name),
+            }
+        }
+
+        let pointers = self.remaining_pointers(shard, names.start().prefix, &rows).await?;
+        for (name, stored_row) in rows {
+            let row = self.without_replaced_batches(&stored_row, name.id, &pointers);
+            let live_runs: Vec<_> = row.runs.iter().copied().filter(|run| is_live(shard, run)).collect();
+            if live_runs.is_empty() {
+                findings.row_changes.push((name, None));
+                findings.dead_objects.push(name);
+            } else {
+                if row != stored_row {
+                    findings.row_changes.push((name, Some(row)));
+                }
+                findings.live_objects.push(LiveObject { name, runs: live_runs });
+            }
+        }
+        Ok(findings)
     }
 
     /// Returns a copy of an object's row, with each run that compaction may have changed limited to its remaining batches.
@@ -347,6 +369,9 @@ fn is_live(shard: &impl SweptShard, run: &ObjectRun) -> bool {
 }
 
 /// Limits a run that is not empty to the batches that still point to its object.
+///
+/// A run names batches by their last offsets. If those are 9, 19 and 29, and compaction has replaced the first batch,
+/// the run `9..=29` becomes `19..=29`.
 fn shrink_run(run: &mut ObjectRun, object: ObjectId, pointers: &BTreeMap<Offset, ObjectId>) {
     let mut offsets = pointers.range(run.offsets()).filter(|(_, id)| **id == object).map(|(offset, _)| *offset);
     match offsets.next() {
