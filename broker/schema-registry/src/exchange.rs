@@ -9,6 +9,9 @@
 //! 3. Take this broker's lock on changes, and append the records.
 //! 4. Release the lock, and record the highest schema id in the catalog. This step is retried on its own.
 //!
+//! For example, two brokers both decide at offset 40 to give the id 7 to a new schema. The leader appends only the first one's
+//! records. The second broker reads them, decides again, and gives its schema the id 8.
+//!
 //! A decision first runs as *small* [`Work`], with a low budget. If it exceeds that, it is repeated as *large* work.
 //!
 //! Each write ends with an [`OwnerMark`]. If the topic does not end with one, another registry has written to it, and changes are
@@ -62,6 +65,14 @@ pub(crate) async fn run(
 /// The lock on changes, if a request holds it.
 type Turn<'a> = Option<MutexGuard<'a, ()>>;
 
+/// The outcome of an attempt to append a decision's records.
+#[derive(PartialEq)]
+enum StoreOutcome {
+    Stored,
+    /// The topic is missing or has changed since the decision.
+    DecideAgain,
+}
+
 /// The inputs of a decision. The job owns them, because it runs on a worker's thread.
 struct DecisionJob {
     replica: Arc<Replica>,
@@ -75,6 +86,15 @@ struct Decision {
     response: Response,
     /// The position of the state from which the response was computed.
     position: Position,
+}
+
+impl Decision {
+    /// Whether the topic has to be written before the response is sent.
+    fn needs_append(&self, request: &Request) -> bool {
+        // A take-over has no records of its own, but has to append the owner mark that makes the topic Lockgate's.
+        let takes_over = request.is_take_over() && !self.position.is_own();
+        takes_over || !self.response.records.is_empty()
+    }
 }
 
 impl DecisionJob {
@@ -121,13 +141,12 @@ impl Exchange<'_> {
                 continue;
             }
 
-            let Decision { response, position } = self.decide(&mut change_lock).await?;
-            // A take-over has no records of its own, but has to append the owner mark that makes the topic Lockgate's.
-            let takes_over = self.request.is_take_over() && !position.is_own();
-            if response.records.is_empty() && !takes_over {
-                return Ok(response.body);
+            let decision = self.decide(&mut change_lock).await?;
+            if !decision.needs_append(&self.request) {
+                return Ok(decision.response.body);
             }
 
+            let Decision { response, position } = decision;
             self.checked = response.checked;
             if change_lock.is_none() {
                 change_lock = Some(registry.changing.lock().await);
@@ -137,8 +156,8 @@ impl Exchange<'_> {
                 continue;
             }
 
-            let is_stored = self.store(&response.records, position).await?;
-            if is_stored {
+            let outcome = self.store(&response.records, position).await?;
+            if outcome == StoreOutcome::Stored {
                 self.services.audit().log_change(self.session, self.request.method(), self.request.target());
                 drop(change_lock);
                 self.record_max_id().await;
@@ -158,16 +177,16 @@ impl Exchange<'_> {
     /// The error is the reason for a retry.
     async fn catch_up(&self) -> Result<(), String> {
         let replica = &self.registry.replica;
-        let result = if self.request.has_lasting_answer() && replica.is_loaded() {
-            match timeout(LEADER_TIMEOUT, replica.catch_up(self.services)).await {
-                Ok(result) => result,
-                // The timeout reveals no cause, so the previous reason is kept.
-                Err(_elapsed) => return Err(self.retry_reason.clone()),
-            }
-        } else {
-            replica.catch_up(self.services).await
-        };
-        result.map_err(|error| error.to_string())
+        let can_use_older_state = self.request.has_lasting_answer() && replica.is_loaded();
+        if !can_use_older_state {
+            return replica.catch_up(self.services).await.map_err(|error| error.to_string());
+        }
+
+        match timeout(LEADER_TIMEOUT, replica.catch_up(self.services)).await {
+            Ok(result) => result.map_err(|error| error.to_string()),
+            // The timeout reveals no cause, so the previous reason is kept.
+            Err(_elapsed) => Err(self.retry_reason.clone()),
+        }
     }
 
     fn timeout_error(&self) -> ApiError {
@@ -204,6 +223,7 @@ impl Exchange<'_> {
     async fn decide(&mut self, change_lock: &mut Turn<'_>) -> Result<Decision, ApiError> {
         let workers = &self.registry.replica.workers;
         let job = self.decision();
+        // `run_small` returns `None` if the job has exceeded the small budget.
         if let Some(decision) = workers.run_small(move |work| job.run(work)).await? {
             return decision;
         }
@@ -232,16 +252,9 @@ impl Exchange<'_> {
         }
     }
 
-    /// Appends the records at `position`. Returns false if the request has to be decided again.
-    async fn store(&mut self, records: &[RegistryRecord], position: Position) -> Result<bool, ApiError> {
-        let Some(topic) = position.topic else {
-            // This is the first change. It is decided again once the topic exists.
-            if let Err(retry_reason) = log::create_topic(self.services).await {
-                self.pause(retry_reason).await;
-            }
-            return Ok(false);
-        };
-
+    /// Fails if a mirror fills the topic, or if another registry has written to it and this request does not take it over.
+    fn check_ownership(&self, position: Position) -> Result<(), ApiError> {
+        // A topic whose mirror has ended, and to which nothing was written since, needs no take-over.
         let is_promoted_mirror = mirrored::check_writable(&self.services.cluster.catalog.image(), position)?;
         let may_write = position.is_own() || is_promoted_mirror || self.request.is_take_over();
         if !may_write {
@@ -250,6 +263,20 @@ impl Exchange<'_> {
                 "Another registry has written to the topic {SCHEMAS_TOPIC}. {advice}"
             )));
         }
+        Ok(())
+    }
+
+    /// Appends the records and an owner mark at `position`.
+    async fn store(&mut self, records: &[RegistryRecord], position: Position) -> Result<StoreOutcome, ApiError> {
+        let Some(topic) = position.topic else {
+            // This is the first change. It is decided again once the topic exists.
+            if let Err(retry_reason) = log::create_topic(self.services).await {
+                self.pause(retry_reason).await;
+            }
+            return Ok(StoreOutcome::DecideAgain);
+        };
+
+        self.check_ownership(position)?;
 
         let mark = RegistryRecord::Owner(OwnerMark { lockgate_topic_id: topic, max_id: position.max_id });
         let encoded_records = records.iter().chain([&mark]).map(RegistryRecord::encode);
@@ -261,10 +288,11 @@ impl Exchange<'_> {
         loop {
             let topic_exists = log::check_topic(self.services, &request)?;
             if !topic_exists {
-                return Ok(false);
+                return Ok(StoreOutcome::DecideAgain);
             }
             match self.registry.replica.exchange(self.services, request.clone()).await {
-                Ok(outcome) => return Ok(outcome.is_stored),
+                Ok(outcome) if outcome.is_stored => return Ok(StoreOutcome::Stored),
+                Ok(_) => return Ok(StoreOutcome::DecideAgain),
                 Err(retry_reason) => self.pause(retry_reason).await,
             }
         }

@@ -27,6 +27,9 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_AGE: Duration = Duration::from_secs(3_600);
 
 /// How far the topic is read.
+///
+/// For example, after Lockgate has written the offsets 0 to 9, `own_end` and `next_offset` are both 10. If another registry then
+/// writes two records, `next_offset` becomes 12 and `own_end` stays 10, so the topic is no longer Lockgate's own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// `None` if there is no topic.
@@ -55,6 +58,33 @@ impl Position {
 struct Snapshot {
     state: RegistryState,
     position: Position,
+}
+
+impl Snapshot {
+    /// Whether the response to this request continues the snapshot without a gap. A reset in the meantime can prevent that.
+    fn is_continued_by(&self, request: &SchemaLogRequest) -> bool {
+        self.position.topic == Some(request.topic) && request.offset <= self.position.next_offset
+    }
+
+    /// Applies the changes that were read from `topic`, and moves the position forward to `next_offset`.
+    fn advance(&mut self, topic: Uuid, changes: Vec<(Offset, RegistryRecord)>, next_offset: Offset) {
+        let Self { state, position } = self;
+        for (offset, change) in changes {
+            if offset < position.next_offset {
+                // A concurrent exchange has applied this record already.
+                continue;
+            }
+
+            // Each write of Lockgate ends with an owner mark. A mark with another topic's id was copied from elsewhere.
+            if matches!(change, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == topic) {
+                position.own_end = offset + 1;
+            }
+            state.apply(change);
+        }
+
+        position.next_offset = position.next_offset.max(next_offset);
+        position.max_id = state.max_id();
+    }
 }
 
 #[derive(Default)]
@@ -185,6 +215,7 @@ impl Replica {
         tokio::task::spawn_blocking(move || replica.apply(&request, response)).await?
     }
 
+    /// Applies the leader's response to the replica. If the topic ends before the offset that was already read, resets it instead.
     fn apply(
         &self,
         request: &SchemaLogRequest,
@@ -211,28 +242,13 @@ impl Replica {
         }
 
         let mut content = self.content.write();
-        let Snapshot { state, position } = Arc::make_mut(&mut content);
-        // If the replica was reset in the meantime, these records do not follow its position any more.
-        if position.topic != Some(request.topic) || position.next_offset < request.offset {
+        let snapshot = Arc::make_mut(&mut content);
+        if !snapshot.is_continued_by(request) {
             return Err(SchemaLogError::Unavailable("it is being read again"));
         }
 
-        for (offset, change) in changes {
-            if offset < position.next_offset {
-                // A concurrent exchange has applied this record already.
-                continue;
-            }
-
-            // Each write of Lockgate ends with an owner mark. A mark with another topic's id was copied from elsewhere.
-            if matches!(change, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == request.topic) {
-                position.own_end = offset + 1;
-            }
-            state.apply(change);
-        }
-
-        position.next_offset = position.next_offset.max(response.next_offset);
-        position.max_id = state.max_id();
-        Ok(ExchangeOutcome { is_stored, is_at_end: position.next_offset >= response.high_watermark })
+        snapshot.advance(request.topic, changes, response.next_offset);
+        Ok(ExchangeOutcome { is_stored, is_at_end: snapshot.position.next_offset >= response.high_watermark })
     }
 }
 

@@ -2,6 +2,13 @@
 //!
 //! Each limit has a *reserve* above it (see [`SharedLimit`]), so that one client cannot lock out all others. A connection in
 //! the reserve is closed after its authentication if its principal turns out to have many connections.
+//!
+//! So each of the two limits treats a new connection in one of three ways:
+//!
+//! - Below the limit, the connection is admitted.
+//! - Beyond the limit, it is admitted into the reserve, if that has room and its address holds only a small part of it.
+//!   [`SharedLimit::little`] is the size of that part, and also the number of connections that its principal may have.
+//! - Otherwise it is refused.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -36,6 +43,30 @@ pub(super) enum ConnectionLimit {
 struct Counts {
     total: usize,
     by_address: HashMap<IpAddr, AddressCounts>,
+}
+
+impl Counts {
+    fn add(&mut self, host: IpAddr, is_in_reserve: bool) {
+        let address_counts = self.by_address.entry(host).or_default();
+        address_counts.all += 1;
+        if is_in_reserve {
+            address_counts.in_reserve += 1;
+        }
+        self.total += 1;
+    }
+
+    /// Undoes [`Self::add`]. An address without connections is forgotten.
+    fn remove(&mut self, host: IpAddr, was_in_reserve: bool) {
+        self.total -= 1;
+        let Some(address_counts) = self.by_address.get_mut(&host) else { return };
+        address_counts.all -= 1;
+        if was_in_reserve {
+            address_counts.in_reserve -= 1;
+        }
+        if address_counts.all == 0 {
+            self.by_address.remove(&host);
+        }
+    }
 }
 
 /// The open connections from one address.
@@ -92,18 +123,18 @@ impl ConnectionLimiter {
         let total_room = check_limit(self.limit, counts.total, held_in_reserve, ConnectionLimit::Total)?;
         let address_room =
             check_limit(self.per_address, address_counts.all, held_in_reserve, ConnectionLimit::Address)?;
-        let most_held = address_room.max_per_principal().or(total_room.max_per_principal());
-        let is_in_reserve = most_held.is_some();
         if !descriptors.allow(DescriptorPurpose::Connection) {
             return Err(ConnectionLimit::Descriptors);
         }
 
-        let address_counts = counts.by_address.entry(host).or_default();
-        address_counts.all += 1;
-        if is_in_reserve {
-            address_counts.in_reserve += 1;
-        }
-        counts.total += 1;
+        // If the connection is in both reserves, the maximum for its address applies.
+        let most_held = match (address_room, total_room) {
+            (Room::InReserve { max_per_principal }, _) => Some(max_per_principal),
+            (Room::WithinLimit, Room::InReserve { max_per_principal }) => Some(max_per_principal),
+            (Room::WithinLimit, Room::WithinLimit) => None,
+        };
+        let is_in_reserve = most_held.is_some();
+        counts.add(host, is_in_reserve);
 
         Ok(ConnectionPermit {
             counts: Arc::clone(&self.counts),
@@ -117,17 +148,10 @@ impl ConnectionLimiter {
 /// Where a limit has room for a new connection.
 enum Room {
     WithinLimit,
-    InReserve { max_per_principal: u64 },
-}
-
-impl Room {
-    /// How many connections the principal may have for this one to stay open; `None` for any number.
-    fn max_per_principal(&self) -> Option<u64> {
-        match self {
-            Self::WithinLimit => None,
-            Self::InReserve { max_per_principal } => Some(*max_per_principal),
-        }
-    }
+    /// The connection stays open only if its principal has at most this many connections.
+    InReserve {
+        max_per_principal: u64,
+    },
 }
 
 /// Finds room for one more connection of a client that has `held_in_reserve` connections in the reserve already.
@@ -161,18 +185,8 @@ pub(super) struct ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut counts = self.counts.lock();
-        counts.total -= 1;
-        if let Some(address_counts) = counts.by_address.get_mut(&self.host) {
-            address_counts.all -= 1;
-            let was_in_reserve = self.most_held.is_some();
-            if was_in_reserve {
-                address_counts.in_reserve -= 1;
-            }
-            if address_counts.all == 0 {
-                counts.by_address.remove(&self.host);
-            }
-        }
+        let was_in_reserve = self.most_held.is_some();
+        self.counts.lock().remove(self.host, was_in_reserve);
     }
 }
 

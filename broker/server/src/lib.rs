@@ -3,6 +3,9 @@
 //! The start binds the sockets, opens the storage, builds the services, starts the background tasks, and then accepts
 //! clients. The stop hands the shards over, closes the connections, ends the background tasks, and then closes the storage.
 //!
+//! Three tokens drive the stop, in this order: `accepting` (the same token as `Services::stopping`) ends listeners and connections,
+//! `stop_tasks` ends the background tasks, and `leave_cluster`, which the cluster's runtime holds, ends the broker's part in the cluster.
+//!
 //! Invariants: clients are served only after the catalog is complete, and storage closes after the last connection.
 
 mod catalog_wait;
@@ -105,12 +108,14 @@ impl Server {
         let clock = components.clock.clone();
         let kerberos = kerberos::open(&config, &clock)?;
 
+        // Bind the sockets. `http` is the listener for health checks, metrics and the console.
         let kafka_listeners = listener::bind_all(&config.listeners)?;
         let hosts = certificate_names(&config, &kafka_listeners);
         // This list has one listener, or none if the schema registry is off.
         let registry_listeners = listener::bind_all(config.schema_registry.listener().as_slice())?;
         let http = operations::bind(&config.http).await?;
 
+        // Open the data folder, or join the cluster.
         let metrics = Arc::new(Metrics::new(clock.now_ms()));
         let leave_cluster = CancellationToken::new();
         let obstacle = components.obstacle.subscribe();
@@ -123,6 +128,7 @@ impl Server {
             _ => open_storage.await?,
         };
 
+        // Set up TLS, which needs the certificate authority from the storage.
         let bound_listeners = kafka_listeners.into_iter().chain(registry_listeners).collect();
         let listeners = secure_listeners(bound_listeners, &storage.trust, config.tls_min_version, &clock)?;
         let http_tls = if http.is_some() && config.http.tls {
@@ -132,17 +138,15 @@ impl Server {
             None
         };
 
-        if let Some(problem) = config.token_warning() {
-            tracing::warn!(%problem, "token issuer is open to everyone");
-        }
-        let tokens =
-            TokenVerifier::open(&config.oauthbearer, &config.issuers, &config.super_users, clock.clone()).await?;
+        // Build the services that request handlers use.
+        let tokens = open_token_verifier(&config, &clock).await?;
         let schemas = Arc::new(SchemaRegistry::default());
         let console = Arc::new(Console::new(schemas.replica.clone()));
         let layers = UpperLayers { schemas, console, mirrors: Arc::default() };
         let services = services::build(&config, &clock, &storage, metrics, tokens.clone(), kerberos, &layers);
         let UpperLayers { schemas, console, mirrors } = layers;
 
+        // Start the background tasks. Two of them are prepared first, because `Self::new` consumes the storage.
         let purge_task =
             lockgate_services::deleted_topics::purge_deleted_topics(services.clone(), storage.record_clock(&clock));
         let log_retention = storage.log_retention(&config.log);
@@ -165,6 +169,7 @@ impl Server {
         Ok(server)
     }
 
+    /// Assembles the server. In a cluster, this also starts the cluster's runtime.
     fn new(
         services: Arc<Services>,
         schemas: Arc<SchemaRegistry>,
@@ -181,16 +186,6 @@ impl Server {
             cluster.start(&services, relay, leave_cluster)
         });
 
-        let mut tls = Vec::new();
-        for listener in listeners {
-            if let Some(listener_tls) = &listener.tls {
-                tls.push((listener.bound.name.clone(), listener_tls.clone()));
-            }
-        }
-        if let Some(http_tls) = http_tls {
-            tls.push(("http".into(), http_tls));
-        }
-
         let observer = ServerObserver {
             schemas: schemas.replica.clone(),
             services: services.clone(),
@@ -198,7 +193,7 @@ impl Server {
             requests: bucket_requests,
             lag_round: Default::default(),
             wakefulness: Default::default(),
-            tls,
+            tls: tls_by_listener_name(listeners, http_tls),
             stage: watch::Sender::new(StartStage::Starting),
             cluster: cluster.as_ref().map(|cluster| cluster.observer.clone()),
             trust: trust.clone(),
@@ -224,6 +219,7 @@ impl Server {
 
     /// Starts the background tasks that clients do not wait for.
     fn spawn_background_tasks(&self, tokens: Option<Arc<TokenVerifier>>) {
+        // The tasks that get `stop_tasks` end by themselves when it is cancelled. The others are dropped at that moment.
         let services = &self.services;
 
         let ownership = if self.cluster.is_some() { PartitionOwnership::Assigned } else { PartitionOwnership::All };
@@ -250,7 +246,11 @@ impl Server {
         self.spawn_until_stopped("usage", lockgate_services::usage::count_namespaces(services.clone()));
         self.connect_console_to_observer();
         self.spawn_until_stopped("history", record_history(self.console.clone(), services.clone()));
+        self.spawn_observer();
+    }
 
+    /// Starts the task that watches certificates, problems, the bucket and the lag of groups.
+    fn spawn_observer(&self) {
         let observer = self.observer.clone();
         self.spawn_until_stopped("observer", async move {
             tokio::join!(
@@ -298,6 +298,7 @@ impl Server {
                 ListenerApi::SchemaRegistry(self.schemas.clone())
             };
             let listener_rate_limiter = bound.rate_limiter(clock.clone());
+            // A rate without a limit has no limiter.
             let rate_limiters = [broker_rate_limiter.clone(), listener_rate_limiter].into_iter().flatten().collect();
 
             let task = ListenerTask {
@@ -440,6 +441,32 @@ impl Server {
         self.logs.close().await.context("closing the store")?;
         Ok(())
     }
+}
+
+/// Creates the verifier of OAuth tokens, and warns of an issuer that is open to everyone.
+async fn open_token_verifier(config: &Config, clock: &Arc<dyn Clock>) -> anyhow::Result<Option<Arc<TokenVerifier>>> {
+    if let Some(problem) = config.token_warning() {
+        tracing::warn!(%problem, "token issuer is open to everyone");
+    }
+    let tokens = TokenVerifier::open(&config.oauthbearer, &config.issuers, &config.super_users, clock.clone()).await?;
+    Ok(tokens)
+}
+
+/// Lists the TLS of each listener that has it. The operations listener is named `http`.
+fn tls_by_listener_name(
+    listeners: &[SecuredListener],
+    http_tls: Option<Arc<ListenerTls>>,
+) -> Vec<(Arc<str>, Arc<ListenerTls>)> {
+    let mut tls = Vec::new();
+    for listener in listeners {
+        if let Some(listener_tls) = &listener.tls {
+            tls.push((listener.bound.name.clone(), listener_tls.clone()));
+        }
+    }
+    if let Some(http_tls) = http_tls {
+        tls.push(("http".into(), http_tls));
+    }
+    tls
 }
 
 /// Sets up TLS for each listener whose protocol has it.

@@ -1,5 +1,8 @@
 //! Selects the text format of metrics by the `Accept` header: OpenMetrics, or Prometheus's older format for scrapers
 //! that support nothing else.
+//!
+//! Each format gets the quality of the most exact media range that includes it, and the higher quality wins. For example, with
+//! `Accept: text/plain;q=0.5, */*;q=0.8`, Prometheus's format gets 0.5 from the first range. OpenMetrics gets 0.8 from the second.
 
 /// The quality `q=1`, which is also the default. Qualities have three decimals, and are kept in thousandths.
 const FULL_QUALITY: u16 = 1_000;
@@ -14,32 +17,43 @@ pub enum MetricsFormat {
 }
 
 /// How exactly a media range names a format, from the least to the most exact.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Exactness {
     /// `*/*`
-    #[default]
     AnyType,
     /// Such as `text/*`.
     AnySubtype,
     Exact,
 }
 
-/// How well a format matches an `Accept` header. The exactness of the media range decides between equal qualities.
-#[derive(Default, PartialEq, PartialOrd)]
+/// How well a format matches an `Accept` header.
 struct MatchQuality {
     quality: u16,
     exactness: Exactness,
+}
+
+impl MatchQuality {
+    /// The match of a format that no range includes. It is the same as for `*/*;q=0`.
+    const NONE: Self = Self { quality: 0, exactness: Exactness::AnyType };
+
+    /// Compares two formats: the higher quality wins, and of equal qualities the more exact range.
+    fn is_preferred_to(&self, other: &Self) -> bool {
+        if self.quality == other.quality { self.exactness > other.exactness } else { self.quality > other.quality }
+    }
+
+    /// Compares two ranges for one format: the more exact one counts, and of equally exact ones the higher quality.
+    fn overrides(&self, other: &Self) -> bool {
+        if self.exactness == other.exactness { self.quality > other.quality } else { self.exactness > other.exactness }
+    }
 }
 
 impl MetricsFormat {
     /// The format that the `Accept` headers of a request prefer. OpenMetrics if they accept both equally, or neither.
     pub fn from_accept<'a>(accept: impl Iterator<Item = &'a str>) -> Self {
         let ranges: Vec<_> = accept.flat_map(|header| header.split(',')).filter_map(MediaRange::parse).collect();
-        if Self::Prometheus.match_quality(&ranges) > Self::OpenMetrics.match_quality(&ranges) {
-            Self::Prometheus
-        } else {
-            Self::OpenMetrics
-        }
+        let prometheus = Self::Prometheus.match_quality(&ranges);
+        let open_metrics = Self::OpenMetrics.match_quality(&ranges);
+        if prometheus.is_preferred_to(&open_metrics) { Self::Prometheus } else { Self::OpenMetrics }
     }
 
     pub fn content_type(self) -> &'static str {
@@ -59,14 +73,15 @@ impl MetricsFormat {
 
     /// How well this format matches. If several ranges include it, the most exact one counts, as RFC 9110 requires.
     fn match_quality(self, ranges: &[MediaRange<'_>]) -> MatchQuality {
-        ranges
-            .iter()
-            .filter_map(|range| {
-                let exactness = range.exactness(self)?;
-                Some(MatchQuality { quality: range.quality, exactness })
-            })
-            .max_by(|a, b| a.exactness.cmp(&b.exactness).then(a.quality.cmp(&b.quality)))
-            .unwrap_or_default()
+        let mut deciding_match = MatchQuality::NONE;
+        for range in ranges {
+            let Some(exactness) = range.exactness(self) else { continue };
+            let candidate = MatchQuality { quality: range.quality, exactness };
+            if candidate.overrides(&deciding_match) {
+                deciding_match = candidate;
+            }
+        }
+        deciding_match
     }
 }
 

@@ -1,6 +1,14 @@
 //! Limits the parsing and comparing of schemas for one request.
 //!
 //! Parsers and comparisons charge their *steps* and their memory to a [`Budget`], and fail when it is used up or cancelled.
+//!
+//! The limits depend on the size of the [`Work`], and on where the schema comes from:
+//!
+//! | Method                       | Small work                       | Large work                       |
+//! |------------------------------|----------------------------------|----------------------------------|
+//! | [`Work::run`]                | Is exceeded at a limit.          | Fails at a limit.                |
+//! | [`Work::parse_next_version`] | Is exceeded at a limit.          | May get a multiple of the limits.|
+//! | [`Work::run_on_stored`]      | Is exceeded by any error.        | Has no limits.                   |
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -77,6 +85,9 @@ impl Work {
     /// work therefore gets the smallest multiple of the normal budget that covers `cost_of_latest`. The new version has to fit
     /// into the same multiple, so a client cannot raise its budget version by version.
     ///
+    /// For example, if the normal budget were 100 steps and the latest version took 250, the new one could take 300. After parsing,
+    /// the limit would be raised to 550 for the comparison of the two.
+    ///
     /// `parse` parses the given text, or with `None` the one that was sent. `stored_text` selects the text that would be stored.
     pub(crate) fn parse_next_version(
         &self,
@@ -85,14 +96,8 @@ impl Work {
         stored_text: fn(&Schema) -> &str,
     ) -> Result<Schema, SchemaError> {
         let latest_cost = if self.is_small { Cost::default() } else { cost_of_latest() };
-        let unit = self.unit;
-        let multiple_for_steps = units_needed(latest_cost.steps, unit.steps);
-        let multiple_for_memory = units_needed(latest_cost.memory_bytes, unit.memory_bytes);
-        let multiple = multiple_for_steps.max(multiple_for_memory);
-        let limits = Cost {
-            steps: unit.steps.saturating_mul(multiple),
-            memory_bytes: unit.memory_bytes.saturating_mul(multiple),
-        };
+        let multiple = self.multiple_covering(latest_cost);
+        let limits = multiply_cost(self.unit, multiple);
 
         self.budget.set_limits(limits);
         let schema = self.run(|budget| parse(None, budget))?;
@@ -105,11 +110,15 @@ impl Work {
 
         // Parsing may have used nearly all of the budget. The comparison with the latest version follows, so the limits are raised
         // by that version's cost.
-        self.budget.set_limits(Cost {
-            steps: limits.steps.saturating_add(latest_cost.steps),
-            memory_bytes: limits.memory_bytes.saturating_add(latest_cost.memory_bytes),
-        });
+        self.budget.set_limits(add_costs(limits, latest_cost));
         Ok(schema)
+    }
+
+    /// The smallest multiple of the normal budget that covers both the steps and the memory of `cost`.
+    fn multiple_covering(&self, cost: Cost) -> usize {
+        let for_steps = units_needed(cost.steps, self.unit.steps);
+        let for_memory = units_needed(cost.memory_bytes, self.unit.memory_bytes);
+        for_steps.max(for_memory)
     }
 
     /// Runs a job on a stored schema. Stored schemas must stay readable at any size, so large work runs the job without limits.
@@ -127,6 +136,17 @@ impl Work {
             self.is_exceeded.store(true, Ordering::Relaxed);
         }
         result
+    }
+}
+
+fn multiply_cost(cost: Cost, factor: usize) -> Cost {
+    Cost { steps: cost.steps.saturating_mul(factor), memory_bytes: cost.memory_bytes.saturating_mul(factor) }
+}
+
+fn add_costs(one: Cost, other: Cost) -> Cost {
+    Cost {
+        steps: one.steps.saturating_add(other.steps),
+        memory_bytes: one.memory_bytes.saturating_add(other.memory_bytes),
     }
 }
 

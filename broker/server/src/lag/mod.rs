@@ -69,6 +69,25 @@ struct NewRound<'a> {
     retentions: HashMap<&'a str, Retention>,
 }
 
+impl NewRound<'_> {
+    /// Carries the total of a group's lost records in a topic over from the last round, and adds the new loss to it.
+    fn count_loss(&mut self, group: &Arc<str>, topic: &Arc<str>, loss: Option<Loss>, has_alerts: bool) {
+        let key = (group.clone(), topic.clone());
+        let previous_total = self.last.lost.get(&key).copied();
+        // A topic comes here twice in a round if only some of its partitions have commits.
+        let total = self.result.lost.entry(key).or_insert(previous_total.unwrap_or(0));
+
+        let Some(Loss { first_partition, records }) = loss else { return };
+        *total += records;
+
+        // A loss that is found in the topic's first round may be old, so it is not logged.
+        let is_first_round = previous_total.is_none();
+        if has_alerts && !is_first_round {
+            tracing::warn!(?group, %topic, partition = first_partition, records, "unread records deleted");
+        }
+    }
+}
+
 /// The unread records of one topic that were deleted since the last round.
 struct Loss {
     /// The first partition in which a loss was found, for the log message.
@@ -183,21 +202,11 @@ impl ServerObserver {
         let has_alerts = self.exemption(series, round.image) != Some(Exemption::All);
 
         let mut partitions = HashMap::with_capacity(series.offsets.len() + series.uncommitted.len());
+        // `series.uncommitted` has the assigned partitions without a commit, each with the offset -1.
         for offsets in by_topic(&series.offsets).chain(by_topic(&series.uncommitted)) {
             let topic = &offsets[0].topic;
             let loss = self.advance_topic(series, offsets, &mut partitions, round);
-
-            let key = (group.clone(), topic.clone());
-            let previous_total = round.last.lost.get(&key).copied();
-            let is_first_round = previous_total.is_none();
-            let lost_total = round.result.lost.entry(key).or_insert(previous_total.unwrap_or(0));
-            if let Some(Loss { first_partition, records }) = loss {
-                *lost_total += records;
-                // A loss that is found in the topic's first round may be old, so it is not logged.
-                if has_alerts && !is_first_round {
-                    tracing::warn!(?group, %topic, partition = first_partition, records, "unread records deleted");
-                }
-            }
+            round.count_loss(group, topic, loss, has_alerts);
         }
         round.result.groups.insert(group.clone(), partitions);
     }
@@ -219,9 +228,7 @@ impl ServerObserver {
             let id = partition_id(committed);
             let last_progress = last_partitions.and_then(|partitions| partitions.get(&id)).cloned();
 
-            // A partition that is not open has the bounds 0..0, so bounds that end before the last log start offset are ignored.
-            let last_log_start = last_progress.as_ref().map_or(0, |progress| progress.readable.start);
-            let Some(readable) = self.readable(committed).filter(|readable| readable.end >= last_log_start) else {
+            let Some(readable) = self.plausible_bounds(committed, last_progress.as_ref()) else {
                 // Without bounds, the progress is carried over unchanged.
                 if let Some(progress) = last_progress {
                     partitions.insert(id, progress);
@@ -245,6 +252,14 @@ impl ServerObserver {
         loss
     }
 
+    /// The partition's readable offsets, unless they end before the last round's log start offset. That happens with a partition
+    /// that is not open, whose bounds are 0..0.
+    fn plausible_bounds(&self, committed: &CommittedOffset, last_progress: Option<&Progress>) -> Option<Range<Offset>> {
+        let last_log_start = last_progress.map_or(0, |progress| progress.readable.start);
+        let readable = self.readable(committed)?;
+        if readable.end >= last_log_start { Some(readable) } else { None }
+    }
+
     fn retention(&self, topic: &str, image: &CatalogImage) -> Retention {
         let defaults = image.config_defaults(&self.services.config.topic_defaults);
         image.topic(topic).map(|topic| Retention::of(&topic.log_config(&defaults))).unwrap_or_default()
@@ -263,18 +278,21 @@ impl ServerObserver {
     fn exemption(&self, series: &GroupSeries, image: &CatalogImage) -> Option<Exemption> {
         let settings = &self.services.config.groups;
         if group_config::max_lag(&series.group, image).is_some() {
-            None
-        } else if settings.alert_exempt.iter().any(|pattern| matches_pattern(pattern, &series.group)) {
-            Some(Exemption::All)
-        } else if settings.alert_without_members {
-            None
-        } else if series.members == 0 && series.is_short_lived {
-            Some(Exemption::All)
-        } else {
-            Some(Exemption::WithoutMembers)
+            return None;
         }
+        if settings.alert_exempt.iter().any(|pattern| matches_pattern(pattern, &series.group)) {
+            return Some(Exemption::All);
+        }
+        if settings.alert_without_members {
+            return None;
+        }
+
+        // A group is short-lived if all its commits were within one hour.
+        let is_abandoned = series.members == 0 && series.is_short_lived;
+        Some(if is_abandoned { Exemption::All } else { Exemption::WithoutMembers })
     }
 
+    /// Builds a group's metrics from its current offsets and the results of the last round.
     pub(super) fn observe_group(&self, series: GroupSeries, image: &CatalogImage) -> ObservedGroup {
         ObservedGroup {
             state: series.state.name(),

@@ -10,6 +10,14 @@
 //!
 //! Each round calls [`Progress::newly_lost`] and then [`Progress::advance`]. If the backlog is needed, the leader's answer goes
 //! to [`Progress::measure`], unless [`Progress::extrapolate`] can derive the backlog from the previous answer.
+//!
+//! For example, a group without members stays at offset 100 of a topic with a retention by time:
+//!
+//! | Time | Readable offsets | What the round does                                                                  |
+//! |------|------------------|--------------------------------------------------------------------------------------|
+//! | 0 s  | 0..200           | Finds the group behind, and creates a [`Delay`]. The leader reports a lag of 60 s.   |
+//! | 10 s | 0..250           | Extrapolates the lag to 70 s, without asking the leader.                             |
+//! | 20 s | 130..250         | Counts 30 lost records. Asks the leader again, since the log start offset has moved. |
 
 use std::ops::Range;
 use std::time::Duration;
@@ -64,15 +72,15 @@ struct Delay {
     /// The group's offset in the last round in which it was behind.
     committed: CommittedOffset,
     /// The time of the last round.
-    seen: Instant,
+    last_round_at: Instant,
     /// When the group's offset last changed while the group was behind.
-    moved: Option<Instant>,
+    moved_at: Option<Instant>,
     /// For how long the offset has not changed, although the partition had a member and an unread record.
-    stalled: Duration,
+    stalled_for: Duration,
     /// The newest measurement. It is kept when the group's offset changes, so that the next one can be compared with it.
     measured: Option<Measurement>,
     /// The basis for [`Progress::extrapolate`]. It is dropped when the group's offset changes.
-    answer: Option<Answer>,
+    reported_lag: Option<ReportedLag>,
     /// The lag in seconds, or `None` if it is unknown.
     seconds: Option<u64>,
     /// The used retention of the group's next record.
@@ -96,12 +104,20 @@ struct Measurement {
 
 /// The lag that the leader last reported for the group's current offset.
 #[derive(Clone)]
-struct Answer {
+struct ReportedLag {
     at: Instant,
     seconds: u64,
     /// The partition's bounds and retention at that time. If they change, the answer may be outdated.
     readable: Range<Offset>,
     retention: Retention,
+}
+
+impl ReportedLag {
+    /// Whether records that were appended in the time since this answer make it necessary to ask again.
+    fn is_outdated_by_growth(&self, elapsed: Duration) -> bool {
+        // With a retention by size, new records raise the used retention, and only the leader knows by how much.
+        self.retention.bytes.is_some() || elapsed >= STOPPED_INTERVAL
+    }
 }
 
 impl Progress {
@@ -136,15 +152,15 @@ impl Progress {
     /// Whether the group has committed recently, and is not getting closer to the retention limit.
     pub(super) fn is_catching_up(&self) -> bool {
         let Some(delay) = &self.delay else { return false };
-        let has_moved_recently = delay.moved.is_some_and(|moved_at| moved_at.elapsed() < LONGEST_COMMIT_INTERVAL);
+        let has_moved_recently = delay.moved_at.is_some_and(|moved_at| moved_at.elapsed() < LONGEST_COMMIT_INTERVAL);
         has_moved_recently && delay.measured.is_some_and(|measurement| !measurement.has_lost_ground)
     }
 
     /// For how long members have made no progress at this offset, if that is longer than usual.
     pub(super) fn stall(&self, offset: Offset) -> Option<Duration> {
         let delay = self.delay.as_ref()?;
-        if delay.committed.offset == offset && delay.stalled >= LONGEST_COMMIT_INTERVAL {
-            Some(delay.stalled)
+        if delay.committed.offset == offset && delay.stalled_for >= LONGEST_COMMIT_INTERVAL {
+            Some(delay.stalled_for)
         } else {
             None
         }
@@ -158,14 +174,20 @@ impl Progress {
         }
     }
 
+    /// The commit from which lost records are counted, which is normally the current one.
+    ///
+    /// A running consumer whose next record is deleted resets its offset within seconds, so its new offset hides the loss.
+    /// If the group was close to the retention limit, its commit of the previous round is therefore used.
+    fn commit_before_loss<'a>(&'a self, current: &'a CommittedOffset) -> &'a CommittedOffset {
+        match &self.delay {
+            Some(delay) if delay.retention_used > PartitionLag::NEAR_RETENTION => &delay.committed,
+            _ => current,
+        }
+    }
+
     /// The unread records that were deleted since the last round.
     pub(super) fn newly_lost(&self, committed: &CommittedOffset, log_start: Offset) -> i64 {
-        // A running consumer whose next record is deleted resets its offset within seconds, so its new offset hides the loss.
-        // If the group was close to the retention limit, the loss is therefore counted from its offset in the previous round.
-        let committed = match &self.delay {
-            Some(delay) if delay.retention_used > PartitionLag::NEAR_RETENTION => &delay.committed,
-            _ => committed,
-        };
+        let committed = self.commit_before_loss(committed);
         if committed.offset < 0 {
             return 0;
         }
@@ -173,6 +195,7 @@ impl Progress {
         // Offsets below the last round's log start offset were counted in earlier rounds.
         let first_uncounted = self.readable.start.max(self.next_record(committed.offset));
         let deleted_offsets = first_uncounted.min(log_start)..log_start;
+        // `lag` counts the offsets in a range that the group has not read.
         committed.lag(&deleted_offsets)
     }
 
@@ -201,8 +224,10 @@ impl Progress {
     /// and changes nothing, if that answer is missing or may be outdated. The leader then has to be asked.
     pub(super) fn extrapolate(&mut self, retention: Retention) -> bool {
         let Some(delay) = &mut self.delay else { return false };
-        let Some(answer) = &delay.answer else { return false };
-        if answer.retention != retention || answer.readable.start != self.readable.start {
+        let Some(answer) = &delay.reported_lag else { return false };
+        let is_retention_changed = answer.retention != retention;
+        let has_log_start_moved = answer.readable.start != self.readable.start;
+        if is_retention_changed || has_log_start_moved {
             return false;
         }
 
@@ -210,15 +235,11 @@ impl Progress {
         if answer.seconds < SETTLED_AGE {
             // The reported age may be too low, so no time is added to it. The answer stays valid only if the partition had
             // nothing but markers and aborted records left to read, and has not grown since.
-            let has_only_markers =
-                delay.measured.is_some_and(|measurement| measurement.next_offset == Some(self.readable.end));
-            return has_only_markers && !has_grown;
+            return delay.has_only_markers_before(self.readable.end) && !has_grown;
         }
 
-        let elapsed = delay.seen - answer.at;
-        // With a retention by size, new records raise the used retention, and only the leader knows by how much.
-        let growth_needs_answer = retention.bytes.is_some() || elapsed >= STOPPED_INTERVAL;
-        if has_grown && growth_needs_answer {
+        let elapsed = delay.last_round_at - answer.at;
+        if has_grown && answer.is_outdated_by_growth(elapsed) {
             return false;
         }
 
@@ -230,19 +251,24 @@ impl Progress {
     /// Stores the leader's answer for the offset of the last [`Self::advance`]. `backlog` is `None` if the answer is missing.
     pub(super) fn measure(&mut self, backlog: Option<Backlog>, retention: Retention) {
         let Some(delay) = &mut self.delay else { return };
-        delay.seconds = backlog.and_then(|backlog| backlog.seconds);
+        let Some(Backlog { log_start, seconds, retention_used, next_offset }) = backlog else {
+            delay.seconds = None;
+            delay.reported_lag = None;
+            return;
+        };
+
         let readable = self.readable.clone();
-        delay.answer = delay.seconds.map(|seconds| Answer { at: Instant::now(), seconds, readable, retention });
-        let Some(Backlog { log_start, retention_used, next_offset, .. }) = backlog else { return };
+        delay.seconds = seconds;
+        delay.reported_lag = seconds.map(|seconds| ReportedLag { at: Instant::now(), seconds, readable, retention });
 
         // A group without a commit is measured at the log start offset. The record there is always the next to be deleted, so
         // its used retention says nothing about the group.
-        let offset = delay.committed.offset;
-        delay.retention_used = if offset < 0 { 0.0 } else { retention_used };
+        delay.retention_used = if delay.has_commit() { retention_used } else { 0.0 };
 
         // If unread records were deleted since this round read the bounds, `next_offset` skips them as if they were markers. It
         // is then ignored, so that the next round counts these records as lost.
-        let has_uncounted_loss = log_start > offset.max(self.readable.start);
+        let first_uncounted = delay.committed.offset.max(self.readable.start);
+        let has_uncounted_loss = log_start > first_uncounted;
         let next_offset = if has_uncounted_loss { None } else { next_offset };
         delay.record_measurement(retention_used, next_offset);
     }
@@ -252,22 +278,38 @@ impl Delay {
     fn at(committed: &CommittedOffset, now: Instant) -> Self {
         Self {
             committed: committed.clone(),
-            seen: now,
-            moved: None,
-            stalled: Duration::ZERO,
+            last_round_at: now,
+            moved_at: None,
+            stalled_for: Duration::ZERO,
             measured: None,
-            answer: None,
+            reported_lag: None,
             seconds: None,
             retention_used: 0.0,
         }
+    }
+
+    fn has_commit(&self) -> bool {
+        self.committed.offset >= 0
+    }
+
+    /// Whether the leader has found nothing but markers and aborted records from the measured offset up to `high_watermark`.
+    fn has_only_markers_before(&self, high_watermark: Offset) -> bool {
+        self.measured.is_some_and(|measurement| measurement.next_offset == Some(high_watermark))
+    }
+
+    /// Whether a leader of a release before 0.5.0 has found no record to deliver. Such a leader sends no `next_offset`, so a
+    /// last marker looks like an unread record. Only the lag of 0 seconds tells them apart.
+    fn has_old_leader_found_no_record(&self) -> bool {
+        self.seconds == Some(0) && self.measured.is_some_and(|measurement| measurement.next_offset.is_none())
     }
 
     /// Sets the lag, and raises the used retention to match that age.
     fn set_extrapolated_lag(&mut self, seconds: u64, retention: Retention) {
         self.seconds = Some(seconds);
 
-        let has_committed = self.committed.offset >= 0;
-        if has_committed && let Some(retention_ms) = retention.ms {
+        if self.has_commit()
+            && let Some(retention_ms) = retention.ms
+        {
             let age_ms = seconds as f64 * 1_000.0;
             let used_by_age = age_ms / retention_ms.max(1) as f64;
             self.retention_used = self.retention_used.max(used_by_age);
@@ -290,33 +332,29 @@ impl Delay {
 
     /// Records a round in which the group keeps up.
     fn clear_lag(&mut self, now: Instant) {
-        self.seen = now;
-        self.stalled = Duration::ZERO;
+        self.last_round_at = now;
+        self.stalled_for = Duration::ZERO;
         self.seconds = Some(0);
         self.retention_used = 0.0;
-        self.answer = None;
+        self.reported_lag = None;
     }
 
     /// Records a round in which the group is behind, and updates the time for which it has stalled.
     fn follow_offset(&mut self, committed: &CommittedOffset, now: Instant, had_unread_record: bool, has_member: bool) {
-        // A leader of an earlier release sends no `next_offset`, so `had_unread_record` mistakes a last marker for a record.
-        // Such a leader reports a lag of 0 seconds in that case.
-        let has_only_marker =
-            self.seconds == Some(0) && self.measured.is_some_and(|measurement| measurement.next_offset.is_none());
-        let had_nothing_to_read = !had_unread_record || has_only_marker;
+        let had_nothing_to_read = !had_unread_record || self.has_old_leader_found_no_record();
 
         if committed.offset != self.committed.offset {
-            self.moved = Some(now);
-            self.answer = None;
-            self.stalled = Duration::ZERO;
+            self.moved_at = Some(now);
+            self.reported_lag = None;
+            self.stalled_for = Duration::ZERO;
         } else if had_nothing_to_read {
-            self.stalled = Duration::ZERO;
-        } else if has_member && committed.offset >= 0 {
-            self.stalled += now - self.seen;
+            self.stalled_for = Duration::ZERO;
+        } else if has_member && self.has_commit() {
+            self.stalled_for += now - self.last_round_at;
         }
 
         self.committed = committed.clone();
-        self.seen = now;
+        self.last_round_at = now;
     }
 
     /// Whether to ask the leader in this round. Asking about the same offset again is cheap, because the leader has cached the

@@ -8,6 +8,8 @@
 //! 3. It is charged to the host's quota, and forwarded if it is for another broker.
 //! 4. It waits until this broker's catalog is current, so that no deleted user can log in.
 //! 5. It does the TLS handshake, and is served.
+//!
+//! A connection is counted in two places: its permit counts it for its address, and its *slot* counts it for its principal.
 
 use std::io;
 use std::net::IpAddr;
@@ -208,6 +210,7 @@ impl Admission {
     ) -> io::Result<()> {
         set_socket_options(&stream)?;
 
+        // Step 2: find the client and the broker that it wants.
         let may_have_header = self.forwarder.is_some() || !self.proxies.is_empty();
         let OpenedConnection { host, route, permit } = if may_have_header {
             let Some(connection) = self.open_in_time(&mut stream, peer, is_proxy, permit).await? else { return Ok(()) };
@@ -218,7 +221,7 @@ impl Admission {
 
         let slot = self.take_slot(&permit, &route);
 
-        // The address's quota is for the whole cluster, so a forwarded connection was charged by the broker that accepted it.
+        // Step 3: charge the quota, and forward. The quota is for the whole cluster, so only the first broker charges it.
         if !route.is_forwarded
             && let Err(delay) = self.services.clients.quotas.admit_connection(host)
         {
@@ -234,10 +237,8 @@ impl Admission {
             return Box::pin(forwarder.forward(stream, host, target, route.hello, &self.stop)).await;
         }
 
-        // Only Kafka connections wait for a current catalog here. The schema registry lets each request wait instead.
-        let must_wait =
-            matches!(self.api, ListenerApi::Kafka) && !self.services.cluster.membership.has_current_catalog();
-        if must_wait {
+        // Step 4: wait for the catalog.
+        if self.must_wait_for_catalog() {
             let is_current = self.stop.run_until_cancelled(self.catalog.clone().wait()).await.unwrap_or(false);
             if !is_current {
                 self.note_refusal(host, "the catalog may be outdated");
@@ -247,7 +248,23 @@ impl Admission {
             }
         }
 
-        let info = ConnectionInfo {
+        // Step 5: serve the client.
+        let info = self.anonymous_connection_info(host, slot);
+        match &self.tls {
+            None => self.serve_api(TcpSocket::new(stream), info, self.stop.clone()).await,
+            Some(tls) => self.serve_tls(TcpSocket::new(stream), route.hello, tls, info).await,
+        }
+        Ok(())
+    }
+
+    /// Only Kafka connections wait for a current catalog. The schema registry lets each request wait instead.
+    fn must_wait_for_catalog(&self) -> bool {
+        matches!(self.api, ListenerApi::Kafka) && !self.services.cluster.membership.has_current_catalog()
+    }
+
+    /// Describes a connection whose client has not authenticated yet.
+    fn anonymous_connection_info(&self, host: IpAddr, slot: ConnectionSlot) -> ConnectionInfo {
+        ConnectionInfo {
             host,
             listener: self.name.clone(),
             advertised: self.advertised.clone(),
@@ -255,12 +272,7 @@ impl Admission {
             principal: Principal::anonymous(),
             is_revoked: None,
             slot: Some(slot),
-        };
-        match &self.tls {
-            None => self.serve_api(TcpSocket::new(stream), info, self.stop.clone()).await,
-            Some(tls) => self.serve_tls(TcpSocket::new(stream), route.hello, tls, info).await,
         }
-        Ok(())
     }
 
     /// [Opens](Self::open) a connection within the time for authentication. Returns `None` if the connection is to be closed
@@ -274,9 +286,12 @@ impl Admission {
     ) -> io::Result<Option<OpenedConnection>> {
         let deadline = Instant::now() + Duration::from_secs(limits::AUTHENTICATION_SECONDS);
         let timed_open = Box::pin(timeout_at(deadline, self.open(stream, peer, is_proxy, permit)));
-        let Some(timeout_result) = self.stop.run_until_cancelled(timed_open).await else { return Ok(None) };
-        let open_result = timeout_result?;
-        open_result.inspect_err(|error| self.audit_if_invalid(peer, error))
+        match self.stop.run_until_cancelled(timed_open).await {
+            Some(Ok(open_result)) => open_result.inspect_err(|error| self.audit_if_invalid(peer, error)),
+            Some(Err(elapsed)) => Err(elapsed.into()),
+            // The broker is stopping.
+            None => Ok(None),
+        }
     }
 
     /// Adds the connection to the count of connections by principal. Its principal is filled in after the authentication.
@@ -298,6 +313,7 @@ impl Admission {
     }
 
     /// Closes a connection that cannot be served. If the bucket is the cause, the client is told first.
+    /// `hello` has the bytes of the TLS handshake that were already read from the socket.
     async fn refuse(&self, socket: TcpSocket, hello: Vec<u8>) -> io::Result<()> {
         let Some(problem) = self.services.admin.health.bucket_problem() else { return Ok(()) };
         let Some(tls) = &self.tls else { return explain_refusal(socket, &problem).await };
@@ -367,7 +383,8 @@ impl Admission {
         };
 
         // With SASL, the certificate only allows the connection, and SASL determines the principal.
-        if info.sasl.is_none() {
+        let logs_in_by_certificate = info.sasl.is_none();
+        if logs_in_by_certificate {
             match tls.principal(stream.peer_certificates()) {
                 Some(principal) => info.principal = principal,
                 None => return self.audit_failure(host, "no mapping rule matches the client certificate's subject"),
@@ -378,7 +395,7 @@ impl Admission {
         let chain: Arc<[_]> = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
         let has_client_certificate = !chain.is_empty();
         if has_client_certificate {
-            if info.sasl.is_none() {
+            if logs_in_by_certificate {
                 let session = Session { principal: info.principal.clone(), host, listener: listener.clone() };
                 self.services.audit().log_login(&session, "certificate");
             }
@@ -387,6 +404,7 @@ impl Admission {
             info.is_revoked = Some(Arc::new(move || tls.is_revoked(&chain)));
         }
 
+        // This token ends only this connection. A revocation cancels it, and so does the listener's stop.
         let stop = self.stop.child_token();
         tokio::select! {
             () = self.serve_api(stream, info, stop.clone()) => {}

@@ -12,6 +12,12 @@
 //!    read, and lends the session's subscriptions to the fetch.
 //! 2. When subscriptions complete, [`FetchSessions::add_changed`] adds their partitions to the plan.
 //! 3. [`FetchSessions::record_response`] copies the outcome back into the session, and returns the subscriptions to it.
+//!
+//! For example, a session has the partitions A, B and C, and the last response had records of A. The next request names only A,
+//! with its new offset, so the plan has only A. If B gets records while that fetch waits, B's subscription completes, and B joins
+//! the plan. C is not read before it changes or a full read is due.
+//!
+//! The number and the memory of sessions each have a [`SharedLimit`]: when it is reached, only principals that hold little get more.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -96,6 +102,7 @@ struct FetchSession {
     /// Approximate size in memory.
     bytes: usize,
     principal: Principal,
+    /// The epoch that the client's next request has to have.
     next_epoch: i32,
     partitions: IndexMap<FetchKey, FetchPosition>,
     /// Partitions that the next fetch reads even if they have not changed. First come those that had more to read after the
@@ -162,6 +169,7 @@ impl FetchSessions {
 
     /// Adds the changed partitions to the plan. Their subscriptions have completed, so they are marked as unsubscribed.
     pub fn add_changed(&self, plan: &mut FetchPlan, changed: &[FetchKey]) {
+        // A full plan has all partitions already.
         if !plan.is_full
             && let Some(session) = self.sessions.lock().by_id.get(&plan.session_id)
         {
@@ -207,23 +215,14 @@ impl FetchSessions {
 
     /// Copies the outcome of a fetch back into its session. `unfinished` has the partitions that the next fetch has to read again.
     pub fn record_response(&self, plan: &FetchPlan, unfinished: IndexSet<FetchKey>, subscriptions: Subscriptions) {
-        let SessionTable { by_id, bytes: total_bytes } = &mut *self.sessions.lock();
-        let Some(session) = by_id.get_mut(&plan.session_id) else { return };
+        let mut table = self.sessions.lock();
+        let may_keep_subscriptions = table.bytes <= MAX_SUBSCRIBED_BYTES;
+        let Some(session) = table.by_id.get_mut(&plan.session_id) else { return };
 
-        // If the client has already sent its next request, that request has made new subscriptions. Do not overwrite its state.
-        let is_latest = session.next_epoch == plan.next_epoch;
-        for (key, plan_position) in &plan.partitions {
-            if let Some(position) = session.partitions.get_mut(key) {
-                position.last_sent = plan_position.last_sent;
-                if is_latest {
-                    position.is_subscribed = plan_position.is_subscribed;
-                }
-            }
-        }
-
-        if is_latest {
+        session.copy_positions_from(plan);
+        if session.is_latest_plan(plan) {
             session.unfinished = unfinished;
-            session.subscriptions = if *total_bytes <= MAX_SUBSCRIBED_BYTES { Some(subscriptions) } else { None };
+            session.subscriptions = if may_keep_subscriptions { Some(subscriptions) } else { None };
         }
     }
 
@@ -286,6 +285,24 @@ impl FetchSession {
         (plan, subscriptions.unwrap_or_default())
     }
 
+    /// Whether the client has sent no further request since the plan was made. Such a request makes its own subscriptions, whose
+    /// state the older plan must not overwrite.
+    fn is_latest_plan(&self, plan: &FetchPlan) -> bool {
+        self.next_epoch == plan.next_epoch
+    }
+
+    /// Notes what the plan's response has told the client. The latest plan also says which partitions are subscribed.
+    fn copy_positions_from(&mut self, plan: &FetchPlan) {
+        let is_latest = self.is_latest_plan(plan);
+        for (key, plan_position) in &plan.partitions {
+            let Some(position) = self.partitions.get_mut(key) else { continue };
+            position.last_sent = plan_position.last_sent;
+            if is_latest {
+                position.is_subscribed = plan_position.is_subscribed;
+            }
+        }
+    }
+
     /// Takes the subscriptions out of the session. If there are none to reuse, marks all partitions as unsubscribed.
     fn take_subscriptions(&mut self) -> Option<Subscriptions> {
         // When the client removes a partition, its subscription stays until it completes. Start over if too many pile up.
@@ -319,6 +336,11 @@ impl FetchSession {
 
     /// Removes the partitions that the request forgets, then adds or updates those that it names.
     fn update(&mut self, request: &FetchRequest) {
+        self.remove_forgotten_partitions(request);
+        self.store_requested_partitions(request);
+    }
+
+    fn remove_forgotten_partitions(&mut self, request: &FetchRequest) {
         for topic in &request.forgotten_topics_data {
             for &index in &topic.partitions {
                 let key = FetchKey { name: topic.topic.0.clone(), id: topic.topic_id, index };
@@ -331,7 +353,10 @@ impl FetchSession {
         if !request.forgotten_topics_data.is_empty() {
             self.unfinished.retain(|key| self.partitions.contains_key(key));
         }
+    }
 
+    /// Stores the client's new positions, and marks their partitions to be read by the next fetch.
+    fn store_requested_partitions(&mut self, request: &FetchRequest) {
         for (key, mut position) in requested_partitions(request) {
             match self.partitions.get(&key) {
                 Some(old_position) => {
@@ -405,6 +430,8 @@ impl SessionTable {
 
         session.next_epoch = if epoch == i32::MAX { FIRST_INCREMENTAL_EPOCH } else { epoch + 1 };
         session.last_used = Instant::now();
+
+        // The update may change the session's size.
         self.bytes -= session.bytes;
         session.update(request);
         self.bytes += session.bytes;
@@ -427,7 +454,8 @@ impl SessionTable {
 
     /// Whether the sessions are within the memory limit if the principal gets `further_bytes`.
     fn has_memory(&self, principal: &Principal, further_bytes: usize) -> bool {
-        // `admits` always accepts an increase of 0, even beyond the limit. So ask it about the last byte of the new total.
+        // The total may be beyond the limit already, but `admits` accepts any increase of 0. So a new total of 1,000 bytes is
+        // checked as an increase from 999 by 1.
         let total_before_last_byte = (self.bytes + further_bytes).saturating_sub(1) as u64;
         MEMORY_LIMIT.admits(total_before_last_byte, 1, || {
             let own_bytes: usize = self.sessions_of(principal).map(|session| session.bytes).sum();

@@ -7,6 +7,19 @@
 //! Clients retry their oldest batch first. So if a batch's sequence is not above the last refused sequence, the client has gone
 //! back to start a *round of retries*, and normally no earlier batch is outstanding.
 //!
+//! For example, a producer has batches with the sequences 10, 20 and 30 in flight, and 10 is refused. A batch that has to wait
+//! is refused too. The last two columns show the producer's [`Refusals`] after each step.
+//!
+//! | Arriving batch | Outcome                                   | `lowest_sequence` | `last_sequence` |
+//! |----------------|-------------------------------------------|-------------------|-----------------|
+//! | 10             | Is refused.                               | 10                | 10              |
+//! | 20             | Waits: it follows a refused batch.        | 10                | 20              |
+//! | 30             | Waits: it follows a refused batch.        | 10                | 30              |
+//! | 20 again       | Waits: it has overtaken the retry of 10.  | 10                | 20              |
+//! | 10 again       | Starts a round of retries; is appended.   | forgotten         | forgotten       |
+//!
+//! If the retry of 10 does not come within [`REORDER_WINDOW`], the retry of 20 starts the round instead.
+//!
 //! This state is not kept by the partition, which may not exist yet, or by the connection, because the client may reconnect.
 
 use std::collections::HashMap;
@@ -56,10 +69,27 @@ struct Refusals {
     last_sequence: i32,
     /// The sequence of the earliest batch whose retry is expected.
     lowest_sequence: i32,
+    /// When the batch with `lowest_sequence` was last refused.
     lowest_refused_at: Instant,
 }
 
 impl Refusals {
+    /// The state after the refusal of a batch that waits for no earlier one.
+    fn starting_at(sequence: i32, topic_id: Uuid) -> Self {
+        Self { topic_id, last_sequence: sequence, lowest_sequence: sequence, lowest_refused_at: Instant::now() }
+    }
+
+    /// Whether an arriving batch has to wait for the retry of an earlier one.
+    fn holds_back(&self, sequence: i32, topic_id: Uuid) -> bool {
+        let follows_refused_batch = is_before(self.last_sequence, sequence);
+        if follows_refused_batch {
+            return true;
+        }
+
+        // The client has gone back, so this is a retry. It waits only if it has overtaken the retry of an earlier batch.
+        self.awaits_lower_than(sequence, topic_id)
+    }
+
     /// Whether the retry of a batch before `sequence` is still expected. A batch for a deleted topic of the same name does
     /// not count, because another broker may have written it to that topic.
     fn awaits_lower_than(&self, sequence: i32, topic_id: Uuid) -> bool {
@@ -116,16 +146,14 @@ impl RefusedBatches {
         // that id, so it has noted those refusals under `UNKNOWN_TOPIC`.
         let key_without_topic = self.key(SentBatch { topic: UNKNOWN_TOPIC, ..batch }).map(|batch_key| batch_key.key);
 
-        self.update(|entries| match entries.get(key) {
-            // This batch follows a refused batch, whose retry has to come first.
-            Some(refusals) if is_before(refusals.last_sequence, sequence) => EarlierBatches::Pending,
-            // This batch is a retry that has overtaken the retry of an earlier batch.
-            Some(refusals) if refusals.awaits_lower_than(sequence, batch.topic_id) => EarlierBatches::Pending,
-            // This batch starts a round of retries.
-            Some(_) => EarlierBatches::Completed,
-            // An earlier batch was refused for its unknown topic id.
-            None if key_without_topic.is_some_and(|key| entries.get(key).is_some()) => EarlierBatches::Pending,
-            None => EarlierBatches::Unknown,
+        self.update(|entries| {
+            if let Some(refusals) = entries.get(key) {
+                let must_wait = refusals.holds_back(sequence, batch.topic_id);
+                return if must_wait { EarlierBatches::Pending } else { EarlierBatches::Completed };
+            }
+
+            let has_refusal_without_topic = key_without_topic.is_some_and(|key| entries.get(key).is_some());
+            if has_refusal_without_topic { EarlierBatches::Pending } else { EarlierBatches::Unknown }
         })
     }
 
@@ -134,15 +162,11 @@ impl RefusedBatches {
         let Some(BatchKey { key, sequence }) = self.key(batch) else { return };
         self.update(|entries| {
             let refusals = match entries.get(key) {
+                // The retry of an earlier batch is still expected, so that batch stays the lowest.
                 Some(earlier_refusals) if earlier_refusals.awaits_lower_than(sequence, batch.topic_id) => {
                     Refusals { last_sequence: sequence, ..earlier_refusals }
                 }
-                _ => Refusals {
-                    topic_id: batch.topic_id,
-                    last_sequence: sequence,
-                    lowest_sequence: sequence,
-                    lowest_refused_at: Instant::now(),
-                },
+                _ => Refusals::starting_at(sequence, batch.topic_id),
             };
             entries.current.insert(key, refusals);
         });

@@ -2,6 +2,10 @@
 //!
 //! A *client* is all connections with the same [`ClientName`]. It has *departed* when its last connection has ended, and is still
 //! listed for a while after that.
+//!
+//! Departed clients are forgotten in two ways. A listing forgets those that departed more than [`DEPARTED_TIME`] ago. A *sweep*
+//! bounds the memory: for example, a client that departs after 2,500 clients were added survives the sweep at 4,000, and is
+//! forgotten by the one at 6,000.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -49,6 +53,16 @@ struct Client {
 }
 
 impl Clients {
+    /// Counts a new client, and sweeps once for every [`SWEEP_CLIENTS`] of them.
+    fn count_new_client(&mut self) {
+        self.added += 1;
+        if self.added.is_multiple_of(SWEEP_CLIENTS) {
+            let previous_sweep = self.swept;
+            self.swept = Some(Instant::now());
+            self.forget_departed(previous_sweep);
+        }
+    }
+
     /// Forgets the clients that departed before `cutoff`. Without a cutoff, every departure counts as recent.
     fn forget_departed(&mut self, cutoff: Option<Instant>) {
         self.by_name.retain(|_, client| !client.connections.is_empty() || client.has_left_after(cutoff));
@@ -67,11 +81,7 @@ impl ClientRegistry {
     pub fn add(&self, name: &ClientName, id: ConnectionId, close: CancellationToken) -> Arc<ClientActivity> {
         let mut clients = self.0.lock();
         if !clients.by_name.contains_key(name) {
-            clients.added += 1;
-            if clients.added.is_multiple_of(SWEEP_CLIENTS) {
-                let previous_sweep = clients.swept.replace(Instant::now());
-                clients.forget_departed(previous_sweep);
-            }
+            clients.count_new_client();
         }
 
         let client = clients.by_name.entry(name.clone()).or_default();
@@ -90,11 +100,38 @@ impl ClientRegistry {
             return;
         }
 
-        // A renamed connection no longer counts here. A name that never had another connection is forgotten.
+        // Undo the count that `add` has made for this connection. A name that never had another connection is forgotten.
         let connects_before = client.activity.counts[Count::Connects as usize].fetch_sub(1, Relaxed);
-        if connects_before == 1 {
+        let was_only_connection = connects_before == 1;
+        if was_only_connection {
             clients.remove(name);
         }
+    }
+
+    /// Describes all clients, including those that have departed recently.
+    fn statuses(&self, access: &Access) -> Vec<ClientStatus> {
+        let mut statuses = Vec::new();
+        for (name, client) in self.snapshot() {
+            statuses.push(ClientStatus {
+                name,
+                connections: client.connections.len(),
+                counts: client.activity.counts(),
+                latest_error: client.activity.latest_error(access),
+            });
+        }
+        statuses
+    }
+
+    /// Closes the principal's connections, and returns their number.
+    fn disconnect(&self, principal: &str) -> usize {
+        let mut closed_count = 0;
+        for (name, client) in self.snapshot() {
+            if name.principal == Principal::parse(principal).as_str() {
+                closed_count += client.connections.len();
+                client.connections.values().for_each(CancellationToken::cancel);
+            }
+        }
+        closed_count
     }
 
     /// Forgets the clients that departed long ago, and copies the rest. With a copy, a listing does not block new connections.
@@ -133,23 +170,9 @@ impl Services {
     pub(crate) fn own_clients(&self, access: &Access, request: &ClientsRequest) -> ClientsResponse {
         let mut response = ClientsResponse::default();
         match request {
-            ClientsRequest::List => {
-                for (name, client) in self.clients.registry.snapshot() {
-                    response.clients.push(ClientStatus {
-                        name,
-                        connections: client.connections.len(),
-                        counts: client.activity.counts(),
-                        latest_error: client.activity.latest_error(access),
-                    });
-                }
-            }
+            ClientsRequest::List => response.clients = self.clients.registry.statuses(access),
             ClientsRequest::Disconnect { principal } => {
-                for (name, client) in self.clients.registry.snapshot() {
-                    if name.principal == Principal::parse(principal).as_str() {
-                        response.disconnected += client.connections.len();
-                        client.connections.values().for_each(CancellationToken::cancel);
-                    }
-                }
+                response.disconnected = self.clients.registry.disconnect(principal)
             }
             ClientsRequest::Rebalances { group } => {
                 if access.allows_unaudited(Operation::Describe, ResourceType::Group, group) {

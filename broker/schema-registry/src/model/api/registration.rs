@@ -3,6 +3,14 @@
 //! A registration returns the existing version if the subject has the schema. Otherwise it numbers a new version. In import mode,
 //! the request names the id, and the checks are skipped. In the normal mode, the schema has to pass the *checks*, which are
 //! validity and compatibility, and the registry chooses the id.
+//!
+//! A request's schema appears in three forms: `sent_schema` has the text as it was sent, `new_schema` has the text that would be
+//! stored, and `parsed_schema` is the parser's result. A *context* is a namespace of subjects, in which equal schemas share an id.
+//!
+//! Similar names have these roles:
+//! - `check` runs both checks: `validate` for the schema alone, and `incompatibilities` against earlier versions.
+//! - `check_inputs` checks nothing. It collects the data on which the checks depend.
+//! - `with_id` builds a version in the normal mode, and `imported` builds one in import mode.
 
 use std::sync::Arc;
 
@@ -74,9 +82,7 @@ impl Handler<'_> {
         subject::check(subject)?;
         let sent_schema = self.new_schema(subject)?;
 
-        if let Some(checked) = self.checked
-            && self.check_inputs(subject, &sent_schema).is_ok_and(|inputs| inputs == checked.inputs)
-        {
+        if let Some(checked) = self.reusable_check(subject, &sent_schema) {
             return self.add_version(subject, &sent_schema, checked.new.clone(), Checks::AlreadyPassed);
         }
 
@@ -86,6 +92,13 @@ impl Handler<'_> {
                 self.add_version(subject, &sent_schema, new_schema, Checks::Pending(parsed_schema))
             }
         }
+    }
+
+    /// The schema that an earlier attempt of this request has checked, if the inputs of the checks are still the same.
+    fn reusable_check(&self, subject: &str, sent_schema: &NewSchema) -> Option<&CheckedSchema> {
+        let checked = self.checked?;
+        let current_inputs = self.check_inputs(subject, sent_schema).ok()?;
+        if current_inputs == checked.inputs { Some(checked) } else { None }
     }
 
     /// Registers a schema that the subject lacks. `new_schema` is `sent_schema` with the text that will be stored.
@@ -134,7 +147,8 @@ impl Handler<'_> {
     fn check_version_limit(&self) -> Result<(), ApiError> {
         let limit = SharedLimit::fixed(MAX_VERSIONS);
         let (_, version_count) = self.state.counts();
-        let is_admitted = limit.admits(version_count as u64, 1, || Some(self.count_client_versions(limit.little())));
+        let client_versions = || Some(self.count_client_versions(limit.little()));
+        let is_admitted = limit.admits(version_count as u64, 1, client_versions);
 
         if !is_admitted {
             return Err(ApiError::not_permitted(format!(
@@ -224,13 +238,16 @@ impl Handler<'_> {
         }
 
         let context = subject::context_of(subject);
-        let schema = match self.state.with_id(id).find(|other| subject::context_of(other.subject) == context) {
-            None => &new_schema.stored,
-            Some(other) if self.is_equivalent(other, new_schema) => &other.value.schema,
-            Some(_) => {
-                return Err(ApiError::not_permitted(format!("Overwrite new schema with id {id} is not permitted.")));
-            }
+        let version_with_same_id = self.state.with_id(id).find(|other| subject::context_of(other.subject) == context);
+        let Some(other) = version_with_same_id else {
+            return Ok(SubjectVersion { id, deleted: false, schema: new_schema.stored.clone() });
         };
+        if !self.is_equivalent(other, new_schema) {
+            return Err(ApiError::not_permitted(format!("Overwrite new schema with id {id} is not permitted.")));
+        }
+
+        // The id keeps the text that it already has in this context.
+        let schema = &other.value.schema;
         Ok(SubjectVersion { id, deleted: false, schema: schema.clone() })
     }
 

@@ -11,6 +11,13 @@
 //! A topic starts in the journal, and switches to the bucket when its stay is over and the bucket is cheaper. It returns to the
 //! journal if that becomes cheaper, or if the strain is too high. Each return because of strain doubles the stay.
 //!
+//! For example, with a first stay of 20 s, a busy topic switches to the bucket at second 20. If its producer waits for each record,
+//! the strain brings the topic back a window later. It tries again after 40 s in the journal, then after 80 s, and so on.
+//!
+//! A producer is *limited* by the bucket if it can neither have more requests in flight nor make them larger. Idempotent producers
+//! allow one request in flight (librdkafka) or five (Java). [`ONE_IN_FLIGHT`] and [`FIVE_IN_FLIGHT`] are the ranges of measured
+//! averages that count as these limits, and [`SMALL_FULL_BATCH`] is the range of batch sizes around Java's default.
+//!
 //! During a window, [`AutoChoices::add`] counts the requests. At its end, [`AutoChoices::advance`] examines each producer,
 //! updates the averages of each topic, and decides. All state is in memory only.
 
@@ -42,8 +49,12 @@ const JAVA_BATCH: u64 = 16 << 10;
 const FULL_SHARE: f64 = 0.9;
 /// A topic counts as slowed down in a window with less than this share of its average requests and bytes.
 const SLOWED: f64 = 0.75;
+/// The strain of a window in which the bucket has not limited a producer.
+const NO_STRAIN: u32 = 0;
 /// The strain of a window in which the bucket may have limited a producer, but the evidence is weak.
 const WEAK_STRAIN: u32 = 1;
+/// The strain of a window in which the bucket has clearly limited a producer. It returns the topic to the journal at once.
+const DECISIVE_STRAIN: u32 = STRAINED_WINDOWS;
 /// A topic returns to the journal at this strain, that is, after this many windows with [`WEAK_STRAIN`]. The switch to the bucket,
 /// or one slow write, causes strain for fewer windows than this.
 const STRAINED_WINDOWS: u32 = 3;
@@ -71,6 +82,15 @@ struct Producer {
     /// Time with at least one request in flight.
     busy: Duration,
     last_response: Option<Instant>,
+}
+
+/// How many requests a producer had in flight throughout a window.
+enum Pipeline {
+    /// Always one, which is librdkafka's limit.
+    FullWithOne,
+    /// About five, which is Java's limit.
+    FullWithFive,
+    NotFull,
 }
 
 #[derive(Default)]
@@ -239,6 +259,13 @@ impl Traffic {
         self.bytes += batches.iter().map(|batch| batch.bytes as f64).sum::<f64>();
     }
 
+    /// Moves these average rates towards `current`. With a weight of 0.05, an average of 100 and a current rate of 300 give 110.
+    fn move_towards(&mut self, current: Self, weight: f64) {
+        self.requests += (current.requests - self.requests) * weight;
+        self.batches += (current.batches - self.batches) * weight;
+        self.bytes += (current.bytes - self.bytes) * weight;
+    }
+
     /// Converts the totals of a window to rates.
     fn per_second(self, elapsed: Duration) -> Self {
         let seconds = elapsed.as_secs_f64();
@@ -285,14 +312,14 @@ impl TopicChoice {
         // The window counts in proportion to its share of the averaged period, which is never shorter than the window.
         self.measured = (self.measured + round.elapsed).min(round.averaged).max(round.elapsed);
         let weight = round.elapsed.div_duration_f64(self.measured);
-        self.average.requests += (current.requests - self.average.requests) * weight;
-        self.average.batches += (current.batches - self.average.batches) * weight;
-        self.average.bytes += (current.bytes - self.average.bytes) * weight;
+        self.average.move_towards(current, weight);
 
-        self.strain = match self.window.strain {
-            0 => self.strain.saturating_sub(1),
-            strain => self.strain + strain,
-        };
+        if self.window.strain == NO_STRAIN {
+            self.strain = self.strain.saturating_sub(1);
+        } else {
+            self.strain += self.window.strain;
+        }
+
         if self.window.would_be_limited {
             // Extend the stay beyond the next decision. If the load falls in the middle of the next window, that window has many
             // bytes but a low average batch size, so the producer would wrongly seem able to send larger batches.
@@ -372,6 +399,7 @@ impl TopicChoice {
 /// Whether a producer sends full batches of the default size, and would need more requests in flight than Java allows.
 /// `wait_in_windows` is the time for which each request would wait for the bucket, divided by the length of the window.
 fn would_be_limited(load: &ConnectionLoad, wait_in_windows: f64) -> bool {
+    // For example, 20 requests in a window that each wait for 0.3 windows are 6 requests in flight on average.
     let in_flight = load.requests as f64 * wait_in_windows;
     has_small_full_batches(load) && in_flight >= FIVE_IN_FLIGHT.start
 }
@@ -399,35 +427,39 @@ impl Producer {
         self.last_response = Some(now);
     }
 
+    /// Finds out whether the producer was at its limit of requests in flight, in a window of length `elapsed`.
+    fn pipeline(&self, elapsed: Duration) -> Pipeline {
+        // For example, waits that add up to 5 s in a window of 1 s are five requests in flight on average.
+        let in_flight = self.load.waited.div_duration_f64(elapsed);
+        if FIVE_IN_FLIGHT.contains(&in_flight) {
+            return Pipeline::FullWithFive;
+        }
+
+        // A burst of parallel requests in a part of the window also averages one in flight. These two tests rule that out.
+        let is_always_busy = self.busy.div_duration_f64(elapsed) >= ONE_IN_FLIGHT.start;
+        let sends_one_at_a_time = self.load.waited <= self.busy.mul_f64(MAX_OVERLAP);
+        if ONE_IN_FLIGHT.contains(&in_flight) && is_always_busy && sends_one_at_a_time {
+            Pipeline::FullWithOne
+        } else {
+            Pipeline::NotFull
+        }
+    }
+
     /// Scores how much the bucket has limited this producer in a window of length `elapsed`. The score is zero unless the producer
     /// always had its maximum of requests in flight. `is_slowed` says whether the topic's traffic has fallen, see [`SLOWED`].
     fn strain(&self, elapsed: Duration, is_slowed: bool) -> u32 {
         let load = &self.load;
-        // The total wait divided by the elapsed time is the average number of requests in flight. Idempotent producers allow
-        // five (Java) or one (librdkafka).
-        let in_flight = load.waited.div_duration_f64(elapsed);
-        let has_five_in_flight = FIVE_IN_FLIGHT.contains(&in_flight);
-
-        // A burst of parallel requests in a part of the window also averages one in flight. These two tests rule that out.
-        let is_always_busy = self.busy.div_duration_f64(elapsed) >= ONE_IN_FLIGHT.start;
-        let sends_one_at_a_time = load.waited <= self.busy.mul_f64(MAX_OVERLAP);
-        let has_one_in_flight = ONE_IN_FLIGHT.contains(&in_flight) && is_always_busy && sends_one_at_a_time;
-        let is_pipeline_full = has_one_in_flight || has_five_in_flight;
-        if !is_pipeline_full {
-            return 0;
+        let cannot_enlarge_batches = match self.pipeline(elapsed) {
+            Pipeline::NotFull => return NO_STRAIN,
+            // One small request at a time suggests a program that waits for each record.
+            Pipeline::FullWithOne => load.batch_bytes() < SMALL_FULL_BATCH.end,
+            Pipeline::FullWithFive => has_small_full_batches(load),
+        };
+        if cannot_enlarge_batches {
+            return DECISIVE_STRAIN;
         }
 
-        // One small request at a time suggests a program that waits for each record, and so cannot send larger batches.
-        let may_wait_for_each_record = has_one_in_flight && load.batch_bytes() < SMALL_FULL_BATCH.end;
-        let is_limited_by_batch_size = has_five_in_flight && has_small_full_batches(load);
-        if may_wait_for_each_record || is_limited_by_batch_size {
-            // This is enough strain to return to the journal at once.
-            STRAINED_WINDOWS
-        } else if is_slowed || load.bytes / load.requests >= FULL_REQUEST {
-            WEAK_STRAIN
-        } else {
-            0
-        }
+        if is_slowed || load.bytes / load.requests >= FULL_REQUEST { WEAK_STRAIN } else { NO_STRAIN }
     }
 }
 
