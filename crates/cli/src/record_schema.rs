@@ -2,6 +2,9 @@
 //!
 //! A *part* is a record's key or its value. An encoded part names its schema by an id, which is in front of the data or
 //! in a header: see [`framing`].
+//!
+//! In front of the data, that is a zero byte and four bytes of id. A binary number can look the same: the `long` with the
+//! bytes `00 00 00 00 01 00 00 02` seems to be schema 1 with three bytes of data. `consume` warns of such cases.
 
 use std::cell::Cell;
 use std::collections::hash_map::Entry;
@@ -102,6 +105,7 @@ impl RecordEncoder<'_> {
         let Some(SchemaWithId { id, schema }) = schema else { return Ok(()) };
         let part = part.name();
 
+        // Check the syntax separately, because its errors get their own advice.
         let json = json_text(data)?;
         serde_json::from_str::<IgnoredAny>(json)
             .map_err(|error| format!("the {part} is not valid JSON: {}", describe_syntax_error(&error)))?;
@@ -109,14 +113,18 @@ impl RecordEncoder<'_> {
         let encoded = schema
             .encode_text(json, message.as_deref(), notation(self.args.logical_types))
             .map_err(|error| format!("the {part} does not match its schema: {error}"))?;
-        if let Some(warning) = encoded.warning
-            && !self.has_warned.get()
-        {
-            self.has_warned.set(true);
-            eprintln!("lockgate: line {line}, in the {part}: {warning}. Further warnings are not shown.");
+        if let Some(warning) = encoded.warning {
+            self.warn_once(line, part, warning);
         }
         *data = framing::frame(*id, &encoded.bytes).into();
         Ok(())
+    }
+
+    fn warn_once(&self, line: u64, part: &str, warning: impl std::fmt::Display) {
+        if !self.has_warned.get() {
+            self.has_warned.set(true);
+            eprintln!("lockgate: line {line}, in the {part}: {warning}. Further warnings are not shown.");
+        }
     }
 }
 
@@ -229,18 +237,11 @@ impl RecordDecoder<'_> {
         };
         let Some(data) = data else { return Ok(None) };
 
-        if let Some(number_type) = number_type {
-            let number = number_type.decode(data);
-            if number.is_none() {
-                part.warn(record, &format!("is no number with its {} bytes, and is printed as it is", data.len()));
-            }
-            return Ok(number.map(Bytes::from));
+        match number_type {
+            Some(number_type) => Ok(decode_as_number(record, part, data, number_type)),
+            None if self.args.decode => self.decode_with_schema(record, part, data).await,
+            None => Ok(None),
         }
-
-        if !self.args.decode {
-            return Ok(None);
-        }
-        self.decode_with_schema(record, part, data).await
     }
 
     /// Decodes `data` to JSON. Returns `None` if it has no schema id, has an unknown one, or does not match its schema.
@@ -255,9 +256,10 @@ impl RecordDecoder<'_> {
 
         let notation = notation(self.args.logical_types);
         let subject = part.subject(&record.topic);
-        let Some(schema) = self.schema(id, subject.clone()).await? else { return Ok(None) };
+        let Some(schema) = self.schema(id, subject).await? else { return Ok(None) };
         let decode_result = schema.decode_text(&bytes, notation);
 
+        // Exactly eight bytes without a schema header could also be a `long`.
         if let Some(number) = numbers::framed_lookalike(data, header) {
             self.warn_if_number(record, part, id, number).await;
         }
@@ -298,6 +300,7 @@ impl RecordDecoder<'_> {
             Entry::Occupied(cached) => Ok(cached.into_mut()),
             Entry::Vacant(slot) => {
                 let (_, subject) = slot.key();
+                // `optional` turns the error "not found" into `None`.
                 let schema = match optional(self.registry.by_id(id, subject).await)? {
                     Some(registered) => Some(self.registry.parse(&registered).await?),
                     None => None,
@@ -306,4 +309,13 @@ impl RecordDecoder<'_> {
             }
         }
     }
+}
+
+/// The number in `data` as text. If it is none, this warns and returns `None`.
+fn decode_as_number(record: &ConsumerRecord, part: Part, data: &[u8], number_type: NumberType) -> Option<Bytes> {
+    let number = number_type.decode(data);
+    if number.is_none() {
+        part.warn(record, &format!("is no number with its {} bytes, and is printed as it is", data.len()));
+    }
+    number.map(Bytes::from)
 }

@@ -2,6 +2,15 @@
 //!
 //! A table that is too wide first loses its optional columns. Then its widest columns shrink. A cell that no longer
 //! fits is *wrapped* onto more lines, or, in columns that are marked for it, *shortened*: `…` replaces its middle.
+//!
+//! For example, a table has a shortened column of width 60, a normal one of 20, and an optional one of 10:
+//!
+//! | terminal | widths | why |
+//! | --- | --- | --- |
+//! | 94 | 60, 20, 10 | Everything fits, with two spaces between columns. |
+//! | 80 | 46, 20, 10 | The optional column stays while the first one can keep [`SHORT_NAME_WIDTH`]. |
+//! | 70 | 48, 20 | It could not, so the optional column is left out. |
+//! | 50 | 28, 20 | The widest column shrinks further. |
 
 use std::fmt::{self, Display};
 
@@ -65,6 +74,7 @@ pub(super) struct Table {
 struct Column {
     /// The position of the column's cell in each row.
     index: usize,
+    /// At first the width of the widest cell. Fitting the table reduces it, down to `min_width`.
     width: usize,
     min_width: usize,
     /// Whether cells that are too wide are shortened. Otherwise they are wrapped.
@@ -75,6 +85,15 @@ impl Column {
     /// The width that this column should keep, even if optional columns have to go for it.
     fn wanted_width(&self) -> usize {
         if self.is_shortened { self.width.min(SHORT_NAME_WIDTH) } else { self.width }
+    }
+
+    fn can_shrink(&self) -> bool {
+        self.width > self.min_width
+    }
+
+    /// Whether this is a shortened column that is still wider than [`SHORT_NAME_WIDTH`].
+    fn has_spare_width(&self) -> bool {
+        self.width > self.wanted_width()
     }
 }
 
@@ -172,14 +191,12 @@ impl Display for Table {
     }
 }
 
-/// Chooses the widest column that can still shrink, or `None` if none can. Columns with names above
-/// [`SHORT_NAME_WIDTH`] go first, because they are wider than they want to be.
+/// Chooses the widest column that can still shrink, or `None` if none can. Columns with spare width go first.
 fn column_to_narrow(columns: &mut [Column]) -> Option<&mut Column> {
-    let (with_long_names, others): (Vec<_>, Vec<_>) = columns
-        .iter_mut()
-        .filter(|column| column.width > column.min_width)
-        .partition(|column| column.width > column.wanted_width());
-    let candidates = if with_long_names.is_empty() { others } else { with_long_names };
+    let mut candidates: Vec<&mut Column> = columns.iter_mut().filter(|column| column.can_shrink()).collect();
+    if candidates.iter().any(|column| column.has_spare_width()) {
+        candidates.retain(|column| column.has_spare_width());
+    }
     candidates.into_iter().max_by_key(|column| column.width)
 }
 
@@ -243,18 +260,24 @@ fn wrap(cell: &str, width: usize) -> Vec<String> {
             break;
         }
 
-        let longest_line = &rest[..max_line_bytes];
-        let last_separator = longest_line.rfind([' ', ',']).or_else(|| longest_line.rfind(['-', '.', '_', '/', ':']));
-        let line_bytes = match last_separator {
-            // The separator stays at the end of the line.
-            Some(position) => position + 1,
-            None => max_line_bytes,
-        };
+        let line_bytes = break_position(&rest[..max_line_bytes]);
         lines.push(rest[..line_bytes].to_owned());
         rest = rest[line_bytes..].trim_start();
     }
     lines.push(rest.to_owned());
     lines
+}
+
+/// Where to end a line, given the most text that fits on it: after its last separator, or else at its end (bytes).
+fn break_position(longest_line: &str) -> usize {
+    const BETWEEN_WORDS: [char; 2] = [' ', ','];
+    const WITHIN_NAMES: [char; 5] = ['-', '.', '_', '/', ':'];
+
+    let last_separator = longest_line.rfind(BETWEEN_WORDS).or_else(|| longest_line.rfind(WITHIN_NAMES));
+    match last_separator {
+        Some(position) => position + 1,
+        None => longest_line.len(),
+    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,11 @@
 //!
 //! So the search reads a *window*, a range of offsets at the partition's end, and counts the records in it. While there
 //! are too few, it reads a longer window just before the previous one.
+//!
+//! For example, the last 10 records of a log with the offsets 0..1000 are wanted:
+//!
+//! 1. The first window is 974..1000. It has only 4 records, so 6 are missing.
+//! 2. The second window is four times as long, 870..974. It has 50 records, and reading starts at its sixth last one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -46,28 +51,19 @@ impl LogReader {
         self.pause_at(&start_offsets).await?;
         while !searches.is_empty() {
             self.read_windows(&mut searches).await?;
-
-            let mut unfinished_searches = BTreeMap::new();
-            for (partition, mut search) in searches {
-                let search_result = search.finish_window();
-                if let Some(start_offset) = search_result {
-                    start_offsets.insert(partition, start_offset);
-                } else {
-                    unfinished_searches.insert(partition, search);
-                }
-            }
-            searches = unfinished_searches;
+            searches = advance_searches(searches, &mut start_offsets);
         }
         Ok(start_offsets)
     }
 
     /// Reads the current window of every search, and pauses each partition at the end of its window.
     async fn read_windows(&mut self, searches: &mut BTreeMap<TopicPartition, Search>) -> CliResult {
-        // The start offsets of the windows that are not yet read to their end.
-        let mut unread_windows: Offsets =
+        let window_starts: Offsets =
             searches.iter().map(|(partition, search)| (partition.clone(), search.window.start)).collect();
-        self.seek(&unread_windows).await?;
+        // Seeking also resumes these partitions.
+        self.seek(&window_starts).await?;
 
+        let mut unread_windows = window_starts;
         while !unread_windows.is_empty() {
             for record in self.poll(POLL_TIMEOUT).await? {
                 if let Some(search) = searches.get_mut(&partition_of(&record)) {
@@ -93,6 +89,24 @@ impl LogReader {
     }
 }
 
+/// Evaluates the windows that were just read. Writes the results of the searches that are over to `start_offsets`.
+/// Returns the other searches, each with its next window.
+fn advance_searches(
+    searches: BTreeMap<TopicPartition, Search>,
+    start_offsets: &mut Offsets,
+) -> BTreeMap<TopicPartition, Search> {
+    let mut unfinished_searches = BTreeMap::new();
+    for (partition, mut search) in searches {
+        let search_result = search.finish_window();
+        if let Some(start_offset) = search_result {
+            start_offsets.insert(partition, start_offset);
+        } else {
+            unfinished_searches.insert(partition, search);
+        }
+    }
+    unfinished_searches
+}
+
 /// Goes back through one partition in windows that grow.
 struct Search {
     /// The log start offset, where the search ends at the latest.
@@ -108,18 +122,22 @@ struct Search {
 impl Search {
     /// Starts a search for the last `count` records among the offsets `log`.
     fn new(log: Range<i64>, count: i64) -> Self {
-        let window = (log.end - count - SPARE_OFFSETS).max(log.start)..log.end;
-        Self { first: log.start, window, missing: usize::try_from(count).unwrap_or(usize::MAX), found: VecDeque::new() }
+        let window_start = (log.end - count - SPARE_OFFSETS).max(log.start);
+        let missing = usize::try_from(count).unwrap_or(usize::MAX);
+        Self { first: log.start, window: window_start..log.end, missing, found: VecDeque::new() }
     }
 
     /// Notes a record of the window. Only the last `missing` records are remembered.
     fn add(&mut self, offset: i64) {
-        if self.window.contains(&offset) {
-            if self.found.len() == self.missing {
-                self.found.pop_front();
-            }
-            self.found.push_back(offset);
+        // A poll may return records beyond the window's end.
+        if !self.window.contains(&offset) {
+            return;
         }
+
+        if self.found.len() == self.missing {
+            self.found.pop_front();
+        }
+        self.found.push_back(offset);
     }
 
     /// Returns the offset to start reading at, if the search is over. Otherwise moves the window back and returns `None`.

@@ -1,8 +1,15 @@
 //! Reads partitions in order: alone, or as a member of a consumer group.
 //!
 //! The *period* is the time between `--since` and `--until`. An *end* is an end offset: the first offset not to be read.
-//! A partition can get an end from `--exit-at-end` and one from `--until`, and the lower one counts. Reading is finished
-//! when all partitions have reached their ends.
+//! Reading is finished when all partitions have reached their ends. Two flags give a partition an end:
+//!
+//! | flag | field | known |
+//! | --- | --- | --- |
+//! | `--exit-at-end` | `first_ends` | from the start |
+//! | `--until` | `period_ends` | when a record after the period is read, or when the clock passes the period |
+//!
+//! The lower end counts. If a partition ended at 500 when the command started, and its first record after the period has
+//! offset 420, reading stops at 420. Without either flag, reading never finishes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +31,7 @@ pub(super) type Offsets = BTreeMap<TopicPartition, i64>;
 pub(super) struct LogReader {
     admin: Admin,
     pub(super) consumer: Consumer,
+    /// Asks the brokers why polls are empty, because the consumer retries after errors without reporting them.
     read_check: ReadCheck,
     partitions: Vec<TopicPartition>,
     /// How to ask for end offsets: the last stable offset for `read_committed`, else the latest offset.
@@ -169,12 +177,21 @@ impl LogReader {
         let has_unknown_ends = self.period_ends.len() < self.partitions.len();
         if has_unknown_ends && self.period.has_ended(SystemClock.now_ms()) {
             // The period ends at the first record after it, and at the latest where the partition now ends.
-            for spec in [OffsetSpec::AtTime(until), self.end] {
-                let ends = self.offsets(spec).await?;
-                keep_lower(&mut self.period_ends, &ends);
-            }
+            let first_after_period = self.offsets(OffsetSpec::AtTime(until)).await?;
+            keep_lower(&mut self.period_ends, &first_after_period);
+
+            let present_ends = self.offsets(self.end).await?;
+            keep_lower(&mut self.period_ends, &present_ends);
         }
         Ok(())
+    }
+
+    /// Ends and pauses each partition at the first of these records that is after the period, if there is one.
+    async fn end_partitions_past_period(&mut self, records: &[ConsumerRecord]) -> CliResult {
+        let period = self.period;
+        let new_ends = first_offsets(records.iter().filter(|record| period.has_ended(record.timestamp)));
+        keep_lower(&mut self.period_ends, &new_ends);
+        self.pause_at(&new_ends).await
     }
 
     /// Whether `--exit-at-end` or `--until` ends the command now.
@@ -230,14 +247,10 @@ impl RecordSource for LogReader {
         }
 
         let mut records = self.poll(POLL_TIMEOUT).await?;
+        self.end_partitions_past_period(&records).await?;
 
-        // A partition ends at its first record after the period.
-        let period = self.period;
-        let new_ends = first_offsets(records.iter().filter(|record| period.has_ended(record.timestamp)));
-        keep_lower(&mut self.period_ends, &new_ends);
-        self.pause_at(&new_ends).await?;
-
-        records.retain(|record| period.has_begun(record.timestamp) && is_before_end(record, &self.period_ends));
+        // Timestamps need not ascend, so a record after the start offset may still be from before the period.
+        records.retain(|record| self.period.has_begun(record.timestamp) && is_before_end(record, &self.period_ends));
         Ok(Some(records))
     }
 
@@ -249,7 +262,14 @@ impl RecordSource for LogReader {
 
 /// Whether the record is before the end of its partition. That is also the case if the partition has no end yet.
 fn is_before_end(record: &ConsumerRecord, ends: &Offsets) -> bool {
-    ends.is_empty() || ends.get(&partition_of(record)).is_none_or(|end| record.offset < *end)
+    // This shortcut saves building the key for each record.
+    if ends.is_empty() {
+        return true;
+    }
+    match ends.get(&partition_of(record)) {
+        Some(&end) => record.offset < end,
+        None => true,
+    }
 }
 
 /// The offset of the first of these records in each partition.
@@ -269,6 +289,7 @@ fn keep_lower(offsets: &mut Offsets, others: &Offsets) {
     }
 }
 
+/// Builds a consumer of krafka, the Kafka client library. With `--group` it subscribes to the topics, and commits by itself.
 async fn consumer(args: &ConsumeArgs, isolation: IsolationLevel, admin: &Admin) -> CliResult<Consumer> {
     let start_error = |error| CliError::from(admin.krafka_error("starting the consumer", &error));
     let isolation = match isolation {

@@ -2,6 +2,13 @@
 //!
 //! The *package* is the `.deb` that the brokers' machines install. A *program* is a build of `lockgate` for one
 //! platform, which Terraform runs as the provider. To *pack* this program is to build a package from it.
+//!
+//! A [`Release`] has only the checksums of these files, and [`Binaries`] adds their contents. There are two ways to get them:
+//!
+//! - [`Sources::binaries`] makes a new release from the files at hand.
+//! - [`Sources::restore`] takes an existing release, and searches for files with its checksums.
+//!
+//! The search covers the folder of `--release`, the output folder, and this program itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -26,6 +33,7 @@ pub(super) struct Sources<'a> {
     pub(super) release: Option<&'a Path>,
     /// The output folder, which may already have binaries from an earlier run.
     pub(super) output: &'a Path,
+    /// The provider's address in Terraform, which decides the programs' paths in the output folder.
     pub(super) address: ProviderAddress,
 }
 
@@ -110,24 +118,31 @@ impl Sources<'_> {
     /// Finds the package and the programs that have the release's checksums. Fails if the package or this platform's
     /// program is not found.
     pub(super) fn restore(&self, release: Release) -> CliResult<Binaries> {
-        let version = &release.version;
-        let platform = own_platform();
         let programs = self.find_programs(&release);
-        let has_own_program = programs.contains_key(&platform);
+        let has_own_program = programs.contains_key(&own_platform());
         let package = release.package.as_ref().and_then(|id| self.find_package(id, has_own_program));
 
+        let missing_package = if package.is_none() { release.package.as_ref() } else { None };
+        if missing_package.is_some() || !has_own_program {
+            return Err(self.missing_files_error(&release.version, missing_package, has_own_program));
+        }
+        Ok(Binaries { release, package, programs })
+    }
+
+    /// Names the files of a release that were not found, and says how to get them.
+    fn missing_files_error(
+        &self,
+        version: &str,
+        missing_package: Option<&PackageId>,
+        has_own_program: bool,
+    ) -> CliError {
         let mut missing_files = Vec::new();
-        if let Some(id) = &release.package
-            && package.is_none()
-        {
+        if let Some(id) = missing_package {
             let name = download::package_name(&id.version, &id.architecture);
             missing_files.push(format!("{name} (SHA-256 {})", id.sha256));
         }
         if !has_own_program {
-            missing_files.push(download::program_name(version, &platform));
-        }
-        if missing_files.is_empty() {
-            return Ok(Binaries { release, package, programs });
+            missing_files.push(download::program_name(version, &own_platform()));
         }
 
         let mut advice = format!(
@@ -140,11 +155,11 @@ impl Sources<'_> {
                  package as --package, and commit the changes."
             );
         }
-        Err(CliError::Text(format!(
+        CliError::Text(format!(
             "{} names release {version}, and no file here has the checksum of its {}. {advice}",
             self.output.join(RELEASE_FILE).display(),
             missing_files.join(" and "),
-        )))
+        ))
     }
 
     pub(super) fn read_program(&self) -> CliResult<Vec<u8>> {
@@ -233,6 +248,7 @@ impl Sources<'_> {
 }
 
 impl Binaries {
+    /// The package and the programs, under their names in the output folder.
     pub(super) fn into_files(self, address: ProviderAddress) -> Vec<NewFile> {
         let mut files = Vec::new();
         if let Some(package) = self.package {

@@ -5,6 +5,15 @@
 //!
 //! An installation chooses the lock, finds a program with one of its hashes, writes that program to the mirror, and
 //! updates the lock file.
+//!
+//! | arguments | mirror | lock file |
+//! | --- | --- | --- |
+//! | none, or a folder | `terraform.d/plugins` in that folder | read and updated |
+//! | `--user` and a folder | `~/.terraform.d/plugins` | read and updated |
+//! | `--user` alone | `~/.terraform.d/plugins` | not used |
+//!
+//! A *program* is a build of `lockgate`, which is also the provider. [`Sources`] looks for one in the folder of `--release`,
+//! in the configuration's folder, which it calls `output`, and at the path of the running program.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -107,14 +116,12 @@ fn install_for_configuration(args: &InstallArgs, folder: &Path) -> CliResult<Ins
     let sources = Sources { program, package: None, release: args.release.as_deref(), output: folder, address };
 
     let old_lock = address.read_lock(folder)?;
+    // `lockgate init` records the checksums of a folder's programs in a release file. Other folders have none.
     let folder_release = Release::read(folder)?;
     let mut lock = choose_lock(&sources, folder_release.as_ref(), old_lock.as_ref(), args.update)?;
     let content = find_program(&sources, &lock)?;
-    // The hashes that the lock file already has for this version stay valid.
-    if let Some(old) = &old_lock
-        && old.version == lock.version
-    {
-        lock.hashes.extend(old.hashes.iter().cloned());
+    if let Some(old_lock) = &old_lock {
+        keep_hashes_of_same_version(&mut lock, old_lock);
     }
 
     let mirror = if args.user { Mirror::of_user()? } else { Mirror::InFolder };
@@ -127,11 +134,19 @@ fn install_for_configuration(args: &InstallArgs, folder: &Path) -> CliResult<Ins
     }
 
     warn_of_unlocked_programs(&sources, &lock);
-    if lock_changed && old_lock.is_some_and(|old| old.hashes.len() > lock.hashes.len()) {
+    let has_lost_hashes = old_lock.is_some_and(|old_lock| old_lock.hashes.len() > lock.hashes.len());
+    if has_lost_hashes {
         warn(vec![format!("{LOCK_FILE} has fewer hashes than before; --release adds those of all platforms.")]);
     }
     mirror.warn_if_hidden(&sources);
     Ok(Installed { version: lock.version, file, lock_changed })
+}
+
+/// The hashes that the lock file already has stay valid, unless the version changes.
+fn keep_hashes_of_same_version(lock: &mut Lock, old_lock: &Lock) {
+    if old_lock.version == lock.version {
+        lock.hashes.extend(old_lock.hashes.iter().cloned());
+    }
 }
 
 /// The mirror that gets the provider.
@@ -148,7 +163,7 @@ impl Mirror {
         Ok(Self::InHome(home.join(".terraform.d/plugins")))
     }
 
-    /// Writes the program for this platform, and returns its path.
+    /// Writes the program for this platform to `<mirror>/<address>/<version>/<platform>/`, and returns its path.
     fn add_program(&self, sources: &Sources, version: &str, content: Vec<u8>) -> CliResult<PathBuf> {
         let mirror_folder = match self {
             Self::InFolder => sources.output.join(MIRROR),
@@ -248,6 +263,7 @@ fn write_program(provider_folder: &Path, file: &Path, content: Vec<u8>) -> CliRe
     result
 }
 
+/// The steps of [`write_program`] after whose failure the staged file has to be removed.
 fn stage_and_move(output: &OutputFolder, staged_file: &NewFile, target: &Path) -> CliResult {
     let staged_path = output.path().join(&staged_file.name);
     output.write_file(staged_file)?;

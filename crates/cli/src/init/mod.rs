@@ -4,6 +4,14 @@
 //!
 //! A folder *names its release* in [`RELEASE_FILE`], with the checksums of its package and provider. Those two are not
 //! in version control, so `--restore` finds them again after a clone. Folders of older versions lack that file.
+//!
+//! For a cloud, one of three functions collects the [`Changes`], which [`write_changes`] then writes:
+//!
+//! | function | templates and secrets | modules | package and provider |
+//! | --- | --- | --- | --- |
+//! | `create` | new | new | new |
+//! | `update` | kept | replaced | depends on the [`FolderKind`] |
+//! | `restore` | kept | kept | those that the folder names |
 
 mod binaries;
 mod download;
@@ -143,6 +151,7 @@ pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
     let mut warnings = Vec::new();
     let WriteReport { files, summary } = write(&args, &std::env::current_exe()?, &mut warnings)?;
     if matches!(args.kind, Kind::Aws | Kind::Azure | Kind::Gcp) {
+        // Warn if Terraform's CLI configuration makes it ignore the provider in the folder.
         let configs = terraformrc::files(|name| std::env::var_os(name));
         warnings.extend(terraformrc::warning(&configs, &args.output, ProviderAddress::of(&args.output)));
     }
@@ -273,25 +282,51 @@ fn restore(sources: &Sources) -> CliResult<Changes> {
     Ok(Changes { files, records: Vec::new(), summary })
 }
 
+/// The kinds of folder that `--update` may find, from the newest layout to the oldest.
+enum FolderKind {
+    /// The folder names this release.
+    WithRelease(Release),
+    /// The folder was written with a release file, which is missing. It gets one again.
+    LostReleaseFile,
+    /// The folder has its own package and provider, but is from before release files. It gets none.
+    BinariesWithoutRelease,
+    /// The folder has neither package nor provider, so only its modules are updated.
+    OnlyModules,
+}
+
+impl FolderKind {
+    fn of(folder: &Path, address: ProviderAddress) -> CliResult<Self> {
+        if let Some(release) = Release::read(folder)? {
+            Ok(Self::WithRelease(release))
+        } else if address == ProviderAddress::Local {
+            // Folders from before release files use the provider's address in Terraform's registry instead.
+            Ok(Self::LostReleaseFile)
+        } else if was_written_with_binaries(folder) {
+            Ok(Self::BinariesWithoutRelease)
+        } else {
+            Ok(Self::OnlyModules)
+        }
+    }
+}
+
 /// Collects the files for `--update`. It removes the old files only after all new ones have been read.
 fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
     let mut files = modules::read(&args.modules, cloud)?;
-    let old_release = Release::read(&args.output)?;
-    // A configuration with the local address was written with a release file, so it gets one again if that is missing.
-    let names_release = old_release.is_some() || sources.address == ProviderAddress::Local;
-    let binaries = if let Some(old_release) = old_release {
-        Some(update::of_named(sources, old_release, args.force, warnings)?)
-    } else if names_release || was_written_with_binaries(&args.output) {
-        Some(update::of_unnamed(sources, warnings)?)
-    } else {
-        None
+    let folder_kind = FolderKind::of(&args.output, sources.address)?;
+    let gets_release_file = matches!(folder_kind, FolderKind::WithRelease(_) | FolderKind::LostReleaseFile);
+    let binaries = match folder_kind {
+        FolderKind::WithRelease(old_release) => Some(update::of_named(sources, old_release, args.force, warnings)?),
+        FolderKind::LostReleaseFile | FolderKind::BinariesWithoutRelease => {
+            Some(update::of_unnamed(sources, warnings)?)
+        }
+        FolderKind::OnlyModules => None,
     };
 
     let mut records = Vec::new();
-    if names_release && let Some(Binaries { release, .. }) = &binaries {
+    if gets_release_file && let Some(Binaries { release, .. }) = &binaries {
         records = vec![release.to_file(), sources.address.lock_file(&args.output, release)?];
     }
-    let summary = if names_release {
+    let summary = if gets_release_file {
         "Updated Lockgate's files in FOLDER; `terraform init` and `terraform plan` show what that changes. \
          Commit the changes; others then need --restore."
     } else {
@@ -344,8 +379,8 @@ impl Cloud {
     }
 }
 
-/// Renders the root module and its README.
-fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Vec<NewFile>> {
+/// The variables that templates can use.
+fn template_variables(cloud: Cloud, args: &InitArgs, is_arm: bool) -> Context {
     let mut context = Context::new();
     context.insert("name", &args.name);
     context.insert("cloud", cloud.folder());
@@ -359,6 +394,12 @@ fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Ve
     context.insert("arm", &is_arm);
     context.insert("size", &args.size.map(|size| size.choice(cloud, is_arm)));
     context.insert("acknowledge", if args.size == Some(Size::Large) { "auto" } else { "journal" });
+    context
+}
+
+/// Renders the root module and its README.
+fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Vec<NewFile>> {
+    let mut context = template_variables(cloud, args, is_arm);
 
     // The templates in parts/ are shared by all clouds. Each is rendered into a variable for the other templates.
     for (path, template) in TEMPLATES {

@@ -2,6 +2,9 @@
 //!
 //! A package with another checksum makes the next `terraform apply` replace every broker. A folder *names its release*
 //! if it has [`RELEASE_FILE`], which records the checksums.
+//!
+//! The *package* is the `.deb` that the brokers install. A *program* is a build of `lockgate`, which is also the provider.
+//! Neither is in version control, so a fresh clone of a folder names a release without having its files.
 
 use lockgate_fleet::{BrokerPackage, is_older};
 
@@ -29,31 +32,26 @@ pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliRe
     Ok(binaries)
 }
 
-/// Chooses the binaries for a folder that names its release. If the folder lacks that release's package, as a fresh
-/// clone does, changing the package needs `force`: the user probably meant `--restore`.
+/// Chooses the binaries for a folder that names its release. The first case that applies decides:
+///
+/// 1. This program belongs to that release, and no flag asks for a change. The release stays.
+/// 2. The new release has the same version and package. It gets the programs of both.
+/// 3. The package would change, but the folder lacks the old one, as a fresh clone does. Without `force` that is an
+///    error, because the user probably meant `--restore`.
+/// 4. The new release replaces the old one, with warnings about risks.
 pub(super) fn of_named(
     sources: &Sources,
     old_release: Release,
     force: bool,
     warnings: &mut Vec<String>,
 ) -> CliResult<Binaries> {
-    // If this program belongs to the folder's release, keep that release. A package that is built from this program
-    // could differ from the released one.
-    let may_keep_release = !force && !sources.is_chosen();
-    if may_keep_release {
-        let this_program = sources.read_program()?;
-        if old_release.has_program(&own_platform(), &this_program) {
-            return sources.restore(old_release);
-        }
+    // Keeping the release matters because a package that is built from this program could differ from the released one.
+    let is_change_requested = force || sources.is_chosen();
+    if !is_change_requested && includes_this_program(&old_release, sources)? {
+        return sources.restore(old_release);
     }
 
-    let architecture = old_release.package.as_ref().map(|package| package.architecture.as_str());
-    let package = match sources.package(architecture) {
-        Ok(package) => Some(package),
-        // A folder whose machines boot from an image can stay without a package.
-        Err(_) if old_release.package.is_none() && !sources.is_chosen() => None,
-        Err(error) => return Err(error),
-    };
+    let package = successor_package(sources, &old_release)?;
     let mut binaries = sources.binaries(package)?;
 
     let new_release = &mut binaries.release;
@@ -77,14 +75,33 @@ pub(super) fn of_named(
     Ok(binaries)
 }
 
+fn includes_this_program(release: &Release, sources: &Sources) -> CliResult<bool> {
+    let this_program = sources.read_program()?;
+    Ok(release.has_program(&own_platform(), &this_program))
+}
+
+/// The package of `--package` or `--release`, or else one that is built from this program.
+fn successor_package(sources: &Sources, old_release: &Release) -> CliResult<Option<BrokerPackage>> {
+    // A folder whose machines boot from an image can stay without a package, unless one of those flags is given.
+    let is_optional = old_release.package.is_none() && !sources.is_chosen();
+    let architecture = old_release.package.as_ref().map(|package| package.architecture.as_str());
+    match sources.package(architecture) {
+        Ok(package) => Ok(Some(package)),
+        Err(_) if is_optional => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// Whether the new release replaces a package that the old release names but the folder does not contain.
 fn replaces_absent_package(sources: &Sources, old: &Release, new: &Release) -> bool {
     if old.package.is_none() || old.package == new.package {
         return false;
     }
-    own_package(sources) != old.package
+    let has_old_package = own_package(sources) == old.package;
+    !has_old_package
 }
 
+/// Warns of a downgrade, of another architecture, and of platforms that lose their provider.
 fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
     if let Some(new_package) = &new.package {
         let package_warnings = match &old.package {

@@ -1,6 +1,13 @@
 //! Waits for a mirror to reach a goal, by polling its status. The brokers do the work, even if this command ends.
 //!
 //! A mirror or topic is in a *final* state when it is promoted or failed over: it is writable and no longer copied.
+//! A *promotion* first copies everything, whereas a *failover* does not wait for the source.
+//!
+//! Each status is judged by three questions:
+//!
+//! 1. Is there an [`obstacle`], such as a paused mirror? Then the wait fails.
+//! 2. Is a topic *pending*, because it has not reached the goal? Then the wait goes on.
+//! 3. Does the mirror as a whole agree ([`is_mirror_done`])? Then the goal is reached.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,6 +41,7 @@ pub enum Goal {
     CaughtUp,
     /// The mirror is promoted or failed over, or has reached its --stop-at
     Writable,
+    // `mirror promote` and `mirror failover` wait for these two goals. `--until` does not offer them.
     #[value(skip)]
     Promoted,
     #[value(skip)]
@@ -65,6 +73,7 @@ enum Scope {
 
 /// The source's end offset of each partition, as this wait first saw it. Catching up means reaching these offsets,
 /// because the copy of a busy partition never reaches the source's current end offset.
+/// If the source was first seen at 1000 and is now at 1200, the copy has to reach only 1000.
 type FirstEnds = BTreeMap<TopicPartition, i64>;
 
 /// Waits for `topics`, or for the whole mirror if the list is empty. Transient errors, as in a broker's restart, are
@@ -130,14 +139,7 @@ fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_end
         return Progress::Failed(reason);
     }
 
-    let mut pending_topics = topics.clone();
-    pending_topics.retain(|topic| !topic.state.is_final());
-    if goal == Goal::CaughtUp {
-        for topic in &pending_topics {
-            remember_first_ends(topic, first_ends);
-        }
-        pending_topics.retain(|topic| !is_caught_up(topic, first_ends));
-    }
+    let pending_topics = topics_short_of_goal(&topics, goal, first_ends);
 
     // A failover does not read the source, so an error there is not the reason for waiting.
     let source_error = if goal == Goal::FailedOver { None } else { mirror.error.clone() };
@@ -158,6 +160,23 @@ fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_end
         Some(error) => Progress::Waiting(error),
         None => Progress::Waiting(format!("the mirror is {}, with {} topics", mirror.state.name(), topics.len())),
     }
+}
+
+/// The pending ones among `topics`. A topic in a final state is never pending.
+fn topics_short_of_goal<'a>(
+    topics: &[&'a MirrorTopicStatus],
+    goal: Goal,
+    first_ends: &mut FirstEnds,
+) -> Vec<&'a MirrorTopicStatus> {
+    let mut pending_topics = topics.to_vec();
+    pending_topics.retain(|topic| !topic.state.is_final());
+    if goal == Goal::CaughtUp {
+        for topic in &pending_topics {
+            remember_first_ends(topic, first_ends);
+        }
+        pending_topics.retain(|topic| !is_caught_up(topic, first_ends));
+    }
+    pending_topics
 }
 
 /// The most specific explanation of why a topic has not reached the goal.
@@ -200,19 +219,8 @@ fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, 
 
     // Only a failover can finish while topics are stopped or paused.
     let is_failover = goal == Goal::FailedOver || mirror.state == MirrorState::FailingOver;
-    if !is_failover {
-        if let Some(topic) = topics.iter().find(|topic| topic.state == MirrorState::Stopped) {
-            let reason = topic.reason.as_deref().unwrap_or_default().trim_end_matches('.');
-            return Some(format!(
-                "{0} is stopped: {reason}. `lockgate mirror failover {name} --topic {0}` makes it writable as it is.",
-                topic.name
-            ));
-        }
-
-        let is_mirror_paused = scope == Scope::WholeMirror && mirror.state == MirrorState::Paused;
-        if is_mirror_paused || topics.iter().any(|topic| topic.state == MirrorState::Paused) {
-            return Some(format!("The mirror is paused. Continue with `lockgate mirror resume {name}`."));
-        }
+    if !is_failover && let Some(reason) = stopped_or_paused_reason(mirror, topics, scope) {
+        return Some(reason);
     }
 
     // A promotion was requested, so a return to plain mirroring means that it was cancelled.
@@ -228,6 +236,24 @@ fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, 
     {
         let reason = skipped.reason.as_deref().unwrap_or_default();
         return Some(format!("All topics are skipped, such as {}: {reason}.", skipped.name));
+    }
+    None
+}
+
+/// If a topic is stopped or the copying is paused, says so and names the command that helps.
+fn stopped_or_paused_reason(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope) -> Option<String> {
+    let name = &mirror.name;
+    if let Some(topic) = topics.iter().find(|topic| topic.state == MirrorState::Stopped) {
+        let reason = topic.reason.as_deref().unwrap_or_default().trim_end_matches('.');
+        return Some(format!(
+            "{0} is stopped: {reason}. `lockgate mirror failover {name} --topic {0}` makes it writable as it is.",
+            topic.name
+        ));
+    }
+
+    let is_mirror_paused = scope == Scope::WholeMirror && mirror.state == MirrorState::Paused;
+    if is_mirror_paused || topics.iter().any(|topic| topic.state == MirrorState::Paused) {
+        return Some(format!("The mirror is paused. Continue with `lockgate mirror resume {name}`."));
     }
     None
 }

@@ -8,6 +8,14 @@
 //! URL.
 //!
 //! The *target* is the cluster that runs the mirror. If the source is a copy of it, the target is the original.
+//!
+//! For example, `s3://prod` was copied to `s3://restored`, and both list the address `kafka:9092`. A mirror into prod with
+//! `--from s3://restored` is refused after these steps:
+//!
+//! 1. Both have the same cluster id, but different fingerprints. So the source is a copy.
+//! 2. `kafka:9092` is one of the target's addresses.
+//!
+//! If no address is the same, the command logs in at the source's addresses to see whose brokers answer.
 
 use std::time::Duration;
 
@@ -25,7 +33,7 @@ const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 enum BucketInUse {
     This,
     Another,
-    /// The request has failed, as it does with a single broker.
+    /// There is nothing to compare, or the request has failed, as it does with a single broker.
     Unknown,
 }
 
@@ -49,14 +57,33 @@ pub(super) async fn check(
         return Ok(());
     }
 
-    let mut target_servers = target.profile().servers().to_vec();
-    target_servers.extend(target_cluster.brokers.iter().map(|broker| format!("{}:{}", broker.host, broker.port)));
-    if let Some(server) = servers.iter().find(|server| target_servers.contains(server)) {
+    if let Some(server) = first_shared_server(servers, target, &target_cluster.brokers) {
         return Err(refusal(url, server));
     }
 
-    // The addresses differ, but a load balancer, another listener or another name may still lead to the target's
-    // brokers. So log in at the source's addresses, and ask the brokers there.
+    check_by_login(url, servers, &target_cluster.brokers, &fingerprint, connection).await
+}
+
+/// The first of the source's servers that is also a bootstrap server or a broker of the target.
+fn first_shared_server<'a>(
+    source_servers: &'a [String],
+    target: &Admin,
+    target_brokers: &[Broker],
+) -> Option<&'a String> {
+    let mut target_servers = target.profile().servers().to_vec();
+    target_servers.extend(target_brokers.iter().map(|broker| format!("{}:{}", broker.host, broker.port)));
+    source_servers.iter().find(|server| target_servers.contains(server))
+}
+
+/// Fails if the original's brokers answer at the copy's `servers`. A load balancer, another listener or another name
+/// may lead to them although the addresses differ. If the login does not work, this only warns.
+async fn check_by_login(
+    url: &str,
+    servers: &[String],
+    original_brokers: &[Broker],
+    copy_fingerprint: &str,
+    connection: &ConnectionArgs,
+) -> CliResult {
     let settings = Settings {
         cluster: Some(url.to_owned()),
         bootstrap_servers: Some(servers.to_vec()),
@@ -65,7 +92,7 @@ pub(super) async fn check(
     };
 
     let server_list = servers.join(",");
-    let probe = leads_to_original(settings, &target_cluster.brokers, &fingerprint);
+    let probe = leads_to_original(settings, original_brokers, copy_fingerprint);
     let Ok(Ok(is_original)) = tokio::time::timeout(SOURCE_TIMEOUT, probe).await else {
         // The login has timed out or failed.
         eprintln!(
@@ -96,19 +123,22 @@ async fn leads_to_original(
 
 /// Whether the bucket with this fingerprint is known not to be that of `target`.
 async fn is_copy(fingerprint: &str, target: &Admin, bucket: &dyn BucketAccess) -> CliResult<bool> {
-    let target_url = target.profile().cluster();
-    if let Some(target_url) = target_url {
-        let target_fingerprint = bucket.fingerprint(&target_url.to_string()).await?;
-        if target_fingerprint == fingerprint {
-            return Ok(false);
+    // The target has a URL only if this command has connected to it by one.
+    let url_evidence = match target.profile().cluster() {
+        Some(target_url) => {
+            let target_fingerprint = bucket.fingerprint(&target_url.to_string()).await?;
+            if target_fingerprint == fingerprint { BucketInUse::This } else { BucketInUse::Another }
         }
+        None => BucketInUse::Unknown,
+    };
+    if url_evidence == BucketInUse::This {
+        return Ok(false);
     }
 
     match bucket_in_use(target, fingerprint).await {
         BucketInUse::This => Ok(false),
         BucketInUse::Another => Ok(true),
-        // Without the brokers' answer, the only evidence is that the target's URL had another fingerprint above.
-        BucketInUse::Unknown => Ok(target_url.is_some()),
+        BucketInUse::Unknown => Ok(url_evidence == BucketInUse::Another),
     }
 }
 

@@ -1,6 +1,11 @@
 //! Compares the offsets of groups at the source with their copies in the *local* cluster, which runs the mirror.
 //!
 //! Groups may commit during the comparison. So a copy only has to reach the offset that was first read at the source.
+//!
+//! For example, a group has offset 100 at the source, and 80 here:
+//!
+//! - If the local offset reaches 100 within [`COPY_TIMEOUT`], the group is fine, even if the source is at 130 by then.
+//! - If it stays at 80, the source is read again. The group differs unless it was reset there to 80 or less.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -43,6 +48,25 @@ struct SourceOffsets<'a> {
 }
 
 impl SourceOffsets<'_> {
+    /// The source's groups that match a pattern and have offsets in mirrored topics.
+    async fn groups_to_compare(&self, patterns: &[String]) -> CliResult<Vec<PendingGroup>> {
+        let mut groups = Vec::new();
+        for listing in self.source.list_groups().await? {
+            let is_mirrored = patterns.iter().any(|pattern| matches_pattern(pattern, &listing.group));
+            if !is_mirrored {
+                continue;
+            }
+
+            let kind = if listing.protocol_type == "share" { GroupKind::Share } else { GroupKind::Consumer };
+            let wanted = self.read(&listing.group, kind).await?;
+            if !wanted.is_empty() {
+                groups.push(PendingGroup { name: listing.group, kind, wanted });
+            }
+        }
+        Ok(groups)
+    }
+
+    /// The group's offsets at the source, under the local names of their topics and capped at the local end offsets.
     async fn read(&self, group: &str, kind: GroupKind) -> CliResult<Offsets> {
         let mut expected_offsets = Offsets::new();
         for (source_partition, offset) in read(self.source, group, kind).await? {
@@ -75,18 +99,9 @@ pub(super) async fn compare(
     let ends = offsets(local_cluster, &local_partitions, OffsetSpec::Latest).await?;
     let source_offsets = SourceOffsets { source, names, ends };
 
-    let mut pending_groups = Vec::new();
-    for listing in source.list_groups().await? {
-        let kind = if listing.protocol_type == "share" { GroupKind::Share } else { GroupKind::Consumer };
-        if patterns.iter().any(|pattern| matches_pattern(pattern, &listing.group)) {
-            let wanted_offsets = source_offsets.read(&listing.group, kind).await?;
-            if !wanted_offsets.is_empty() {
-                pending_groups.push(PendingGroup { name: listing.group, kind, wanted: wanted_offsets });
-            }
-        }
-    }
-
+    let pending_groups = source_offsets.groups_to_compare(patterns).await?;
     let group_count = pending_groups.len();
+
     let late_groups = wait_for_copies(local_cluster, pending_groups).await?;
     for mut group in late_groups {
         let local_offsets = read(local_cluster, &group.name, group.kind).await?;

@@ -7,7 +7,12 @@
 //!    *suspect*. The key is cleared when both sides have the same later record of it.
 //! 2. Read both sides again, and compare the last values of the remaining suspects.
 //!
+//! For example, a key was written at the offsets 3 and 8, and only the source has compacted offset 3 away. At 3 the key
+//! becomes a suspect, and at 8 it is cleared. If the copy lacked offset 8, the second pass would find different last values.
+//!
 //! If the suspects do not fit in memory, the keys are split in halves, and both passes run for each half.
+//!
+//! [`Comparison`] has this logic, and sees records only as [`Fingerprint`]s. [`Side`] and [`Reader`] get them from a cluster.
 
 use std::cmp::Ordering;
 use std::collections::{HashMap, VecDeque};
@@ -123,6 +128,7 @@ impl Outcome {
 }
 
 /// A subset of the keys: those whose hash has `bits` in the low bits that `mask` selects.
+/// For example, `mask` 0b11 with `bits` 0b01 is the quarter of the keys whose hashes end in 01.
 #[derive(Clone, Copy)]
 struct KeyShare {
     mask: u128,
@@ -173,8 +179,36 @@ fn compare_next(copy: Option<Fingerprint>, source: Option<Fingerprint>) -> Optio
     }
 }
 
+/// What the first pass has found so far.
+#[derive(Default)]
+struct Tally {
+    outcome: Outcome,
+    suspects: Suspects,
+}
+
+impl Tally {
+    fn note(&mut self, record: Fingerprint, finding: Finding, compaction: Compaction) {
+        let Self { outcome, suspects } = self;
+        let Fingerprint { offset, key, .. } = record;
+        let is_compacted = compaction != Compaction::Never;
+
+        match finding {
+            Finding::Equal => {
+                outcome.equal += 1;
+                suspects.remove(&key);
+            }
+            Finding::Different => outcome.differs(|| format!("offset {offset} has another record")),
+            Finding::OnlyInCopy | Finding::OnlyAtSource if is_compacted => {
+                suspects.insert(key, Pair::default());
+            }
+            Finding::OnlyAtSource => outcome.differs(|| format!("offset {offset} is missing")),
+            Finding::OnlyInCopy => outcome.differs(|| format!("offset {offset} is not at the source")),
+        }
+    }
+}
+
 enum FirstPass {
-    Finished { outcome: Outcome, suspects: Suspects },
+    Finished(Tally),
     TooManySuspects,
 }
 
@@ -216,13 +250,14 @@ impl<L: Log> Comparison<L> {
         }
     }
 
+    /// Runs both passes. It begins with all keys, and starts over with each half of a share that has too many suspects.
     pub(super) async fn run(&self) -> CliResult<Outcome> {
         let mut total = Outcome::default();
         let mut shares = vec![KeyShare::ALL];
         while let Some(share) = shares.pop() {
             match self.compare_offsets(share).await? {
                 FirstPass::TooManySuspects => shares.extend(share.halves()),
-                FirstPass::Finished { outcome, mut suspects } => {
+                FirstPass::Finished(Tally { outcome, mut suspects }) => {
                     total.add(outcome);
                     self.find_last_records(&mut suspects).await?;
                     for last_records in suspects.into_values() {
@@ -236,45 +271,32 @@ impl<L: Log> Comparison<L> {
 
     /// The first pass, which compares the records at each offset, for the keys in `share`.
     async fn compare_offsets(&self, share: KeyShare) -> CliResult<FirstPass> {
-        let mut outcome = Outcome::default();
-        let mut suspects = Suspects::new();
-
         let source_end = self.end.min(self.logs.source.bounds().end);
         let mut copy = self.logs.copy.read(self.start(&self.logs.copy), Some(self.end)).await?;
         let mut source = self.logs.source.read(self.start(&self.logs.source), Some(source_end)).await?;
         let mut copy_record = copy.next().await?;
         let mut source_record = source.next().await?;
 
-        let is_compacted = self.compaction != Compaction::Never;
+        let mut tally = Tally::default();
         while let Some((record, finding)) = compare_next(copy_record, source_record) {
-            let Fingerprint { offset, key, .. } = record;
-            if share.contains(key) {
-                match finding {
-                    Finding::Equal => {
-                        outcome.equal += 1;
-                        suspects.remove(&key);
-                    }
-                    Finding::Different => outcome.differs(|| format!("offset {offset} has another record")),
-                    Finding::OnlyInCopy | Finding::OnlyAtSource if is_compacted => {
-                        suspects.insert(key, Pair::default());
-                    }
-                    Finding::OnlyAtSource => outcome.differs(|| format!("offset {offset} is missing")),
-                    Finding::OnlyInCopy => outcome.differs(|| format!("offset {offset} is not at the source")),
-                }
+            if share.contains(record.key) {
+                tally.note(record, finding, self.compaction);
             }
-            if suspects.len() > self.max_suspects {
+            if tally.suspects.len() > self.max_suspects {
                 return Ok(FirstPass::TooManySuspects);
             }
 
             // Advance each side that had a record at this offset.
-            if finding != Finding::OnlyAtSource {
-                copy_record = copy.next().await?;
-            }
-            if finding != Finding::OnlyInCopy {
-                source_record = source.next().await?;
+            match finding {
+                Finding::OnlyInCopy => copy_record = copy.next().await?,
+                Finding::OnlyAtSource => source_record = source.next().await?,
+                Finding::Equal | Finding::Different => {
+                    copy_record = copy.next().await?;
+                    source_record = source.next().await?;
+                }
             }
         }
-        Ok(FirstPass::Finished { outcome, suspects })
+        Ok(FirstPass::Finished(tally))
     }
 
     /// The second pass, which finds the suspects' last records. A key with a record at or after `self.end` is no longer
