@@ -3,6 +3,16 @@
 //! In a union, Java takes the branch with the writer's full name. If there is none, an enum or fixed type is unreadable, while
 //! for a record Java *attempts* the union's records by comparing their fields. An attempt computes the defaults of missing fields,
 //! so an invalid default makes Java fail even if it would have taken another branch.
+//!
+//! For example, the writer has the record `old.Order`, and the reader the union `[new.Refund, new.Order]`. No full name matches.
+//! Java takes `new.Order`, which has the same short name, if its fields fit. Otherwise it takes `new.Refund`, if those fit.
+//!
+//! Three functions call each other in a circle:
+//! - `branch` chooses a branch of a union, for which it attempts records.
+//! - `attempt` compares two records, field by field.
+//! - `resolves` compares the types of two fields, which may be unions or records again.
+//!
+//! They are as lenient as Java's choice. The full check of the chosen branch is left to the caller of [`Rules`].
 
 use std::collections::HashMap;
 
@@ -19,10 +29,14 @@ use crate::{Budget, Incompatibility, SchemaError};
 pub(super) struct JavaRules<'a> {
     /// The types of the reader's schema.
     readers: &'a Types,
+    /// The writer's schema, with its types and fields renamed by the reader's aliases.
     writer: Renamed<'a>,
     budget: &'a Budget,
+    /// A cache of the branches of the reader's unions, indexed by name.
     unions: Unions<'a>,
+    /// Finds unions that differ only in namespaces. Java pairs their branches by position.
     layouts: Layouts,
+    /// Says which of the reader's defaults Java can use.
     defaults: Defaults<'a>,
     /// Whether the reader has a default that Java cannot use. If so, all of Java's attempts are repeated here, even those that do not
     /// affect the choice of a branch, because each may run into that default.
@@ -165,8 +179,13 @@ impl<'a> JavaRules<'a> {
         if !reader_type.kind.reads(&self.writer.types[writer].kind) {
             return false;
         }
-        matches!(reader_type.kind, Kind::Record(_))
-            || reader_type.short_name() == self.writer.name(writer).map(|name| name.short.as_str())
+        if matches!(reader_type.kind, Kind::Record(_)) {
+            return true;
+        }
+
+        // Two types without a name, such as `int` and `long`, count as having the same one.
+        let writer_short_name = self.writer.name(writer).map(|name| name.short.as_str());
+        reader_type.short_name() == writer_short_name
     }
 
     /// Attempts the reader's records in order, and returns the first that fits the writer's record.
@@ -208,8 +227,11 @@ impl<'a> JavaRules<'a> {
     ) -> Result<Option<TypeId>, SchemaError> {
         // Java first attempts all records that precede the match. These attempts matter only because they may set `failure`.
         if self.has_unusable_default {
-            for record in branches.records.iter().take_while(|record| Some(**record) != full_name_match) {
-                self.attempt(*record, writer)?;
+            for &record in &branches.records {
+                if Some(record) == full_name_match {
+                    break;
+                }
+                self.attempt(record, writer)?;
             }
         }
         if full_name_match.is_some() {

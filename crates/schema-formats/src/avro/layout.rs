@@ -5,12 +5,16 @@
 //! 1. Visit all pairs of *parts* (items, branches and fields). Cache each pair as equal for now, which ends the recursion, and
 //!    collect the pairs that differ.
 //! 2. Correct the cache: mark the differing pairs as unequal, and also all pairs that contain them.
+//!
+//! For example, both schemas have `Node { next: [null, Node], id }`, but `id` is an int in one and a string in the other.
+//! Step 1 caches `Node` and the union as equal, stops when it meets `Node` again, and finds that `Node` differs in `id`.
+//! Step 2 marks `Node` as unequal, and then the union, because it contains `Node`.
 
 use std::collections::HashMap;
 
 use super::aliases::Renamed;
 use super::compatibility::ENTRY_BYTES;
-use super::types::{Kind, TypeId, Types};
+use super::types::{Kind, Type, TypeId, Types};
 use crate::{Budget, SchemaError};
 
 /// A type of the reader, and one of the writer.
@@ -33,6 +37,7 @@ struct PendingPair {
 
 impl Layouts {
     /// Whether the two types of `root` have the same layout.
+    /// `readers` are the reader's types, and `writer` has the writer's, renamed by the reader's aliases.
     pub(super) fn are_equal(
         &mut self,
         root: Pair,
@@ -51,14 +56,12 @@ impl Layouts {
             let reader_type = &readers[reader_id];
             let writer_type = &writer.types[writer_id];
             if reader_type.kind.name() != writer_type.kind.name() {
-                // Comparing kinds is too cheap to cache, so the parent is marked instead. The root has no parent, and is marked itself.
-                unequal_pairs.push(parent.unwrap_or(pair));
+                // Comparing kinds is too cheap to cache, so the parent is marked instead, unless this is the root.
+                unequal_pairs.push(parent.unwrap_or(root));
                 continue;
             }
 
-            let is_primitive = reader_type.name.is_none()
-                && !matches!(reader_type.kind, Kind::Array(_) | Kind::Map(_) | Kind::Union(_));
-            if is_primitive {
+            if is_primitive(reader_type) {
                 continue;
             }
 
@@ -97,6 +100,12 @@ impl Layouts {
             pairs.extend(parents.remove(&pair).unwrap_or_default());
         }
     }
+}
+
+/// Whether the type has neither a name nor parts, so that its kind alone decides its layout.
+fn is_primitive(avro_type: &Type) -> bool {
+    let is_container = matches!(avro_type.kind, Kind::Array(_) | Kind::Map(_) | Kind::Union(_));
+    avro_type.name.is_none() && !is_container
 }
 
 /// The result of comparing two types without descending into their parts.

@@ -6,6 +6,19 @@
 //! A schema is split into *constraints* that all have to hold: its own keywords, each `anyOf` and `oneOf`, and the constraints of
 //! its `allOf` and `$ref`. Each constraint of the reader has to follow from one of the writer. A method that takes a reader and a
 //! writer returns whether the reader accepts every value that the writer allows, as far as the method's keywords are concerned.
+//!
+//! The comparison descends through these levels, and starts at the top again for each nested subschema:
+//!
+//! | Method            | Reader           | Writer                                   |
+//! |-------------------|------------------|------------------------------------------|
+//! | `schemas`         | a schema         | a schema                                 |
+//! | `schema_from`     | a schema         | all its constraints                      |
+//! | `constraint_from` | one constraint   | all its constraints                      |
+//! | `pair`            | one constraint   | one constraint; the result is cached     |
+//! | `new_pair`        | one constraint   | one constraint that is not in the cache  |
+//! | `keywords`        | its own keywords | its own keywords                         |
+//!
+//! `spend`, `reserve` and `release` only account for work and memory in the budget of the request.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -127,7 +140,8 @@ impl<'a> KeywordComparison<'a> {
             }
             self.budget.reserve(ENTRY_BYTES)?;
 
-            if scalars::has_assertions(node) || self.open_references(node)?.next().is_some() {
+            let has_own_keywords = scalars::has_assertions(node) || self.open_references(node)?.next().is_some();
+            if has_own_keywords {
                 constraints.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)) });
             }
             for keyword in ["anyOf", "oneOf"] {
@@ -177,8 +191,7 @@ impl<'a> KeywordComparison<'a> {
             return Ok(true);
         }
 
-        let assumed_before = self.assumed.len();
-        let is_new = self.assumed.insert(pair);
+        let (position, is_new) = self.assumed.insert_full(pair);
         if !is_new {
             return Ok(true);
         }
@@ -189,14 +202,21 @@ impl<'a> KeywordComparison<'a> {
         self.depth -= 1;
 
         if !is_compatible {
-            // The pairs that were added after this one may have relied on it, so they are forgotten and their memory is released.
-            // This pair keeps its memory, because it moves to `failed`.
-            let later_pairs = self.assumed.len() - assumed_before - 1;
-            self.budget.release(later_pairs * ENTRY_BYTES);
-            self.assumed.truncate(assumed_before);
-            self.failed.insert(pair);
+            self.withdraw_assumption(pair, position);
         }
         Ok(is_compatible)
+    }
+
+    /// Moves a pair from `position` in `assumed` to `failed`, and forgets the later pairs, which may have relied on it.
+    ///
+    /// For example, A contains B, which refers back to A. Then B passes only because A is assumed to pass. If A fails after
+    /// all, B has to be compared again.
+    fn withdraw_assumption(&mut self, pair: Pair, position: usize) {
+        // The failed pair itself keeps its memory.
+        let later_pairs = self.assumed.len() - position - 1;
+        self.budget.release(later_pairs * ENTRY_BYTES);
+        self.assumed.truncate(position);
+        self.failed.insert(pair);
     }
 
     /// Compares two constraints that have no cached result.
@@ -248,6 +268,7 @@ impl<'a> KeywordComparison<'a> {
         })
     }
 
+    /// Compares the schemas' own keywords, for values of the `types` that the writer allows.
     fn keywords(&mut self, reader: Node<'a>, writer: Node<'a>, types: Types) -> Verdict {
         let steps = scalars::steps(reader) + scalars::steps(writer) + weight(reader.keyword("if"));
         self.budget.spend(KEYWORDS_STEPS + steps)?;
@@ -276,6 +297,7 @@ impl<'a> KeywordComparison<'a> {
         self.schemas(writer_negation, reader_negation)
     }
 
+    /// The writer has to have the same `if`, and compatible `then` and `else`.
     fn conditions(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
         let Some(condition) = reader.get("if") else { return Ok(true) };
         Ok(condition == writer.keyword("if")
@@ -292,7 +314,8 @@ impl<'a> KeywordComparison<'a> {
     fn objects(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
         // A property that only the reader requires needs a default in the reader's schema.
         let missing_names = self.missing(reader.keyword("required"), writer.keyword("required"))?;
-        if missing_names.into_iter().any(|name| reader.keyword("properties")[name].get("default").is_none()) {
+        let has_default = |name: &str| reader.keyword("properties")[name].get("default").is_some();
+        if !missing_names.into_iter().all(has_default) {
             return Ok(false);
         }
 
@@ -312,6 +335,7 @@ impl<'a> KeywordComparison<'a> {
             && all(reader.dependencies(), |(name, dependency)| self.dependency(dependency, writer, name))?)
     }
 
+    /// Each of the reader's subschemas for the property has to follow from one of the writer's.
     fn property(&mut self, reader: Node<'a>, writer: Node<'a>, name: &str) -> Verdict {
         let reader_schemas = self.of_property(reader, name)?;
         let writer_schemas = self.of_property(writer, name)?;
@@ -375,12 +399,21 @@ impl<'a> KeywordComparison<'a> {
     }
 
     fn arrays(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        let demands_more_matches = reader.number_or("minContains", 1.0) > writer.number_or("minContains", 1.0);
+        let allows_fewer_matches =
+            reader.number_or("maxContains", f64::MAX) < writer.number_or("maxContains", f64::MAX);
+        if demands_more_matches || allows_fewer_matches {
+            return Ok(false);
+        }
+
         // Both schemas treat all items from this index on alike, so it stands for all of them.
         let rest_index = prefix_length(reader).max(prefix_length(writer));
-        Ok(reader.number_or("minContains", 1.0) <= writer.number_or("minContains", 1.0)
-            && reader.number_or("maxContains", f64::MAX) >= writer.number_or("maxContains", f64::MAX)
-            && all(0..=rest_index, |index| self.schemas(of_item(reader, index), of_item(writer, index)))?
-            && self.children(reader, writer, "contains")?)
+        for index in 0..=rest_index {
+            if !self.schemas(of_item(reader, index), of_item(writer, index))? {
+                return Ok(false);
+            }
+        }
+        self.children(reader, writer, "contains")
     }
 }
 

@@ -8,7 +8,20 @@
 //! - The search in [`exhaustive`] proves it.
 //! - They pass the older rules of [`by_keyword`], and no [`counterexample`] is found.
 //!
-//! A check returns a list of problems, which is empty if it passes.
+//! A check returns a list of problems, which is empty if it passes. The checks descend through these levels, and start at the top
+//! again for each nested subschema:
+//!
+//! | Method            | Reader           | Writer                                   |
+//! |-------------------|------------------|------------------------------------------|
+//! | `schemas`         | a schema         | a schema                                 |
+//! | `schema_from`     | a schema         | all its constraints                      |
+//! | `constraint_from` | one constraint   | all its constraints                      |
+//! | `pair`            | one constraint   | one constraint; the result is cached     |
+//! | `new_pair`        | one constraint   | one constraint that is not in the cache  |
+//! | `keywords`        | its own keywords | its own keywords                         |
+//!
+//! `implies` and `follows` are strict forms of `schemas` and `schema_from` that answer only yes or no.
+//! `spend`, `reserve`, `hold` and `scoped` only account for work and memory.
 
 use std::collections::{HashMap, HashSet};
 
@@ -97,7 +110,9 @@ fn passes_despite(
     }
 
     match budget.temporarily(|| counterexample::find(reader, writer, problems, budget)) {
-        Ok(document) => Ok(document.is_none()),
+        Ok(None) => Ok(true),
+        Ok(Some(_counterexample)) => Ok(false),
+        // The search could not evaluate the schemas, so the problems stand.
         Err(SchemaError::Invalid(_)) => Ok(false),
         Err(error) => Err(error),
     }
@@ -281,11 +296,10 @@ impl<'a> Comparison<'a> {
     ) -> Checked {
         self.scoped(|this| {
             let reader_constraints = this.own_constraints(reader)?;
-            all_of(
-                reader_constraints
-                    .into_iter()
-                    .map(|constraint| this.constraint_from(constraint, writer_constraints, path)),
-            )
+            let checks = reader_constraints
+                .into_iter()
+                .map(|constraint| this.constraint_from(constraint, writer_constraints, path));
+            all_of(checks)
         })
     }
 
@@ -323,8 +337,7 @@ impl<'a> Comparison<'a> {
             return Ok(Problems::new());
         }
 
-        let assumed_before = self.assumed.len();
-        let is_new = self.assumed.insert(pair);
+        let (position, is_new) = self.assumed.insert_full(pair);
         if !is_new {
             return Ok(Problems::new());
         }
@@ -335,12 +348,20 @@ impl<'a> Comparison<'a> {
         self.depth -= 1;
 
         if !problems.is_empty() {
-            // The pairs that were added after this one may have relied on it, so they are forgotten with it.
-            self.budget.release((self.assumed.len() - assumed_before) * ENTRY_BYTES);
-            self.assumed.truncate(assumed_before);
+            self.withdraw_assumptions_from(position);
             self.remember_failure(pair, &problems)?;
         }
         Ok(problems)
+    }
+
+    /// Forgets the failed pair at `position` in `assumed`, and the later pairs, which may have relied on it.
+    ///
+    /// For example, A contains B, which refers back to A. Then B passes only because A is assumed to pass. If A fails after
+    /// all, B has to be compared again.
+    fn withdraw_assumptions_from(&mut self, position: usize) {
+        let withdrawn_count = self.assumed.len() - position;
+        self.budget.release(withdrawn_count * ENTRY_BYTES);
+        self.assumed.truncate(position);
     }
 
     /// Charges the budget for the messages of a failed pair, and caches them if there is room.
@@ -422,6 +443,7 @@ impl<'a> Comparison<'a> {
         }))
     }
 
+    /// Compares the schemas' own keywords, for values of the `types` that the writer allows.
     fn keywords(&mut self, reader: Node<'a>, writer: Constraint<'a>, types: Types, path: &str) -> Checked {
         if types == Types::NONE {
             return Ok(Problems::new());
@@ -482,6 +504,9 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares `then` or `else`. The writer's subschema can be relied on only if it applies whenever the reader's does.
+    ///
+    /// For example, the reader's `if` is `minimum: 10`, and the writer's is `minimum: 5`. The writer's `then` covers all numbers
+    /// from 10 on, so it can be relied on. Its `else` cannot: for 7, only the reader's `else` applies.
     fn consequence(
         &mut self,
         reader: Node<'a>,

@@ -3,6 +3,12 @@
 //! Each check verifies that the reader accepts every value that the writer allows. It returns a list of problems, which is empty if
 //! it passes. A *member* is a property or an item. A [`Name`] describes a property's name by its text, or by the patterns that it
 //! is assumed to match or to miss.
+//!
+//! The reader is a plain schema. The writer is a [`Constraint`]: its schema `node`, and the nearest schema for the same value that
+//! has `unevaluatedProperties` or `unevaluatedItems`, called `closing`. These methods come from other files:
+//! - `applying` finds the subschemas that a schema has for a member.
+//! - `member` checks that every value that the writer allows for a member satisfies one subschema of the reader.
+//! - `hold` and `scoped` charge the budget for temporary memory, and give it back.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -34,7 +40,8 @@ impl<'a> Comparison<'a> {
     fn named_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let declared_names =
             reader.entries("properties").chain(writer.node.entries("properties")).map(|(name, _)| name);
-        let names: BTreeSet<_> = declared_names.chain(self.names_around(writer)?).collect();
+        let names_in_closing_schema = self.names_around(writer)?;
+        let names: BTreeSet<_> = declared_names.chain(names_in_closing_schema).collect();
         self.hold(names.len())?;
         all_of(names.into_iter().map(|name| self.scoped(|this| this.property(reader, writer, name, path))))
     }
@@ -60,7 +67,8 @@ impl<'a> Comparison<'a> {
         let name = Name { text: Some(text), ..Name::default() };
         let reader_schemas = self.applying(reader, Member::Property(name))?;
 
-        // Each of the reader's subschemas is paired with the assumption about the name under which it applies:
+        // Some patterns cannot be evaluated, so it may be unknown which subschemas apply. Each one is checked under the assumption
+        // about the name that makes it apply:
         // - A certain subschema needs no assumption.
         // - A possible subschema applies if the name matches its pattern.
         // - `additionalProperties` applies if the name misses all patterns of the reader.
@@ -90,18 +98,24 @@ impl<'a> Comparison<'a> {
         text: &'a str,
     ) -> Result<Option<&'static str>, SchemaError> {
         let name = Name { text: Some(text), ..Name::default() };
-        let writer_cases = self.applying(writer.node, Member::Property(name))?.cases(None);
+        let writer_schemas = self.applying(writer.node, Member::Property(name))?;
+        // There is one case for each alternative set of subschemas. A case has a pattern if it depends on one that may match.
+        let writer_cases = writer_schemas.cases(None);
+
         let has_uncertain_pattern =
             !reader_schemas.possible.is_empty() || writer_cases.iter().any(|case| case.pattern.is_some());
         let writer_allows_any_value =
             writer_cases.iter().flat_map(|case| &case.schemas).all(|schema| *schema.value == true);
         let writer_lacks_property = writer.node.keyword("properties").get(text).is_none();
 
+        let is_new_in_open_object = writer_lacks_property && writer_allows_any_value && writer.closing.is_none();
+        let reader_forbids_property = reader_schemas.additional.is_some_and(|node| *node.value == false);
+
         let reason = if has_uncertain_pattern {
             "a pattern that cannot be evaluated may match this property; write it without backreferences, and without lookarounds in groups or alternatives"
-        } else if writer_lacks_property && writer_allows_any_value && writer.closing.is_none() {
+        } else if is_new_in_open_object {
             "only the reader has this property, and the writer allows any value for it, because it lacks \"additionalProperties\": false"
-        } else if reader_schemas.additional.is_some_and(|node| *node.value == false) {
+        } else if reader_forbids_property {
             "only the writer has this property, and the reader allows no additional properties"
         } else {
             return Ok(None);
@@ -171,8 +185,10 @@ impl<'a> Comparison<'a> {
     }
 
     pub(super) fn arrays(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
-        // Both schemas treat all items from this index on alike, so it stands for all of them.
-        let rest_index = prefix_length(reader).max(self.written_prefix(writer)?);
+        // The *prefix* is the first items, which have subschemas of their own. With prefixes of 1 and 2 items, the indexes 0 and 1
+        // are compared singly, and index 2 stands for all the rest.
+        let writer_prefix_length = self.written_prefix(writer)?;
+        let rest_index = prefix_length(reader).max(writer_prefix_length);
         self.budget.spend(rest_index)?;
 
         let mut problems = all_of((0..=rest_index).map(|index| {

@@ -1,6 +1,13 @@
 //! Changes a value so that a schema probably accepts it, and adds and removes members (properties and items).
 //!
 //! The changes are random guesses. Their probabilities only affect how soon a counterexample is found, because each result is validated.
+//!
+//! - `satisfy` tries to make a value valid for a schema, and `violate` (in `violations.rs`) to make it invalid.
+//! - `make` calls one of these two, depending on a goal.
+//! - `change` is the frame around both, which skips needless work and enforces the limits.
+//! - `disturb` changes a value blindly, without a schema.
+//!
+//! `one_in(n)` is true with a chance of 1 in n, `below(n)` is a random number under n, and `choose` picks a random item.
 
 use serde_json::{Value, json};
 
@@ -23,6 +30,36 @@ const NO_VALUE_ADDRESS: usize = 0;
 /// The result of a change. `Ok` does not mean that the change has reached its goal.
 pub(super) type Changed = Result<(), SchemaError>;
 
+/// A blind change of a value's members.
+#[derive(Clone, Copy)]
+enum Disturbance {
+    Remove,
+    /// Disturb a member in turn.
+    Descend,
+    Replace,
+    Add,
+}
+
+/// The list from which a disturbance is drawn. Those that occur twice are twice as likely.
+const DISTURBANCES: [Disturbance; 6] = [
+    Disturbance::Remove,
+    Disturbance::Descend,
+    Disturbance::Descend,
+    Disturbance::Replace,
+    Disturbance::Add,
+    Disturbance::Add,
+];
+
+/// Where the name of a new property comes from.
+#[derive(Clone, Copy)]
+enum NameSource {
+    Declared,
+    PropertyNames,
+    Random,
+}
+
+const NAME_SOURCES: [NameSource; 3] = [NameSource::Declared, NameSource::PropertyNames, NameSource::Random];
+
 pub(super) fn member_at<'v>(value: &'v mut Value, key: &Key) -> Option<&'v mut Value> {
     match key {
         Key::Name(name) => value.get_mut(name),
@@ -42,17 +79,20 @@ pub(super) fn remove(value: &mut Value, key: &Key) {
 }
 
 impl<'a> Search<'a> {
-    /// Runs `change`, unless the value's validity is already the wanted one, or the attempt has reached its limits.
+    /// Runs `edit`, unless the value's validity is already the wanted one, or the attempt has reached its limits.
     pub(super) fn change(
         &mut self,
         schema: Node<'a>,
         goal: Validity,
         value: &mut Value,
-        change: impl FnOnce(&mut Self, &mut Value) -> Changed,
+        edit: impl FnOnce(&mut Self, &mut Value) -> Changed,
     ) -> Changed {
-        if self.remaining == 0 || self.validator.scope.len() >= MAX_NESTING {
+        let is_attempt_used_up = self.remaining == 0;
+        let is_too_deep = self.validator.scope.len() >= MAX_NESTING;
+        if is_attempt_used_up || is_too_deep {
             return Ok(());
         }
+
         self.remember_names(schema, NAMES_PER_CHANGE)?;
         if Validity::of(self.validator.accepts(schema, value)?) == goal {
             return Ok(());
@@ -61,7 +101,7 @@ impl<'a> Search<'a> {
         self.remaining -= 1;
         // The schema has to be in the validator's scope, by which dynamic references are resolved.
         let held_bytes = self.validator.enter(schema, NO_VALUE_ADDRESS)?;
-        let result = change(self, value);
+        let result = edit(self, value);
         self.validator.leave(held_bytes);
         result
     }
@@ -99,6 +139,7 @@ impl<'a> Search<'a> {
 
     /// Satisfies the subschemas that apply to the value itself, and not to its members.
     fn satisfy_in_place(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
+        // The parts are those of `allOf`, the targets of references, and dependent schemas.
         for part in self.validator.parts(schema, value)? {
             self.satisfy(part, value)?;
         }
@@ -153,16 +194,15 @@ impl<'a> Search<'a> {
 
     fn satisfy_members(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
         let keys: Vec<_> = members(value).map(|(key, _)| key).collect();
-        for (key, evaluation) in keys.into_iter().zip(self.validator.evaluated(schema, value)?) {
+        // For each member, whether a subschema such as one of `allOf` exempts it from `unevaluatedProperties` or `unevaluatedItems`.
+        let evaluations = self.validator.evaluated(schema, value)?;
+        for (key, evaluation) in keys.into_iter().zip(evaluations) {
             self.satisfy_member(schema, value, &key, evaluation)?;
         }
 
-        // Replacing a random item may remove a duplicate.
-        if *schema.keyword("uniqueItems") == true
-            && !self.validator.accepts(schema, value)?
-            && let Some(item) = self.choose(value.as_array_mut().into_iter().flatten())?
-        {
-            *item = self.any_value();
+        // The schema may still refuse the value because of a duplicate, which a random replacement may remove.
+        if *schema.keyword("uniqueItems") == true && !self.validator.accepts(schema, value)? {
+            self.replace_random_item(value)?;
         }
 
         if value.is_array()
@@ -170,6 +210,15 @@ impl<'a> Search<'a> {
         {
             let limits = contains_limits(schema);
             self.set_contained(contained, value, |count| limits.nearest_to(count))?;
+        }
+        Ok(())
+    }
+
+    /// Replaces a random item by a random value. Does nothing if `value` has no items.
+    fn replace_random_item(&mut self, value: &mut Value) -> Changed {
+        let items = value.as_array_mut().into_iter().flatten();
+        if let Some(item) = self.choose(items)? {
+            *item = self.any_value();
         }
         Ok(())
     }
@@ -307,21 +356,21 @@ impl<'a> Search<'a> {
     pub(super) fn disturb(&mut self, value: &mut Value) -> Changed {
         let existing_key = self.choose(members(value).map(|(key, _)| key))?;
         let is_array = self.treats_as_array(value);
+        let disturbance = DISTURBANCES[self.below(DISTURBANCES.len())];
 
-        // Out of six calls, one removes a member, two descend into one, one replaces one, and two add one.
-        match (existing_key, self.below(6)) {
-            (Some(key), 0) => remove(value, &key),
-            (Some(key), 1 | 2) => {
+        match (existing_key, disturbance) {
+            (Some(key), Disturbance::Remove) => remove(value, &key),
+            (Some(key), Disturbance::Descend) => {
                 if let Some(member) = member_at(value, &key) {
                     self.disturb(member)?;
                 }
             }
-            (Some(key), 3) => {
+            (Some(key), Disturbance::Replace) => {
                 if let Some(member) = member_at(value, &key) {
                     *member = self.any_value();
                 }
             }
-            _ => {
+            (Some(_), Disturbance::Add) | (None, _) => {
                 let key = if is_array { Key::Index(size(value)) } else { Key::Name(self.any_name()?) };
                 self.insert(value, &key)?;
             }
@@ -347,13 +396,17 @@ impl<'a> Search<'a> {
     /// A name for a new property: a declared one, one that satisfies `propertyNames`, or any.
     pub(super) fn name_for(&mut self, schema: Node<'a>) -> Result<String, SchemaError> {
         let mut name = Value::from(self.any_name()?);
-        let roll = self.below(3);
+        let source = NAME_SOURCES[self.below(NAME_SOURCES.len())];
         let declared_property = self.choose(schema.entries("properties"))?;
 
-        // Each of the three sources has the same chance. If the schema lacks the chosen source, the random name stays.
-        match roll {
-            0 if let Some((declared_name, _)) = declared_property => return Ok(declared_name.to_owned()),
-            1 if let Some(name_schema) = schema.child("propertyNames") => self.satisfy(name_schema, &mut name)?,
+        // If the schema lacks the chosen source, the random name stays.
+        match source {
+            NameSource::Declared if let Some((declared_name, _)) = declared_property => {
+                return Ok(declared_name.to_owned());
+            }
+            NameSource::PropertyNames if let Some(name_schema) = schema.child("propertyNames") => {
+                self.satisfy(name_schema, &mut name)?
+            }
             _ => {}
         }
         Ok(name.as_str().unwrap_or_default().to_owned())

@@ -2,6 +2,14 @@
 //!
 //! A *member* is a property or an item. `marks` has one [`Evaluation`] for each member of a value. To *mark* a member is to note
 //! that a subschema has evaluated it. `unevaluatedProperties` and `unevaluatedItems` apply only to the other members.
+//!
+//! For example, a schema has an `allOf` that declares the property `a`, and `"unevaluatedProperties": false`. In `{"a": 1, "b": 2}`,
+//! the `allOf` marks `a`. So `false` applies only to `b`, and refuses the value.
+//!
+//! `accepts` is the entry point. It checks a schema in three stages:
+//! 1. `accepts_itself`: the keywords without subschemas. Of these, `accepts_kind` checks those such as `type` and `minimum`.
+//! 2. `accepts_in_place`: the subschemas for the same value, such as `allOf` and `if`.
+//! 3. `accepts_members`: the subschemas for members. It comes last, because it needs the marks of stage 2.
 
 use serde_json::Value;
 
@@ -95,6 +103,15 @@ pub(super) fn size_limits(schema: Node<'_>, value: &Value) -> CountLimits {
     }
 }
 
+/// Marks each member that `new_marks` has marked. Existing marks stay.
+fn add_marks(marks: &mut [Evaluation], new_marks: &[Evaluation]) {
+    for (mark, new_mark) in marks.iter_mut().zip(new_marks) {
+        if *new_mark == Evaluation::Evaluated {
+            *mark = Evaluation::Evaluated;
+        }
+    }
+}
+
 fn has_duplicates(items: &[Value]) -> bool {
     items.iter().enumerate().any(|(index, item)| items[..index].iter().any(|earlier| scalars::is_same(earlier, item)))
 }
@@ -151,15 +168,12 @@ impl<'a> Validator<'a> {
         }
 
         // The specification leaves a loop of references undefined. As in the `jsonschema` crate, a loop accepts the value.
-        let is_loop = self
-            .scope
-            .iter()
-            .any(|entry| address(entry.schema.value) == address(schema.value) && entry.value_address == address(value));
-        if is_loop {
+        if self.is_being_applied(schema, value) {
             return Ok(true);
         }
 
         let held_bytes = self.enter(schema, address(value))?;
+        // A schema does not see the marks of its siblings, and its own marks count only if it accepts the value.
         let mut own_marks = vec![Evaluation::Unevaluated; size(value)];
         let is_valid = self.accepts_itself(schema, value)?
             && self.accepts_in_place(schema, value, &mut own_marks)?
@@ -167,13 +181,16 @@ impl<'a> Validator<'a> {
         self.leave(held_bytes);
 
         if is_valid {
-            for (mark, own_mark) in marks.iter_mut().zip(own_marks) {
-                if own_mark == Evaluation::Evaluated {
-                    *mark = Evaluation::Evaluated;
-                }
-            }
+            add_marks(marks, &own_marks);
         }
         Ok(is_valid)
+    }
+
+    /// Whether an enclosing call already applies this very schema to this very value.
+    fn is_being_applied(&self, schema: Node<'a>, value: &Value) -> bool {
+        self.scope
+            .iter()
+            .any(|entry| address(entry.schema.value) == address(schema.value) && entry.value_address == address(value))
     }
 
     /// Checks the keywords without subschemas.
@@ -242,15 +259,27 @@ impl<'a> Validator<'a> {
         for keyword in REFERENCE_KEYWORDS {
             let targets = schema.targets(keyword, self.budget)?;
             self.budget.spend(parts.len() + targets.len() * self.scope.len() / SCOPE_ENTRIES_PER_STEP)?;
-            // A dynamic reference means the target in the outermost resource of the scope.
-            let outermost = self.scope.iter().find_map(|entry| {
-                targets.iter().find(|target| address(target.resource) == address(entry.schema.resource))
-            });
-            parts.extend(outermost.or(targets.first()));
+            if let Some(target) = self.choose_target(&targets) {
+                parts.push(target);
+            }
         }
 
         parts.extend(self.dependencies(schema, value)?.into_iter().filter(|dependency| !dependency.value.is_array()));
         Ok(parts)
+    }
+
+    /// The target that a reference means here. `None` if it has no targets.
+    ///
+    /// A dynamic reference may have targets in several *resources*: documents, or subschemas with their own URL. It means the
+    /// target in the resource that the validator has entered first.
+    fn choose_target(&self, targets: &[Node<'a>]) -> Option<Node<'a>> {
+        for entry in &self.scope {
+            let entered_resource = address(entry.schema.resource);
+            if let Some(target) = targets.iter().find(|target| address(target.resource) == entered_resource) {
+                return Some(*target);
+            }
+        }
+        targets.first().copied()
     }
 
     /// Checks the subschemas that apply to the value itself, and not to its members.
@@ -322,6 +351,7 @@ impl<'a> Validator<'a> {
                 && self.accepts(contained, member)?
             {
                 contained_count += 1;
+                // `contains` marks the items that it accepts only since draft 2020-12.
                 if schema.evaluating_contains().is_some() {
                     *mark = Evaluation::Evaluated;
                 }

@@ -2,6 +2,12 @@
 //!
 //! *Listed* values are those of `enum` and `const`. Property names are built from *words*: the names that the schemas mention,
 //! and texts for their patterns.
+//!
+//! For example, `"maximum": 10` suggests numbers such as 9, 10, 10.001 and 11. The patterns `^id` and `_ms$` suggest the words `id`
+//! and `_ms`, from which the name `id_ms` is built that matches both.
+//!
+//! `one_in(n)` is true with a chance of 1 in n, and `below(n)` is a random number under n. `spend` and `reserve` charge the request's
+//! budget for work and memory, and `copy` is a clone that does so too.
 
 use indexmap::IndexSet;
 use serde_json::{Value, json};
@@ -29,6 +35,10 @@ const TEXT_ENTRY_BYTES: usize = 128;
 const LISTED_VALUES_PER_STEP: usize = 8;
 /// The number of words in a random name is drawn from this list, so half of the names have one word.
 const WORD_COUNTS: [usize; 4] = [1, 1, 2, 3];
+/// The largest number of words in a name that has to match patterns.
+const WORDS_PER_NAME: usize = 3;
+/// The distances from a limit at which numbers are tried.
+const DISTANCES_FROM_LIMIT: [f64; 7] = [-1.0, -0.5, -0.001, 0.0, 0.001, 0.5, 1.0];
 
 fn simple_values() -> Vec<Value> {
     let scalars = [json!(null), json!(true), json!(false), json!(0), json!(1), json!(-1), json!(0.5), json!(1.5)];
@@ -49,13 +59,18 @@ fn numbers_near_limits(schema: Node<'_>, current: &Value) -> Vec<Value> {
     let mut numbers = Vec::new();
     for limit in bounds.into_iter().chain([current, schema.keyword("multipleOf")]) {
         let Some(float) = limit.as_f64() else { continue };
-        numbers.extend([-1.0, -0.5, -0.001, 0.0, 0.001, 0.5, 1.0].map(|change| number(float + change)));
+        numbers.extend(DISTANCES_FROM_LIMIT.map(|distance| number(float + distance)));
         for factor in factors.into_iter().flatten() {
-            let nearest_quotient = (float / factor).round();
-            numbers.extend([-1.0, 0.0, 1.0].map(|change| number((nearest_quotient + change) * factor)));
+            numbers.extend(multiples_around(float, factor));
         }
     }
     numbers
+}
+
+/// The multiple of `factor` that is nearest to `limit`, and its two neighbours: 6, 9 and 12 for the limit 10 and the factor 3.
+fn multiples_around(limit: f64, factor: f64) -> [Value; 3] {
+    let nearest_quotient = (limit / factor).round();
+    [-1.0, 0.0, 1.0].map(|change| number((nearest_quotient + change) * factor))
 }
 
 /// Lengths around each limit of the schema, the length of the current text, and 0.
@@ -74,6 +89,16 @@ fn words_of(pattern: &str) -> impl Iterator<Item = &str> {
     pattern.split(|character: char| !character.is_alphanumeric() && !"-_".contains(character))
 }
 
+/// The name at `position` in the list of all triples of words, in which the first word changes fastest.
+/// For the words `x` and `y`, that list starts with `xxx`, `yxx`, `xyx`, `yyx`, `xxy`.
+fn word_triple(words: &IndexSet<String>, position: usize) -> String {
+    let word_count = words.len();
+    let first = position % word_count;
+    let second = position / word_count % word_count;
+    let third = position / word_count / word_count % word_count;
+    [first, second, third].map(|index| words[index].as_str()).concat()
+}
+
 impl<'a> Search<'a> {
     pub(super) fn any_value(&mut self) -> Value {
         let mut values = simple_values();
@@ -88,15 +113,13 @@ impl<'a> Search<'a> {
             Validity::Valid => listed_values(schema).unwrap_or_default(),
             Validity::Invalid => &[],
         };
-        // Of a long `enum`, only a random window is tried.
-        let window_start = self.below(enum_values.len().saturating_sub(MAX_LISTED) + 1);
-        let mut candidates: Vec<_> =
-            enum_values[window_start..].iter().take(MAX_LISTED).chain(&generated_values).collect();
+        let mut candidates: Vec<_> = self.random_window(enum_values).iter().chain(&generated_values).collect();
         self.shuffle(&mut candidates);
 
         match goal {
             Validity::Valid => {
-                // Three out of four repairs try not to undo the last violation.
+                // The search wants a value that satisfies one schema and fails another. So three out of four repairs prefer a
+                // value that still fails the schema that was violated last.
                 if let Some(violated_schema) = self.violated
                     && !self.one_in(4)
                 {
@@ -111,6 +134,14 @@ impl<'a> Search<'a> {
                 Ok(())
             }
         }
+    }
+
+    /// [`MAX_LISTED`] consecutive values from a random position, or all values if there are no more than that.
+    fn random_window<'v>(&mut self, values: &'v [Value]) -> &'v [Value] {
+        let length = values.len().min(MAX_LISTED);
+        let last_start = values.len() - length;
+        let start = self.below(last_start + 1);
+        &values[start..start + length]
     }
 
     /// Replaces the value by the first candidate with the validity `goal`, if there is one.
@@ -194,14 +225,12 @@ impl<'a> Search<'a> {
             words.extend(words_of(pattern).map(str::to_owned));
         }
 
-        // Count through all triples of words: the three digits of a number in this base are indexes into `words`.
         // One word is empty, so the triples include the shorter names.
-        let base = words.len();
+        let triple_count = words.len().saturating_pow(WORDS_PER_NAME as u32);
         let mut names = IndexSet::new();
-        for number in 0..base.saturating_pow(3).min(MAX_TRIED_NAMES) {
-            let digits = [number % base, number / base % base, number / base / base % base];
-            let name = digits.map(|digit| words[digit].as_str()).concat();
-            self.validator.budget.spend(digits.len() + name.len() / TEXT_BYTES_PER_STEP)?;
+        for position in 0..triple_count.min(MAX_TRIED_NAMES) {
+            let name = word_triple(&words, position);
+            self.validator.budget.spend(WORDS_PER_NAME + name.len() / TEXT_BYTES_PER_STEP)?;
 
             let fits = !declared_names.contains(name.as_str())
                 && all(patterns, |(pattern, must_match)| Ok(self.validator.matches(pattern, &name)? == *must_match))?;

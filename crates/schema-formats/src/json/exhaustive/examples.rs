@@ -10,6 +10,13 @@
 //!
 //! A *literal* says that a value satisfies or fails one subschema. A *statement* says whether a group has at least a number of
 //! members for which some literals hold: a true statement is a lower bound, and a false one is an upper bound.
+//!
+//! For example, the writer requires a number `a`, and the reader requires it to be an integer. A solution states that the group of
+//! `a` has a member that fails `integer`, and none that fails `number`. The query for that member yields 0.5, so the document is
+//! `{"a": 0.5}`.
+//!
+//! The methods call each other in this order: `value`, `value_as` (one type), `container` (an object or array), `contents` (all its
+//! groups), `members` (one group), `member`, and then `value` again.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -43,6 +50,16 @@ struct Contents {
     /// The name of each member. Empty for an array.
     names: Vec<String>,
     members: Vec<Value>,
+}
+
+impl Contents {
+    fn into_value(self, json_type: Types) -> Value {
+        if json_type == Types::OBJECT {
+            Value::Object(self.names.into_iter().zip(self.members).collect())
+        } else {
+            Value::Array(self.members)
+        }
+    }
 }
 
 /// Builds a document that only the writer accepts. `None` if it finds none, although one may exist.
@@ -97,6 +114,7 @@ impl<'a> Builder<'a> {
         }
 
         let (cache_index, _) = self.known.insert_full(query.clone(), QueryState::Unsolved);
+        // A query may contradict itself, by asking for a value that satisfies A and fails B although A implies B.
         let is_member = self.levels > 0;
         if is_member && self.search.has_implied_failure(&query)? {
             return Ok(None);
@@ -113,22 +131,30 @@ impl<'a> Builder<'a> {
         self.levels -= 1;
 
         if let Some(value) = &example {
-            // Later queries may have failed only because this one was in progress, so their failures are forgotten.
-            let later_queries = self.known.split_off(cache_index);
-            self.search.comparison.budget.spend(CACHE_ENTRY_STEPS * later_queries.len())?;
-            self.known.extend(later_queries.into_iter().filter(|(_, state)| matches!(state, QueryState::Solved(_))));
+            self.forget_unsolved_from(cache_index)?;
             self.known.insert(query, QueryState::Solved(self.values.copy(value)?));
         }
         Ok(example)
     }
 
+    /// Removes the unsolved queries from this index of the cache on, once the query at the index has succeeded. The later ones may
+    /// have failed only because that one was still in progress.
+    fn forget_unsolved_from(&mut self, cache_index: usize) -> Result<(), SchemaError> {
+        let later_queries = self.known.split_off(cache_index);
+        self.search.comparison.budget.spend(CACHE_ENTRY_STEPS * later_queries.len())?;
+        self.known.extend(later_queries.into_iter().filter(|(_, state)| matches!(state, QueryState::Solved(_))));
+        Ok(())
+    }
+
     /// Builds a value of one type that fits the query.
     fn value_as(&mut self, json_type: Types, query: &Query) -> Built<Value> {
+        // `goal` is the formula for "a value of this type fits the query".
         let (goal, translation) = Translation::of(&mut self.search, json_type, query)?;
         if goal == Term::FALSE {
             return Ok(None);
         }
 
+        // `own` has the schemas with keywords such as `enum` and `minimum`, which suggest values.
         for candidate in self.values.candidates(&translation.own, json_type)? {
             if self.fits(&candidate, query)? {
                 return Ok(Some(candidate));
@@ -155,7 +181,8 @@ impl<'a> Builder<'a> {
         let mut solution_count = 0;
         let mut name_cache = NameCache::new();
 
-        // The solver proposes partial and complete solutions, until a complete one is accepted.
+        // The solver proposes solutions. `Reject` makes it try another one. `Accept` makes it extend a partial solution, or stop at a
+        // complete one. Its own result is of no interest: the closure leaves the value in `example`.
         translation.formulas.is_satisfiable(goal, budget, |atom_values, is_complete| {
             budget.spend(atom_values.len())?;
             let Some(groups) = statements_by_group(translation, atom_values) else { return Ok(Verdict::Reject) };
@@ -166,11 +193,7 @@ impl<'a> Builder<'a> {
                 return Ok(Verdict::Accept);
             }
 
-            let value = match json_type {
-                Types::OBJECT => contents.names.into_iter().zip(contents.members).collect(),
-                _ => Value::Array(contents.members),
-            };
-            example = self.repaired(value, query)?;
+            example = self.repaired(contents.into_value(json_type), query)?;
             solution_count += 1;
             let should_stop = example.is_some() || solution_count == MAX_SOLUTIONS;
             Ok(if should_stop { Verdict::Accept } else { Verdict::Reject })
@@ -211,40 +234,50 @@ impl<'a> Builder<'a> {
 
     /// Builds as few members as the statements about their group allow.
     fn members(&mut self, group: Group, statements: &[Statement<'_>]) -> Built<Vec<Value>> {
-        let (mut true_statements, false_statements): (Vec<Statement<'_>>, Vec<_>) =
+        let (mut lower_bounds, false_statements): (Vec<Statement<'_>>, Vec<_>) =
             statements.iter().partition(|statement| statement.is_true);
+        // "Fewer than one member has these literals" is a condition on every member.
         let base_query = Query::for_each_member(statements);
 
-        // The query for one member that serves all true statements at once.
+        // The query for one member that counts towards all lower bounds at once.
         let mut combined_query = base_query.clone();
-        combined_query.holding.extend(true_statements.iter().flat_map(|statement| statement.literals));
+        combined_query.holding.extend(lower_bounds.iter().flat_map(|bound| bound.literals));
         if matches!(group, Group::One(_)) {
             return Ok(self.value(combined_query)?.map(|value| vec![value]));
         }
 
-        // A single member for all true statements is the best way to stay below upper bounds, so it is tried first. The bounds with
-        // a count of 1 are already part of `base_query`.
+        // Such a member is the best way to stay below upper bounds, so it is tried first. The upper bounds with a count of 1 are
+        // already part of `base_query`.
         let upper_bounds: Vec<_> = false_statements.iter().filter(|statement| statement.count > 1).collect();
         let mut members = Vec::new();
-        if !upper_bounds.is_empty() && true_statements.len() > 1 {
-            members.extend(self.value(combined_query)?);
+        if !upper_bounds.is_empty()
+            && lower_bounds.len() > 1
+            && let Some(combined_member) = self.value(combined_query)?
+        {
+            members.push(combined_member);
         }
 
-        // The most specific statements come first, because their members may also count for the others.
-        true_statements.sort_by_key(|statement| std::cmp::Reverse(statement.literals.len()));
-        for Statement { literals, count, .. } in true_statements {
-            let mut missing_count = count;
-            for member in &members {
-                if self.holds(member, literals)? {
-                    missing_count = missing_count.saturating_sub(1);
-                }
-            }
+        // The bounds with the most literals come first, because their members may also count for the others.
+        lower_bounds.sort_by_key(|bound| std::cmp::Reverse(bound.literals.len()));
+        for Statement { literals, count, .. } in lower_bounds {
+            let missing_count = count.saturating_sub(self.count_matching(&members, literals)?);
             for _ in 0..missing_count {
                 let Some(member) = self.member(&base_query, literals, &upper_bounds)? else { return Ok(None) };
                 members.push(member);
             }
         }
         Ok(Some(members))
+    }
+
+    /// The number of members for which all these literals are true.
+    fn count_matching(&mut self, members: &[Value], literals: &[Literal]) -> Result<u64, SchemaError> {
+        let mut count = 0;
+        for member in members {
+            if self.holds(member, literals)? {
+                count += 1;
+            }
+        }
+        Ok(count)
     }
 
     /// Builds one member with these literals. If possible, it counts towards none of the `upper_bounds`.
@@ -267,7 +300,9 @@ impl<'a> Builder<'a> {
         match group {
             Group::One(index) => Ok(vec![translation.names[index].to_owned()]),
             Group::Others(index) => {
-                let patterns = translation.patterns.iter().copied().zip(translation.combinations[index].clone());
+                // The group is defined by one flag for each pattern: whether its names match that pattern.
+                let must_match = translation.combinations[index].iter().copied();
+                let patterns = translation.patterns.iter().copied().zip(must_match);
                 self.values.names_matching(&Vec::from_iter(patterns), &translation.names, count)
             }
             Group::Names => unreachable!("it has no members of its own"),
@@ -287,6 +322,7 @@ impl<'a> Builder<'a> {
         Ok(self.fits(&value, query)?.then_some(value))
     }
 
+    /// Whether the value fits the query: all literals in `holding` are true, and no list in `excluded` is true as a whole.
     fn fits(&mut self, value: &Value, query: &Query) -> Result<bool, SchemaError> {
         for literals in &query.excluded {
             if self.holds(value, literals)? {

@@ -3,6 +3,10 @@
 //! Formulas are stored as a circuit. Each *gate* is an *atom* (a numbered variable) or the AND of its inputs. The search is DPLL:
 //! it derives all values that are forced, guesses one more, and backtracks at a contradiction. Its `values` have one entry for
 //! each gate, which is `None` while the gate is undecided.
+//!
+//! For example, `a OR b` is stored as `NOT g`, where the gate `g` is `NOT a AND NOT b`. To satisfy it, `g` has to be false. That
+//! forces neither input, so the search guesses that `NOT b` is false, which is a solution. If the caller rejects it, the search
+//! tries `NOT b` as true. That forces `NOT a` to be false, which is the second solution.
 
 use std::ops::Not;
 
@@ -111,11 +115,14 @@ impl Formulas {
     /// The AND of the terms.
     pub(super) fn all(&mut self, terms: impl IntoIterator<Item = Term>) -> Term {
         let mut inputs: Vec<_> = terms.into_iter().filter(|term| *term != Term::TRUE).collect();
+        if inputs.contains(&Term::FALSE) {
+            return Term::FALSE;
+        }
+
+        // With sorted inputs, equal formulas share a gate. Without any inputs, that is the gate of `TRUE`.
         inputs.sort_unstable();
         inputs.dedup();
         match inputs[..] {
-            // `FALSE` has the first gate, so it is sorted to the front.
-            [Term::FALSE, ..] => Term::FALSE,
             [only] => only,
             _ => self.add(Gate::All(inputs)),
         }
@@ -154,6 +161,7 @@ impl Formulas {
             }
 
             let Some(input) = next_guess else { return Ok(true) };
+            // `false` is pushed last, and so is tried first.
             for value in [true, false] {
                 input.set(&mut values, value);
                 pending.push(values.clone());
@@ -192,7 +200,7 @@ impl Formulas {
     fn propagate(&self, values: &mut [Option<bool>], budget: &Budget) -> Result<Propagation, SchemaError> {
         loop {
             budget.spend(2 + self.size / SIZE_PER_STEP)?;
-            let decided_before = values.iter().flatten().count();
+            let decided_before = decided_count(values);
 
             // One pass goes from the outputs to the inputs, and one goes back.
             for index in (0..self.gates.len()).rev().chain(0..self.gates.len()) {
@@ -202,7 +210,7 @@ impl Formulas {
                 }
             }
 
-            if values.iter().flatten().count() == decided_before {
+            if decided_count(values) == decided_before {
                 return Ok(Propagation::Consistent);
             }
         }
@@ -211,39 +219,53 @@ impl Formulas {
     /// Derives a gate's value from its inputs, or the inputs from its value.
     fn propagate_gate(&self, index: usize, values: &mut [Option<bool>]) -> Propagation {
         let Gate::All(inputs) = &self.gates[index] else { return Propagation::Consistent };
-        let mut has_false_input = false;
-        let mut undecided_count = 0;
-        let mut last_undecided = None;
+        match (InputState::of(inputs, values), values[index]) {
+            (InputState::AllTrue, Some(false)) | (InputState::AnyFalse, Some(true)) => {
+                return Propagation::Contradiction;
+            }
+            (InputState::AllTrue, _) => values[index] = Some(true),
+            (InputState::AnyFalse, _) => values[index] = Some(false),
+
+            // A true AND needs all its inputs to be true.
+            (InputState::OneUndecided(_) | InputState::SeveralUndecided, Some(true)) => {
+                for input in inputs {
+                    input.set(values, true);
+                }
+            }
+            // All other inputs are true, so only this one can make the gate false.
+            (InputState::OneUndecided(input), Some(false)) => input.set(values, false),
+            // Nothing follows yet.
+            (InputState::OneUndecided(_) | InputState::SeveralUndecided, _) => {}
+        }
+        Propagation::Consistent
+    }
+}
+
+fn decided_count(values: &[Option<bool>]) -> usize {
+    values.iter().filter(|value| value.is_some()).count()
+}
+
+/// What is known about the inputs of an AND gate.
+enum InputState {
+    AllTrue,
+    AnyFalse,
+    /// This input is undecided, and all others are true.
+    OneUndecided(Term),
+    /// Several inputs are undecided, and all others are true.
+    SeveralUndecided,
+}
+
+impl InputState {
+    fn of(inputs: &[Term], values: &[Option<bool>]) -> Self {
+        let mut state = Self::AllTrue;
         for input in inputs {
             match input.value(values) {
                 Some(true) => {}
-                Some(false) => has_false_input = true,
-                None => {
-                    undecided_count += 1;
-                    last_undecided = Some(*input);
-                }
+                Some(false) => return Self::AnyFalse,
+                None if matches!(state, Self::AllTrue) => state = Self::OneUndecided(*input),
+                None => state = Self::SeveralUndecided,
             }
         }
-
-        let inputs_decide = has_false_input || undecided_count == 0;
-        if inputs_decide {
-            let output = !has_false_input;
-            if values[index].is_some_and(|value| value != output) {
-                return Propagation::Contradiction;
-            }
-            values[index] = Some(output);
-        } else if values[index] == Some(true) {
-            // A true AND needs all its inputs to be true.
-            for input in inputs {
-                input.set(values, true);
-            }
-        } else if values[index] == Some(false)
-            && undecided_count == 1
-            && let Some(input) = last_undecided
-        {
-            // All other inputs are true, so only this one can make the gate false.
-            input.set(values, false);
-        }
-        Propagation::Consistent
+        state
     }
 }

@@ -6,6 +6,10 @@
 //! 2. Let the solver find truth values for the statements that make the formula true.
 //! 3. Reject these truth values if no real value can have them. For statements about a member, that is a new query, one level down.
 //!
+//! For example, the writer requires the property `a` and says it is an integer, and the reader says it is a number. The formula is
+//! true only if `a` satisfies `integer` and fails `number`. That is the query one level down. No value fits it, so the schemas are
+//! compatible.
+//!
 //! In doubt, a value counts as possible, so the search may miss a proof.
 //! A *member* is a property or an item, and a [`Group`] is a set of members that all schemas treat alike.
 
@@ -51,6 +55,8 @@ struct Literal {
 }
 
 /// Says whether a group has at least `count` members for which all these literals hold.
+///
+/// A true statement is a lower bound. A false one is an upper bound: with a count of 3, it allows at most 2 such members.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Statement<'l> {
     literals: &'l [Literal],
@@ -192,15 +198,10 @@ impl<'a> Search<'a> {
         self.comparison.budget.spend(NUMBERING_STEPS + 2 * scalars::weight(schema.value))?;
         let new_number = self.schemas.len();
         let first_with_same_json = *self.by_text.entry(schema.value).or_insert(new_number);
-        let is_equivalent = if first_with_same_json == new_number {
-            false
-        } else {
-            // Equal JSON is not enough, because its references may have different targets.
-            let other = self.schemas[first_with_same_json];
-            self.comparison.implies(schema, other)? && self.comparison.implies(other, schema)?
-        };
+        let is_json_known = first_with_same_json != new_number;
 
-        let number = if is_equivalent {
+        // Equal JSON is not enough, because its references may have different targets.
+        let number = if is_json_known && self.are_equivalent(schema, self.schemas[first_with_same_json])? {
             first_with_same_json
         } else {
             self.schemas.push(schema);
@@ -210,10 +211,16 @@ impl<'a> Search<'a> {
         Ok(number)
     }
 
+    /// Whether the comparison by structure shows that both schemas accept the same values.
+    fn are_equivalent(&mut self, one: Node<'a>, other: Node<'a>) -> Result<bool, SchemaError> {
+        Ok(self.comparison.implies(one, other)? && self.comparison.implies(other, one)?)
+    }
+
     /// Whether a value may exist that fits the query.
     fn is_possible(&mut self, mut query: Query) -> Result<bool, SchemaError> {
         query.normalize(self.comparison.budget)?;
-        // A query that recurs inside itself can be cut off: the smallest value that fits it has no member that fits it too.
+        // A query that recurs inside itself can be cut off. If a nested value fitted it, that value alone would be an answer to the
+        // outer query, which finds it without this detour.
         if self.open.contains(&query) {
             return Ok(false);
         }
@@ -221,6 +228,7 @@ impl<'a> Search<'a> {
         if is_member && self.has_implied_failure(&query)? {
             return Ok(false);
         }
+        // Deeper levels are not searched, and in doubt a value counts as possible.
         if self.open.len() == MAX_LEVELS {
             return Ok(true);
         }
@@ -294,37 +302,51 @@ impl<'a> Search<'a> {
     /// Whether a group can have members as stated.
     fn members_fit(&mut self, group: &GroupStatements<'_>) -> Result<bool, SchemaError> {
         let statements = &group.statements;
-        let (true_statements, false_statements): (Vec<&Statement<'_>>, Vec<_>) =
+        let (lower_bounds, upper_bounds): (Vec<&Statement<'_>>, Vec<_>) =
             statements.iter().partition(|statement| statement.is_true);
         let mut base_query = Query::for_each_member(statements);
 
-        // A single member has to serve all true statements at once.
+        // A single member has to meet all lower bounds at once.
         if group.is_single_member {
-            base_query.holding.extend(true_statements.iter().flat_map(|statement| statement.literals));
+            base_query.holding.extend(lower_bounds.iter().flat_map(|bound| bound.literals));
             return self.is_possible(base_query);
         }
 
-        // In a larger group, each true statement may be served by other members.
-        for statement in true_statements {
-            let mut query = base_query.clone();
-            query.holding.extend(statement.literals);
-
-            // A false statement is an upper bound. If it allows fewer members than `statement` demands, one of the demanded members
-            // must not count towards it. The bounds with a count of 1 are already part of `base_query`.
-            let tighter_bounds =
-                false_statements.iter().filter(|bound| bound.count > 1 && bound.count <= statement.count);
-            for upper_bound in tighter_bounds {
-                let mut uncounted_member = query.clone();
-                uncounted_member.exclude(upper_bound.literals);
-                if !self.is_possible(uncounted_member)? {
-                    return Ok(false);
-                }
-            }
-            if !self.is_possible(query)? {
+        // In a larger group, each lower bound may be met by other members.
+        for lower_bound in lower_bounds {
+            if !self.may_reach(lower_bound, &upper_bounds, &base_query)? {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    /// Whether a group may have the members that `lower_bound` demands. Each member also has to fit `base_query`.
+    ///
+    /// For example, "at least 3 numbers" and "fewer than 2 integers" can both hold only if some number is not an integer.
+    fn may_reach(
+        &mut self,
+        lower_bound: &Statement<'_>,
+        upper_bounds: &[&Statement<'_>],
+        base_query: &Query,
+    ) -> Result<bool, SchemaError> {
+        let mut demanded_member = base_query.clone();
+        demanded_member.holding.extend(lower_bound.literals);
+
+        for upper_bound in upper_bounds {
+            let is_in_base_query = upper_bound.count <= 1;
+            let has_room_for_all = upper_bound.count > lower_bound.count;
+            if is_in_base_query || has_room_for_all {
+                continue;
+            }
+
+            let mut uncounted_member = demanded_member.clone();
+            uncounted_member.exclude(upper_bound.literals);
+            if !self.is_possible(uncounted_member)? {
+                return Ok(false);
+            }
+        }
+        self.is_possible(demanded_member)
     }
 }
 
@@ -336,8 +358,9 @@ fn keywords_fit(statements: &[KeywordStatement<'_>], json_type: Types, budget: &
     // Each statement is read once, and compared with each satisfied schema.
     budget.spend(steps * (1 + satisfied_schemas.clone().count()))?;
 
-    // If the type or an `enum` allows only a few values, one of them has to meet all statements.
-    if let Some(values) = json_type.values().or_else(|| satisfied_schemas.clone().find_map(scalars::listed_values)) {
+    // Null, the booleans and an `enum` have only a few values. One of those has to meet all statements.
+    let only_values = json_type.values().or_else(|| satisfied_schemas.clone().find_map(scalars::listed_values));
+    if let Some(values) = only_values {
         budget.spend(steps * values.len() / VALUE_CHECKS_PER_COMPARISON)?;
         let mut candidates = values.iter().filter(|value| json_type.has(Types::of_value(value)));
         if !candidates.any(|value| may_meet_all(value, statements)) {
@@ -345,7 +368,7 @@ fn keywords_fit(statements: &[KeywordStatement<'_>], json_type: Types, budget: &
         }
     }
 
-    // No failed schema may follow from a satisfied one.
+    // No failed schema may follow from a satisfied one: a number cannot satisfy `minimum: 5` and fail `minimum: 3`.
     for failure in statements.iter().filter(|statement| !statement.is_satisfied) {
         if satisfied_schemas.clone().any(|premise| scalars::is_compatible(failure.schema, premise, json_type)) {
             return Ok(false);

@@ -1,8 +1,14 @@
 //! Translates the keywords for objects and arrays into terms of a formula.
 //!
-//! A *member* is a property or an item. An *evaluator* is a schema whose subschemas exempt members from `unevaluatedProperties`
-//! or `unevaluatedItems`, and its *guard* is the term that says when it does so.
-//! A [`Group`] is a set of members that all schemas treat alike. The *prefix* of an array is the items with subschemas of their own.
+//! A [`Term`] is a formula that is true or false for a value. `self.all` is AND, `self.any` is OR, and `!` is NOT. The basic term is
+//! `self.members(group, conditions, n)`: "the group has at least n members that meet the conditions". `self.only` is the type of the
+//! value, and `self.spend` charges the budget for work.
+//!
+//! - A *member* is a property or an item. The *prefix* of an array is the items with subschemas of their own.
+//! - A [`Group`] is a set of members that all schemas treat alike: `One` named property or item of the prefix, or the `Others` that
+//!   match the same patterns. The group `Names` has the names of all properties, as strings.
+//! - A subschema's *guard* is the term that says when it applies. For `then`, that is "the value satisfies `if`".
+//! - An *evaluator* is a schema whose subschemas exempt members from `unevaluatedProperties` or `unevaluatedItems`.
 
 use serde_json::Value;
 
@@ -30,6 +36,14 @@ const CONTAINS_LIMITS: LimitKeywords = LimitKeywords { min: "minContains", max: 
 const ITEMS_AFTER_PREFIX: Group = Group::Others(0);
 
 /// A way in which a member can fail `unevaluatedProperties` or `unevaluatedItems`.
+///
+/// Usually there is one case, which demands that no member fails the keyword's schema U. An evaluator with the guard G and
+/// `contains` C exempts the items that satisfy C, but only if G holds. That makes two cases:
+///
+/// | `failed` | `harmless` | Demand                          |
+/// |----------|------------|---------------------------------|
+/// | U        | G          | unless G holds, no item fails U |
+/// | U, C     |            | no item fails both U and C      |
 #[derive(Clone)]
 struct UnevaluatedCase<'a> {
     /// The schemas that the member fails.
@@ -87,7 +101,9 @@ impl<'a> Translator<'_, 'a> {
             Group::One(index) => self.result.names[index],
             Group::Others(index) => {
                 let position = self.result.patterns.get_index_of(pattern).expect("all patterns were collected");
-                return Ok(Term::constant(self.result.combinations[index][position]));
+                // Such a group is defined by one flag for each pattern: whether its names match that pattern.
+                let match_flags = &self.result.combinations[index];
+                return Ok(Term::constant(match_flags[position]));
             }
             Group::Names => unreachable!("no schema has subschemas for this group"),
         };
@@ -176,6 +192,9 @@ impl<'a> Translator<'_, 'a> {
     }
 
     /// The term for "at least `count` items meet all these conditions".
+    ///
+    /// The items are spread over several groups, so the term is built from the back of the array. With a prefix of one item, "at
+    /// least 2 qualify" becomes: "at least 2 of the rest qualify, or item 0 and at least 1 of the rest do".
     fn items(&mut self, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
         // An item *qualifies* if it meets the conditions. `enough[n]` is the term for "at least `count - n` items of the tail
         // qualify", which is enough if `n` earlier items do. At first, the tail is the items after the prefix.
@@ -233,9 +252,7 @@ impl<'a> Translator<'_, 'a> {
             // The first evaluator is the schema itself. A nested one with the same keyword evaluates every member.
             let is_nested = index > 0;
             let evaluates_all = Term::constant(is_nested && evaluator.schema.get(keyword).is_some());
-            let subschema_guards = self.applying(evaluator.schema, group)?.into_iter().map(|subschema| subschema.guard);
-            let covers_group = self.any(subschema_guards.chain([evaluates_all]));
-            ways_to_evaluate.push(self.all([evaluator.guard, covers_group]));
+            ways_to_evaluate.push(self.evaluates_group(*evaluator, group, evaluates_all)?);
 
             // `contains` evaluates single items and not a whole group, so it needs a distinction of cases.
             if self.only == Types::ARRAY
@@ -256,6 +273,18 @@ impl<'a> Translator<'_, 'a> {
         Ok(())
     }
 
+    /// The term for "the evaluator applies, and either it has a subschema for the group or `evaluates_all` holds".
+    fn evaluates_group(
+        &mut self,
+        evaluator: GuardedSchema<'a>,
+        group: Group,
+        evaluates_all: Term,
+    ) -> Result<Term, SchemaError> {
+        let subschema_guards = self.applying(evaluator.schema, group)?.into_iter().map(|subschema| subschema.guard);
+        let covers_group = self.any(subschema_guards.chain([evaluates_all]));
+        Ok(self.all([evaluator.guard, covers_group]))
+    }
+
     /// The evaluators with their guards: first the schema itself, then its subschemas that apply to the same value.
     fn evaluators(&mut self, schema: Node<'a>) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
         let mut evaluators = Vec::new();
@@ -272,6 +301,7 @@ impl<'a> Translator<'_, 'a> {
 
     /// The evaluators directly inside a schema. Their guards do not include the guard of that schema.
     fn child_evaluators(&mut self, schema: Node<'a>) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
+        // These are `then` and `else`, followed by the parts of `allOf` and the targets of references.
         let mut children = self.consequences(schema)?;
         children.extend(self.parts(schema)?.into_iter().map(GuardedSchema::always));
 

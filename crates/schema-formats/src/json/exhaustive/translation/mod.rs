@@ -5,6 +5,17 @@
 //!
 //! For an object or an array, the members are first divided into [`Group`]s, so that a finite number of atoms covers all possible
 //! names and indexes. Then each schema becomes the AND of the terms for its keywords.
+//!
+//! For example, `{"properties": {"a": A}, "patternProperties": {"^x": X}, "required": ["a"]}` has three groups: the property `a`,
+//! the other properties that match `^x`, and all the rest. Its formula is:
+//!
+//! ```text
+//! NOT (a member of the first group fails A)
+//!     AND NOT (a member of the second group fails X)
+//!     AND (the first group has a member)
+//! ```
+//!
+//! A [`Term`] is a part of such a formula. In the code, `all` is AND, `any` is OR, and `!` is NOT.
 
 mod containers;
 
@@ -131,6 +142,7 @@ impl<'a> Translation<'a> {
             translator.find_groups(query)?;
             parts.push(translator.rules_of_groups()?);
         }
+        // The query demands that no list in `excluded` is true as a whole, and that all literals in `holding` are true.
         for literals in &query.excluded {
             parts.push(!translator.literals(literals)?);
         }
@@ -174,6 +186,7 @@ impl<'a> Translator<'_, 'a> {
         for keyword in schema.reference_keywords() {
             match schema.targets(keyword, self.search.comparison.budget)?.as_slice() {
                 [target] => parts.push(*target),
+                // This error stands for any schema that is too complex to compare, not only for a deep one.
                 _ => return Err(too_deep()),
             }
         }
@@ -206,6 +219,7 @@ impl<'a> Translator<'_, 'a> {
         let patterns: Vec<_> = self.result.patterns.iter().copied().collect();
         self.result.combinations = self.search.comparison.patterns.combinations(&patterns)?;
 
+        // An array has no patterns. Their only combination is the empty one, so its other items form one group.
         let single_member_count = if self.only == Types::ARRAY { self.prefix } else { self.result.names.len() };
         let single_members = (0..single_member_count).map(Group::One);
         let other_members = (0..self.result.combinations.len()).map(Group::Others);
@@ -319,14 +333,8 @@ impl<'a> Translator<'_, 'a> {
             terms.push(self.size_of_one(values)?);
         }
 
-        // The keywords that were not translated above share one atom.
-        let has_other_keywords = match self.only {
-            Types::OBJECT => scalars::listed_values(schema).is_some(),
-            Types::ARRAY => scalars::listed_values(schema).is_some() || *schema.keyword("uniqueItems") == true,
-            // A schema restricts scalars unless it accepts all values that the schema `true` allows.
-            _ => !scalars::is_compatible(schema, schema.anything(), self.only),
-        };
-        if has_other_keywords {
+        // The keywords that were not translated above share one atom, which refers to the schema by its index in `own`.
+        if has_untranslated_keywords(schema, self.only) {
             terms.push(self.atom(Atom::Keywords(self.result.own.len())));
             self.result.own.push(schema);
         }
@@ -340,16 +348,13 @@ impl<'a> Translator<'_, 'a> {
     /// Translates the keywords whose subschemas apply to the same value.
     fn applicators(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.schemas(self.parts(schema)?)?;
-        for keyword in ["anyOf", "oneOf"].into_iter().filter(|keyword| schema.keyword(keyword).is_array()) {
-            // `any_branch_holds` says that one of the branches so far holds. With `oneOf`, no further branch may then hold.
-            let mut any_branch_holds = Term::FALSE;
-            for branch in self.schemas(schema.list(keyword))? {
-                if keyword == "oneOf" {
-                    terms.push(!self.all([any_branch_holds, branch]));
-                }
-                any_branch_holds = self.any([any_branch_holds, branch]);
-            }
-            terms.push(any_branch_holds);
+        if schema.keyword("anyOf").is_array() {
+            let branches = self.schemas(schema.list("anyOf"))?;
+            terms.push(self.at_least_one(branches));
+        }
+        if schema.keyword("oneOf").is_array() {
+            let branches = self.schemas(schema.list("oneOf"))?;
+            self.require_exactly_one(branches, &mut terms);
         }
 
         if let Some(excluded) = schema.child("not") {
@@ -360,6 +365,26 @@ impl<'a> Translator<'_, 'a> {
             terms.push(self.implication(consequence.guard, is_satisfied));
         }
         Ok(terms)
+    }
+
+    /// The OR of the branches, built one branch at a time.
+    fn at_least_one(&mut self, branches: Vec<Term>) -> Term {
+        let mut any_so_far = Term::FALSE;
+        for branch in branches {
+            any_so_far = self.any([any_so_far, branch]);
+        }
+        any_so_far
+    }
+
+    /// Adds the terms for "no branch holds together with an earlier one" and for "some branch holds".
+    fn require_exactly_one(&mut self, branches: Vec<Term>, terms: &mut Vec<Term>) {
+        let mut any_so_far = Term::FALSE;
+        for branch in branches {
+            let overlaps_earlier = self.all([any_so_far, branch]);
+            terms.push(!overlaps_earlier);
+            any_so_far = self.any([any_so_far, branch]);
+        }
+        terms.push(any_so_far);
     }
 
     /// `then` and `else`, and when each applies.
@@ -373,6 +398,16 @@ impl<'a> Translator<'_, 'a> {
             }
         }
         Ok(consequences)
+    }
+}
+
+/// Whether the schema restricts values of this type by keywords that get no terms of their own, such as `enum` and `minimum`.
+fn has_untranslated_keywords(schema: Node<'_>, json_type: Types) -> bool {
+    match json_type {
+        Types::OBJECT => scalars::listed_values(schema).is_some(),
+        Types::ARRAY => scalars::listed_values(schema).is_some() || *schema.keyword("uniqueItems") == true,
+        // A schema restricts scalars unless it accepts all values that the schema `true` allows.
+        _ => !scalars::is_compatible(schema, schema.anything(), json_type),
     }
 }
 
