@@ -2,6 +2,10 @@
 //!
 //! Most of the work is for the controller's *answer* to a heartbeat, which brings the view, leases, this broker's id, and
 //! orders. Leases count from the controller's *proof*: a request to the bucket which shows that it still owned shard 0.
+//!
+//! Brokers share no clock, so an answer gives its times as offsets from the heartbeat's arrival. This broker applies them to the
+//! heartbeat's sending, which was earlier, so a lease can only come out too short. For example, a heartbeat is sent at 10.0 s,
+//! and the proof's offset is -300 ms. A lease of 2 s then lasts from 9.7 to 11.7 s, whenever the answer arrives.
 
 use std::sync::Arc;
 
@@ -92,6 +96,7 @@ impl ClusterNode {
             return;
         };
 
+        // A broker is *skewed* if its wall clock differs too much from the controller's. It then gets no shards.
         let skew_ms = heartbeat.wall_ms.abs_diff(at.now.wall_ms);
         let skewed = skew_ms > self.timing.max_skew_ms;
         if heartbeat.clock_trusted && !skewed {
@@ -101,22 +106,31 @@ impl ClusterNode {
         state.heartbeat(at, heartbeat, skewed, effects);
     }
 
-    pub(super) fn apply_answer(&mut self, at: &Moment, answer: Answer, effects: &mut Vec<Effect>) {
+    /// Whether this broker has answered its own heartbeat, as a controller does.
+    fn is_own_answer(&self, answer: &Answer) -> bool {
+        answer.controller.incarnation == self.identity.incarnation
+    }
+
+    /// Whether the answer is meant for another process at this address, or its sender is no longer the controller.
+    fn is_stale_answer(&self, answer: &Answer) -> bool {
+        let is_for_other_process = answer.to != self.identity.incarnation;
         let is_from_older_controller = self.controller().is_some_and(|newest| answer.controller.epoch < newest.epoch);
-        if answer.to != self.identity.incarnation || is_from_older_controller {
+        let has_stepped_down = self.is_own_answer(answer) && self.controller_epoch() != Some(answer.controller.epoch);
+        is_for_other_process || is_from_older_controller || has_stepped_down
+    }
+
+    pub(super) fn apply_answer(&mut self, at: &Moment, answer: Answer, effects: &mut Vec<Effect>) {
+        if self.is_stale_answer(&answer) {
             return;
         }
 
-        // A controller answers its own heartbeats too. Such an answer counts only while it is still controller in that epoch.
-        let is_own_answer = answer.controller.incarnation == self.identity.incarnation;
-        if is_own_answer && self.controller_epoch() != Some(answer.controller.epoch) {
-            return;
-        }
-
+        // Any answer shows that the controller runs, and ends a suspicion of it.
         self.election.answer_arrived(at, answer.controller.epoch);
+
         // A controller of release 0.1.0 leaves active features that it does not know out of its view. Its answers are ignored,
         // so that it counts as silent and another broker replaces it.
-        if !answer.view.features.includes(self.view.features.flagged()) {
+        let keeps_active_features = answer.view.features.includes(self.view.features.flagged());
+        if !keeps_active_features {
             return;
         }
 
@@ -129,7 +143,7 @@ impl ClusterNode {
 
         // The error means that the controller's time is too far ahead. That time is then not adopted, and a metric shows the skew.
         let _ = self.clock.observe(at.now, answer.cluster_ms);
-        self.renew_leases(at, &answer, is_own_answer);
+        self.renew_leases(at, &answer, self.is_own_answer(&answer));
         self.apply_registration(at, &answer.registration, effects);
         let accepts_shards = self.accepts_shards();
         self.ownership.follow(at, &answer.orders, accepts_shards, effects);
@@ -152,12 +166,7 @@ impl ClusterNode {
 
         // When the controller last proved that it owns shard 0, on this machine's clocks.
         let proof_start = sent_at.offset(answer.proof_offset_ms);
-        let proof_age_ms = at.now.longest_since(proof_start);
-        // The answer ends the controller's silence only if its proof is young enough to renew leases.
-        if proof_age_ms < signed(self.timing.granted_lease_ms + at.bucket_ms) {
-            self.election.controller_answered(at);
-            self.liveness.controller_answered();
-        }
+        self.end_silence_if_proof_is_recent(at, proof_start);
 
         // A controller gives itself only short leases, because the next controller reassigns its shards immediately.
         let shard_lease_ms = if is_own_answer { self.timing.proven_lease_ms } else { self.timing.shard_lease_ms };
@@ -172,8 +181,21 @@ impl ClusterNode {
             );
             self.add_catalog_lease(at, Lease::new(lease_start, catalog_lease_ms));
             if !is_own_answer {
+                // Another controller has accepted this broker, which resets its back-off in elections.
                 self.election.registered();
             }
+        }
+    }
+
+    /// Restarts the wait for an election, but only if the controller's proof is young enough to renew leases. So a controller
+    /// that answers but cannot reach the bucket counts as silent.
+    fn end_silence_if_proof_is_recent(&mut self, at: &Moment, proof_start: ClockReading) {
+        let proof_age_ms = at.now.longest_since(proof_start);
+        // A proof is already as old as the bucket's latency when it reaches the controller.
+        let max_age_ms = signed(self.timing.granted_lease_ms + at.bucket_ms);
+        if proof_age_ms < max_age_ms {
+            self.election.controller_answered(at);
+            self.liveness.controller_answered();
         }
     }
 
@@ -202,17 +224,17 @@ impl ClusterNode {
 
     /// Reports a refused registration twice: when the refusal begins, and when it has turned out to last.
     fn report_refusal(&mut self, at: &Moment, reason: &Arc<str>, effects: &mut Vec<Effect>) {
-        let is_first = self.refusal.is_none();
-        let refusal = self.refusal.get_or_insert(Refusal { since: at.active_time, is_reported_as_lasting: false });
+        let Some(refusal) = &mut self.refusal else {
+            self.refusal = Some(Refusal { since: at.active_time, is_reported_as_lasting: false });
+            effects.push(Effect::Refused { reason: reason.clone(), lasting: false });
+            return;
+        };
 
         // The cause may be the registration of this broker's previous process, which expires after the failover time. A
         // refusal that lasts twice as long has another cause.
         let lasting = at.active_time.since(refusal.since) > 2 * self.timing.failover_ms;
-        let has_become_lasting = lasting && !refusal.is_reported_as_lasting;
-        if has_become_lasting {
+        if lasting && !refusal.is_reported_as_lasting {
             refusal.is_reported_as_lasting = true;
-        }
-        if is_first || has_become_lasting {
             effects.push(Effect::Refused { reason: reason.clone(), lasting });
         }
     }

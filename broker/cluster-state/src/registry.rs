@@ -6,6 +6,16 @@
 //! A broker is in the registry from its first heartbeat on, and gets an id once an answer has reached it. It loses the id
 //! when it becomes unreachable or is [suspected](super::suspicion) of having failed. It is removed when it leaves, or has
 //! been silent for the failover time.
+//!
+//! For example:
+//!
+//! | Heartbeat | `heard` | State        | Reason                                                          |
+//! |-----------|---------|--------------|-----------------------------------------------------------------|
+//! | 1         | 0       | `Waiting`    | No answer has reached the broker yet.                           |
+//! | 2         | 1       | `Registered` | Answers arrive.                                                 |
+//! | none      |         | `Waiting`    | The broker refuses a connection, and is suspected.              |
+//! | 3         | 2       | `Waiting`    | The broker may have sent this just before it was killed.        |
+//! | 4         | 3       | `Registered` | An answer from after the suspicion has arrived, so it is alive. |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +30,7 @@ use super::timing::ClusterTiming;
 
 #[derive(Debug)]
 pub(super) struct BrokerRegistration {
+    /// The newest heartbeat.
     pub(super) heartbeat: Heartbeat,
     pub(super) state: RegistrationState,
     /// Arrival of the newest heartbeat.
@@ -30,7 +41,8 @@ pub(super) struct BrokerRegistration {
     first_sequence: u64,
     /// When a heartbeat last showed that the controller's answers arrive.
     last_reachable: ActiveTime,
-    /// No answer has reached the broker for the failover time, or the broker is suspected.
+    /// Contact was lost: no answer has reached the broker for the failover time, or the broker is suspected. A new broker has
+    /// not lost contact, but is not [reachable](Self::is_reachable) yet either.
     is_unreachable: bool,
     /// The first sign of a failure since the newest heartbeat.
     pub(super) sign: Option<FailureSign>,
@@ -91,6 +103,24 @@ impl BrokerRegistration {
         self.suspected_sequence = None;
     }
 
+    /// Records that contact is lost, which frees the broker's id.
+    fn mark_unreachable(&mut self) {
+        self.is_unreachable = true;
+        self.state = RegistrationState::Waiting;
+    }
+
+    /// Replaces the newest heartbeat. Its arrival disproves any sign of failure.
+    fn record_heartbeat(&mut self, at: &Moment, heartbeat: Heartbeat) {
+        let reports_new_failure = heartbeat.failed_orders != self.heartbeat.failed_orders;
+        if reports_new_failure {
+            self.failed = Some(at.active_time);
+        }
+
+        self.sign = None;
+        self.heartbeat = heartbeat;
+        self.received = *at;
+    }
+
     /// Records a sign of failure, unless there is an earlier one.
     fn note_sign(&mut self, at: &Moment, cause: SuspicionCause) {
         if self.sign.is_none() {
@@ -102,8 +132,7 @@ impl BrokerRegistration {
     /// back catalog changes.
     pub(super) fn suspect(&mut self) {
         self.suspected_sequence = Some(self.heartbeat.sequence);
-        self.is_unreachable = true;
-        self.state = RegistrationState::Waiting;
+        self.mark_unreachable();
     }
 
     /// Time since the newest heartbeat (ms).
@@ -213,19 +242,12 @@ impl BrokerRegistry {
 
         let registration =
             self.by_incarnation.entry(incarnation).or_insert_with(|| BrokerRegistration::new(at, &heartbeat, skewed));
-        let reports_new_failure = heartbeat.failed_orders != registration.heartbeat.failed_orders;
-        if reports_new_failure {
-            registration.failed = Some(at.active_time);
-        }
+        registration.record_heartbeat(at, heartbeat);
+        registration.state = state;
+        registration.skewed = skewed;
         if hears_answers {
             registration.mark_reachable(at);
         }
-
-        registration.sign = None;
-        registration.heartbeat = heartbeat;
-        registration.state = state;
-        registration.received = *at;
-        registration.skewed = skewed;
 
         if is_new { HeartbeatOutcome::Registered } else { HeartbeatOutcome::Known }
     }
@@ -312,11 +334,12 @@ impl BrokerRegistry {
     /// Removes brokers that were silent for the failover time. Brokers that answers do not reach lose their id, but
     /// stay in the registry: they may have leases from the last answers.
     pub(super) fn expire(&mut self, at: &Moment, timing: &ClusterTiming) {
-        self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < at.extended(timing.failover_ms));
+        // On a slow bucket, the limit is longer than the failover time.
+        let limit_ms = at.extended(timing.failover_ms);
+        self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < limit_ms);
         for registration in self.by_incarnation.values_mut() {
-            if at.active_time.since(registration.last_reachable) >= at.extended(timing.failover_ms) {
-                registration.is_unreachable = true;
-                registration.state = RegistrationState::Waiting;
+            if at.active_time.since(registration.last_reachable) >= limit_ms {
+                registration.mark_unreachable();
             }
         }
     }

@@ -1,8 +1,13 @@
 //! Periodic work of the state machine, which follows every event: clock check, election, heartbeats, answers and
 //! draining.
 //!
-//! A broker that *drains* hands its shards over. It is *drained*, and may stop, when the controller knows that it has no
-//! shards left, or when no other broker can take them. A draining controller hands shard 0 over last.
+//! A broker that *drains* hands its shards over. It is *drained*, and may stop, in any of these cases:
+//!
+//! * It has no shards left, and the controller knows that or has had time to answer (`handover_acknowledged`).
+//! * No other broker can take its shards (`has_no_handover_target`).
+//! * It is the controller, and no broker can succeed it (`controller_may_leave`).
+//!
+//! A controller with a successor hands over shard 0, which holds the catalog, last. It then drains like any other broker.
 
 use super::controller::ControllerState;
 use super::election::Candidacy;
@@ -33,7 +38,13 @@ impl ClusterNode {
         self.check_clock(at, effects);
         self.liveness.tick(at, self.election.misses_controller(at), self.vouches_for_controller(at), effects);
         self.run_election(at, effects);
+        self.exchange_heartbeats(at, effects);
+        self.continue_drain(at, effects);
+    }
 
+    /// Lets the controller decide and answer, if this broker is the controller. Then advances this broker's own shards, and
+    /// sends a heartbeat if one is due.
+    fn exchange_heartbeats(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         for _ in 0..MAX_ROUNDS_PER_TICK {
             if let Some(state) = &mut self.controller_state {
                 state.tick(at, &mut self.requests, effects);
@@ -42,6 +53,7 @@ impl ClusterNode {
             self.send_answers(at, effects);
             self.ownership.tick(at, &self.view, effects);
 
+            // A change of a shard's state is reported at once, without waiting for the regular heartbeat.
             let has_news = std::mem::take(&mut self.ownership.has_news);
             let is_heartbeat_due = has_news || at.active_time >= self.heartbeat_due;
             if !is_heartbeat_due {
@@ -49,8 +61,6 @@ impl ClusterNode {
             }
             self.send_heartbeat(at, effects);
         }
-
-        self.continue_drain(at, effects);
     }
 
     /// Compares the wall clock with the bucket's when that is due. A broker with a wrong wall clock releases its
@@ -80,8 +90,9 @@ impl ClusterNode {
         self.is_clock_trusted() && !self.draining && !self.stopped
     }
 
-    /// Whether this broker responds to liveness requests. Usually only the controller does. Until `BucketCheck` is active, the
-    /// controller may run a release that reads no requests, so the followers that hear it respond too.
+    /// Whether this broker responds when another one asks through the bucket whether the controller is alive. Usually only the
+    /// controller does, while it can prove that it owns shard 0. Until the feature `BucketCheck` is active, the controller may run
+    /// a release that reads no such requests, so the followers that hear it respond too.
     pub(super) fn vouches_for_controller(&self, at: &Moment) -> bool {
         match &self.controller_state {
             Some(state) => state.is_proof_current(at),
@@ -92,7 +103,8 @@ impl ClusterNode {
     /// Decides under which condition this broker may replace a silent controller.
     fn candidacy(&self, at: &Moment) -> Candidacy {
         let has_features = self.identity.features.supported.includes(self.view.features);
-        let may_lead = has_features && self.accepts_shards() && self.ownership.epoch(CATALOG_SHARD).is_none();
+        let has_catalog_shard = self.ownership.epoch(CATALOG_SHARD).is_some();
+        let may_lead = has_features && self.accepts_shards() && !has_catalog_shard;
         if !may_lead {
             return Candidacy::None;
         }
@@ -135,7 +147,7 @@ impl ClusterNode {
         let heartbeat = self.build_heartbeat(at, controller.epoch);
         match &mut self.controller_state {
             // The controller handles its own heartbeat. It is never skewed, because skew is measured against its clock.
-            Some(state) => state.heartbeat(at, heartbeat, false, effects),
+            Some(state) => state.heartbeat(at, heartbeat, /* skewed */ false, effects),
             // After a restart, the controller object may still name an earlier process at this address. This broker would only
             // send the heartbeat to itself.
             None if controller.address == self.identity.address => {}
@@ -209,6 +221,7 @@ impl ClusterNode {
     /// ended before the controller knew, the next owners would have to wait for its leases to expire.
     fn handover_acknowledged(&self, at: &Moment) -> bool {
         let Some(since) = self.idle_since else { return false };
+        // If heartbeat 40 was the last one with shards, an answer to 41 shows that the controller has seen them released.
         let controller_knows = self.answered_sequence > self.last_busy_sequence;
         controller_knows || at.active_time.since(since) >= ANSWER_WAIT_MS
     }
@@ -251,15 +264,20 @@ impl ClusterNode {
 
     /// Continues to hand over shards, shard 0 last.
     fn continue_drain(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        if self.draining {
-            self.update_drain_waits(at);
+        if !self.draining {
+            self.set_drained(false, effects);
+            return;
         }
-        let drained = self.draining && self.may_leave(at);
 
-        if self.draining && !drained && self.has_only_catalog_left(at) {
+        self.update_drain_waits(at);
+        let may_leave = self.may_leave(at);
+        if !may_leave && self.has_only_catalog_left(at) {
             self.ownership.release_catalog(at, effects);
         }
+        self.set_drained(may_leave, effects);
+    }
 
+    fn set_drained(&mut self, drained: bool, effects: &mut Vec<Effect>) {
         if drained != self.drained {
             self.drained = drained;
             effects.push(Effect::DrainedChanged);

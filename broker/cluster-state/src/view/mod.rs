@@ -4,8 +4,16 @@
 //! The *view* is the controller's list of brokers and shard owners. A broker that has left the view has *departed*. It is
 //! also *lost* if it did not hand its shards over first.
 //!
-//! Reads need a lease. On a slow bucket, leases are *late*: each arrives only after the previous one has expired. A request
-//! then waits for the next lease, which *confirms* that this broker still owned the shard when the request arrived.
+//! Reads need a *lease*: a time in which no other broker can serve the shard. On a slow bucket, leases are *late*: each arrives
+//! only after the previous one has expired. A request then waits for the next lease, which *confirms* that this broker still
+//! owned the shard when the request arrived. The methods of [`Membership`] answer these questions:
+//!
+//! | Method         | Question                                                             | For the catalog       |
+//! |----------------|----------------------------------------------------------------------|-----------------------|
+//! | `may_read`     | Is a lease valid at this moment?                                     | `has_current_catalog` |
+//! | `is_serving`   | Is a lease valid, or is it worth waiting for a late one?             |                       |
+//! | `confirm`      | Which shards get a late lease for this request? This one waits.      | `confirm_catalog`     |
+//! | `is_confirmed` | Did that wait succeed, and does this broker still have the shard?    |                       |
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -89,6 +97,7 @@ pub struct Membership {
 struct ClusterView {
     view: ArcSwap<View>,
     departures: ArcSwap<Departures>,
+    /// The availability zone of each shard's last known owner.
     zones: ArcSwap<zones::ShardZones>,
     may_read: LeaseCheck,
     late: Option<Arc<dyn LateLeases>>,
@@ -122,12 +131,20 @@ struct LostBroker {
 impl Departures {
     /// The departures after the view has changed from `before` to `view`.
     fn updated(&self, before: &View, view: &View) -> Self {
-        let mut last = self.last;
+        let has_departure = before.brokers.keys().any(|id| !view.brokers.contains_key(id));
+        Self {
+            last: if has_departure { Instant::now() } else { self.last },
+            listed: self.updated_listed(before, view),
+            lost: self.updated_lost(before, view),
+        }
+    }
+
+    /// Adds the brokers that have just departed, and drops those that are replaced or whose shards all have owners again.
+    fn updated_listed(&self, before: &View, view: &View) -> BTreeMap<BrokerId, DepartedBroker> {
         let mut listed = self.listed.clone();
         for (id, broker) in before.brokers.iter().filter(|(id, _)| !view.brokers.contains_key(id)) {
             let shards = before.shards.iter().filter(|(_, shard)| shard.owner == *id).map(|(shard, _)| *shard);
             listed.insert(*id, DepartedBroker { broker: broker.clone(), unowned_shards: shards.collect() });
-            last = Instant::now();
         }
 
         for departed in listed.values_mut() {
@@ -137,10 +154,10 @@ impl Departures {
             let is_replaced = view.brokers.contains_key(id) || has_broker_at(view, &departed.broker.address);
             !departed.unowned_shards.is_empty() && !is_replaced
         });
-
-        Self { last, listed, lost: self.updated_lost(before, view) }
+        listed
     }
 
+    /// Adds the brokers that have just disappeared without draining, and drops those whose address is in use again.
     fn updated_lost(&self, before: &View, view: &View) -> Vec<LostBroker> {
         let mut lost = self.lost.clone();
         lost.retain(|lost| !has_broker_at(view, &lost.address));
@@ -262,10 +279,9 @@ impl Membership {
 
     /// Whether the shard's lease was confirmed, and this broker still has the shard in the same epoch.
     pub fn is_confirmed(&self, shard: ShardId, leases: &ConfirmedLeases) -> bool {
-        leases
-            .shards()
-            .iter()
-            .any(|&(confirmed_shard, epoch)| confirmed_shard == shard && self.late_shards().contains(&(shard, epoch)))
+        let mut confirmations = leases.shards().iter().filter(|(confirmed_shard, _)| *confirmed_shard == shard);
+        // A shard leaves `late_shards` when this broker loses it, and has another epoch if it is opened again.
+        confirmations.any(|shard_and_epoch| self.late_shards().contains(shard_and_epoch))
     }
 
     /// Whether the local catalog had all acknowledged changes at the time of the call. Waits if leases arrive late.
@@ -354,16 +370,15 @@ impl Membership {
     /// broker has the partition open.
     pub fn leader_of(&self, shard: Option<ShardId>, open_epoch: Option<i32>) -> Option<Leader> {
         let this_broker = open_epoch.map(|epoch| Leader { id: self.id(), epoch });
-        let Some(leader_in_view) = shard.and_then(|shard| self.leader(shard)) else { return this_broker };
-        if leader_in_view.id == self.id() {
-            // This broker owns the shard, but leads the partition only once it has opened it.
-            return this_broker;
-        }
+        let leader_in_view = shard.and_then(|shard| self.leader(shard));
+        // If the view names this broker, only `open_epoch` counts: it leads the partition only once it has opened it.
+        let other_broker = leader_in_view.filter(|leader| leader.id != self.id());
 
-        // The view may be outdated, so the higher epoch decides.
-        match this_broker {
-            Some(this_broker) if this_broker.epoch > leader_in_view.epoch => Some(this_broker),
-            _ => Some(leader_in_view),
+        match (this_broker, other_broker) {
+            // The view may be outdated, so the higher epoch decides.
+            (Some(this), Some(other)) => Some(if this.epoch > other.epoch { this } else { other }),
+            (Some(leader), None) | (None, Some(leader)) => Some(leader),
+            (None, None) => None,
         }
     }
 

@@ -77,6 +77,16 @@ pub struct ClusterBootstrap {
     journal_folder: Option<JournalFolder>,
 }
 
+/// The parts of a joining broker that the services for operators use.
+struct AdminParts<'a> {
+    cluster: ClusterServices,
+    handle: &'a DriverHandle,
+    mesh: &'a Arc<PeerMesh>,
+    store: &'a Arc<BucketStore>,
+    environment: &'a ShardEnvironment,
+    journal_reader: &'a Arc<PeerJournalReader>,
+}
+
 impl ClusterBootstrap {
     /// Binds the internal listener, and opens the bucket and the journal folder. Tests pass their own `bucket`, which
     /// is then used instead of `cluster.url`.
@@ -98,6 +108,7 @@ impl ClusterBootstrap {
         let opening = open_bucket(&opener, &listener, &address, obstacle);
 
         // Until the bucket is open, the listener only tells new owners of shards that this broker has journal files.
+        // `serve` never returns, so this waits for `opening`.
         let BucketAccess { bucket, requests, uncounted_bucket, trust, tls } = tokio::select! {
             result = opening => result?,
             never = held_files.serve(&listener), if !held_files.is_empty() => match never {},
@@ -138,17 +149,7 @@ impl ClusterBootstrap {
         let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());
 
         // Start the driver, and the tasks that exchange information with it.
-        let driver_config = DriverConfig {
-            identity: self.identity(config, &advertised),
-            timing: timing(config),
-            // The state machine learns the number from the catalog.
-            data_shards: 0,
-            bucket: self.bucket.clone(),
-            requests: self.requests.clone(),
-            environment: environment.clone(),
-            clock: self.clock.clone(),
-            peers: Arc::new(PeerClient(mesh.clone())),
-        };
+        let driver_config = self.driver_config(config, &advertised, &environment, &mesh);
         let StartedDriver { handle, notices, task } = driver::start(driver_config, stop);
         let driver = tokio::spawn(essential("driver", task));
         let suspect_refusing_brokers = handle.clone().suspect(mesh.refusals());
@@ -171,45 +172,18 @@ impl ClusterBootstrap {
             peers: Some(Arc::new(PeerClient(mesh.clone()))),
         };
 
-        // Create the services for operators.
-        let restore_points = Arc::new(RestorePoints {
-            bucket: self.bucket.clone(),
-            cluster: cluster.clone(),
-            handle: handle.clone(),
-            mesh: mesh.clone(),
-            store: store.clone(),
-            clock: self.cluster_clock,
-            settings: config.cluster.clone(),
-            state: Default::default(),
-        });
-        let damage = Arc::new(DamageService {
-            bucket: self.bucket,
-            handle: handle.clone(),
-            mesh: mesh.clone(),
-            store: store.clone(),
-            environment: environment.clone(),
-            jobs: Default::default(),
-        });
-        let damage_watch = damage.clone().follow_view();
-        tokio::spawn(essential("damage", disconnect.clone().run_until_cancelled_owned(damage_watch)));
-
-        let admin = Arc::new(ClusterAdmin {
-            damage,
-            restore_points,
-            balancing: Balancing::new(
-                handle.clone(),
-                mesh.clone(),
-                cluster.clone(),
-                self.clock.clone(),
-                config.cluster.balance,
-            ),
-            handle: handle.clone(),
-            mesh: mesh.clone(),
+        // Create the services for operators, and start to watch the bucket for damage.
+        let admin_parts = AdminParts {
             cluster,
-            trust: self.trust.clone(),
-            journal_reader: journal_reader.clone(),
-            stopping: AtomicBool::new(false),
-        });
+            handle: &handle,
+            mesh: &mesh,
+            store: &store,
+            environment: &environment,
+            journal_reader: &journal_reader,
+        };
+        let admin = self.admin(config, admin_parts);
+        let damage_watch = admin.damage.clone().follow_view();
+        tokio::spawn(essential("damage", disconnect.clone().run_until_cancelled_owned(damage_watch)));
 
         JoinedCluster {
             membership,
@@ -236,6 +210,63 @@ impl ClusterBootstrap {
             catalog,
             logs,
         }
+    }
+
+    fn driver_config(
+        &self,
+        config: &Config,
+        advertised: &AdvertisedListeners,
+        environment: &ShardEnvironment,
+        mesh: &Arc<PeerMesh>,
+    ) -> DriverConfig {
+        DriverConfig {
+            identity: self.identity(config, advertised),
+            timing: timing(config),
+            // The state machine learns the number from the catalog.
+            data_shards: 0,
+            bucket: self.bucket.clone(),
+            requests: self.requests.clone(),
+            environment: environment.clone(),
+            clock: self.clock.clone(),
+            peers: Arc::new(PeerClient(mesh.clone())),
+        }
+    }
+
+    /// Creates the services for operators: restore points, checks and repairs, and balancing. It starts no task.
+    fn admin(&self, config: &Config, parts: AdminParts<'_>) -> Arc<ClusterAdmin> {
+        let AdminParts { cluster, handle, mesh, store, environment, journal_reader } = parts;
+        let restore_points = Arc::new(RestorePoints {
+            bucket: self.bucket.clone(),
+            cluster: cluster.clone(),
+            handle: handle.clone(),
+            mesh: mesh.clone(),
+            store: store.clone(),
+            clock: self.cluster_clock.clone(),
+            settings: config.cluster.clone(),
+            state: Default::default(),
+        });
+        let damage = Arc::new(DamageService {
+            bucket: self.bucket.clone(),
+            handle: handle.clone(),
+            mesh: mesh.clone(),
+            store: store.clone(),
+            environment: environment.clone(),
+            jobs: Default::default(),
+        });
+        let balancing =
+            Balancing::new(handle.clone(), mesh.clone(), cluster.clone(), self.clock.clone(), config.cluster.balance);
+
+        Arc::new(ClusterAdmin {
+            damage,
+            restore_points,
+            balancing,
+            handle: handle.clone(),
+            mesh: mesh.clone(),
+            cluster,
+            trust: self.trust.clone(),
+            journal_reader: journal_reader.clone(),
+            stopping: AtomicBool::new(false),
+        })
     }
 
     fn identity(&self, config: &Config, advertised: &AdvertisedListeners) -> Identity {
@@ -315,6 +346,7 @@ async fn request_restore_point(config: &Config, address: &Address, access: &Buck
     }
 }
 
+/// The features with which the broker first registers, before it has read the catalog.
 fn features(config: &Config) -> BrokerFeatures {
     let supported = Feature::ALL.iter().copied().collect();
     BrokerFeatures { supported, wanted: wanted_features(config, &CatalogImage::default()) }

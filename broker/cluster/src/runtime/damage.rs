@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, join_all, ready};
 use kafka_protocol::ResponseError;
@@ -68,6 +69,7 @@ pub(super) struct PolledJob {
 
 impl PolledJob {
     fn is_running(&self) -> bool {
+        // Polls a clone once, without waiting. A finished job returns its result at once.
         self.job.clone().now_or_never().is_none()
     }
 }
@@ -91,6 +93,7 @@ impl DamageService {
     /// Removes the shards that any broker serves again from the list of offline shards.
     fn forget_recovered_shards(&self) {
         let view = self.handle.view();
+        // `without` removes the matching shards from the list itself.
         self.environment.offline.without(|shard| self.is_served(&view, shard));
     }
 
@@ -126,21 +129,24 @@ impl DamageService {
                 self.raise_emptied_alarm();
                 continue;
             }
-            if !emptied_alarm.load(Ordering::Relaxed) {
-                continue;
-            }
 
-            // The bucket has objects again. The alarm ends only if these are the cluster's own objects. That is not so
-            // after a repair, which leaves the catalog lost, nor after a new restore, which brings another catalog.
-            let has_catalog = has_lost_catalog(&self.bucket).await.is_ok_and(|is_lost| !is_lost);
-            if !has_catalog {
-                continue;
-            }
-            let is_same_catalog = last_restore(&self.bucket).await.is_ok_and(|restore| restore == restore_at_start);
-            if is_same_catalog {
+            let is_alarm_raised = emptied_alarm.load(Ordering::Relaxed);
+            if is_alarm_raised && self.has_own_objects_again(&restore_at_start).await {
                 emptied_alarm.store(false, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Whether the objects in a bucket that was emptied are this cluster's own. A failed request counts as no.
+    async fn has_own_objects_again(&self, restore_at_start: &Option<Bytes>) -> bool {
+        // A repair creates objects too, but leaves the catalog lost.
+        let has_catalog = has_lost_catalog(&self.bucket).await.is_ok_and(|is_lost| !is_lost);
+        if !has_catalog {
+            return false;
+        }
+
+        // A new restore brings another catalog.
+        last_restore(&self.bucket).await.is_ok_and(|restore| restore == *restore_at_start)
     }
 
     /// Records that the bucket is emptied, logs that once, and stops all shards of this broker.
@@ -205,8 +211,8 @@ impl DamageService {
         damage
     }
 
-    /// Returns the damage that this broker has noticed. With `saves_memory`, the broker first writes the in-memory data
-    /// of its shards to new files, to prepare a repair.
+    /// This broker's part of [`Self::ask_all`]: returns the damage that it has noticed. With `saves_memory`, the broker first
+    /// writes the in-memory data of its shards to new files, to prepare a repair.
     pub(super) async fn answer(&self, saves_memory: bool) -> Vec<NoticedDamage> {
         if saves_memory {
             // Failures are ignored: if data is still missing afterwards, the repair reports it as damage.
@@ -296,7 +302,13 @@ impl DamageService {
     fn start(self: &Arc<Self>, id: u64, task: DamageTask, audit: RepairAudit) -> Job {
         let work = tokio::spawn(self.clone().run_job(task, audit));
         tokio::spawn(self.clone().remove_when_abandoned(id, task, work.abort_handle()));
-        work.map(|join_result| join_result.map_err(failed)?).boxed().shared()
+
+        let job_result = work.map(|join_result| match join_result {
+            Ok(job_result) => job_result,
+            // The task was aborted, or has panicked.
+            Err(join_error) => Err(failed(join_error)),
+        });
+        job_result.boxed().shared()
     }
 
     /// Has all brokers write the in-memory data of their shards to new files.
@@ -319,14 +331,8 @@ impl DamageService {
 
     /// Aborts and removes a job when its client has stopped polling.
     async fn remove_when_abandoned(self: Arc<Self>, id: u64, task: DamageTask, work: AbortHandle) {
-        loop {
-            if self.is_abandoned(id) {
-                // A repair goes on without its client, because its shard is offline until the end.
-                let is_repairing = task.repair && !work.is_finished();
-                if !is_repairing {
-                    break;
-                }
-            }
+        // A repair goes on without its client, because its shard is offline until the end.
+        while !self.is_abandoned(id) || (task.repair && !work.is_finished()) {
             tokio::time::sleep(POLL_TIME).await;
         }
 

@@ -2,6 +2,10 @@
 //!
 //! The caller builds the broker's [`Services`] from the public parts of [`JoinedCluster`]. [`JoinedCluster::start`]
 //! then connects these services to the cluster, and spawns the background tasks.
+//!
+//! The *driver* is the task that runs the cluster's state machine. Its notices go to the [`ShardManager`], which hands each data
+//! shard to the [`ShardServer`], and shard 0 to the [`CatalogLeader`]. While another broker has shard 0, the [`CatalogFollower`]
+//! copies the catalog from there.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,47 +100,26 @@ impl JoinedCluster {
         relay: Box<dyn RelayHandler>,
         stop: CancellationToken,
     ) -> ClusterRuntime {
-        let (replicated_version_sender, replicated_version) = watch::channel(0);
-        let (refusal_sender, refusal) = watch::channel(None);
         let startup_check = self.startup_check(services);
         let observer = self.observer();
         let bucket_check = self.tls.bucket_check.clone();
         let quotas = Arc::new(self.shared_quotas(services));
 
+        // Set up the serving of shards. `refusal` gets the reason if the cluster refuses this broker for good.
         let settings = self.settings_exchange(services);
         let shard_server = Arc::new(self.shard_server(services, settings.file_defaults.subscribe()));
+        let (refusal_sender, refusal) = watch::channel(None);
         let owners = ShardOwners { membership: self.membership.clone(), mesh: self.mesh.clone() };
+        // A moved partition reads its old records from its former shard, which another broker may own.
         self.store.set_remote_shards(Arc::new(owners.clone()));
         let mover = self.mover(services, OwnerSteps { owners, own: shard_server.clone() });
+        let shard_manager = self.shard_manager(services, shard_server.clone(), mover, refusal_sender);
 
-        let request_handler = Arc::new(BrokerRequestHandler {
-            handle: self.handle.clone(),
-            services: services.clone(),
-            relay,
-            admin: self.admin.clone(),
-            quotas: quotas.clone(),
-            journal_keeper: self.journal_keeper.clone(),
-            journal_reader: self.journal_reader.clone(),
-            moves: shard_server.clone(),
-        });
-        let follower = CatalogFollower {
-            handle: self.handle.clone(),
-            catalog: self.catalog.clone(),
-            mesh: self.mesh.clone(),
-            config: services.config.clone(),
-        };
-        let shard_manager = ShardManager {
-            handle: self.handle.clone(),
-            membership: self.membership.clone(),
-            catalog_leader: Arc::new(self.catalog_leader(services, replicated_version, mover)),
-            shard_server,
-            metrics: services.metrics.clone(),
-            journal_keeper: self.journal_keeper.clone(),
-            bucket_check: bucket_check.clone(),
-            replicated: replicated_version_sender,
-            refused: refusal_sender,
-        };
+        // Set up the exchange with other brokers.
+        let request_handler = Arc::new(self.request_handler(services, relay, quotas.clone(), shard_server));
+        let follower = self.catalog_follower(services);
 
+        // Start the background tasks, all of which end at `stop`.
         let hanging_transactions = HangingTransactionCheck { services: services.clone(), mesh: self.mesh.clone() };
         let restore_points = self.admin.restore_points.clone().run();
         let peer_listener = rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone());
@@ -166,6 +149,57 @@ impl JoinedCluster {
             refusal,
             observer,
             startup_check,
+        }
+    }
+
+    fn shard_manager(
+        &self,
+        services: &Services,
+        shard_server: Arc<ShardServer>,
+        mover: Mover,
+        refusal_sender: watch::Sender<Option<Arc<str>>>,
+    ) -> ShardManager {
+        // Through this channel, the manager tells the catalog's leader which version all brokers with a lease have applied.
+        let (replicated_version_sender, replicated_version) = watch::channel(0);
+        ShardManager {
+            handle: self.handle.clone(),
+            membership: self.membership.clone(),
+            catalog_leader: Arc::new(self.catalog_leader(services, replicated_version, mover)),
+            shard_server,
+            metrics: services.metrics.clone(),
+            journal_keeper: self.journal_keeper.clone(),
+            bucket_check: self.tls.bucket_check.clone(),
+            replicated: replicated_version_sender,
+            refused: refusal_sender,
+        }
+    }
+
+    /// Creates the handler for the requests of other brokers. `relay` answers the clients' requests that they forward.
+    fn request_handler(
+        &self,
+        services: &Arc<Services>,
+        relay: Box<dyn RelayHandler>,
+        quotas: Arc<SharedQuotas>,
+        shard_server: Arc<ShardServer>,
+    ) -> BrokerRequestHandler {
+        BrokerRequestHandler {
+            handle: self.handle.clone(),
+            services: services.clone(),
+            relay,
+            admin: self.admin.clone(),
+            quotas,
+            journal_keeper: self.journal_keeper.clone(),
+            journal_reader: self.journal_reader.clone(),
+            moves: shard_server,
+        }
+    }
+
+    fn catalog_follower(&self, services: &Services) -> CatalogFollower {
+        CatalogFollower {
+            handle: self.handle.clone(),
+            catalog: self.catalog.clone(),
+            mesh: self.mesh.clone(),
+            config: services.config.clone(),
         }
     }
 
@@ -211,6 +245,7 @@ impl JoinedCluster {
         }
     }
 
+    /// Creates the part of the controller that carries out moves of partitions between shards.
     fn mover(&self, services: &Services, steps: OwnerSteps) -> Mover {
         Mover {
             catalog: self.catalog.clone(),

@@ -45,6 +45,8 @@ use crate::rpc::{PING_INTERVAL, PING_TIMEOUT};
 
 /// The free space that the buffer has at least before a read. It is enough for the content of a full TLS record.
 const MIN_READ_BYTES: usize = 16 << 10;
+/// The id in a ping. The ids of streams start above it.
+const PING_ID: u64 = 0;
 
 /// A membership that the owner adds to its connection.
 pub(in crate::rpc) struct NewStream {
@@ -89,10 +91,8 @@ async fn send_requests(
     listeners: &Listeners,
     member_unpacks: &AtomicBool,
 ) -> io::Result<()> {
-    // An empty frame is a ping.
-    let pings = stream::repeat(()).then(|()| sleep_about(PING_INTERVAL)).map(|()| OwnerFrame::default());
-    let mut frames = SelectAll::from_iter([pings.boxed()]);
-    let mut last_stream_id = 0;
+    let mut frames = SelectAll::from_iter([pings()]);
+    let mut last_stream_id = PING_ID;
     let mut output = Vec::new();
 
     loop {
@@ -106,15 +106,24 @@ async fn send_requests(
             }
             Some(first) = frames.next() => {
                 put_frame(&mut output, &first);
-
-                // Frames that are ready now share one write to the socket.
-                while output.len() < PEER_FRAME_BYTES as usize {
-                    let Some(next) = frames.next().now_or_never().flatten() else { break };
-                    put_frame(&mut output, &next);
-                }
+                put_ready_frames(&mut output, &mut frames);
                 send(&mut socket, &mut output).await?;
             }
         }
+    }
+}
+
+/// Returns a ping after each interval, without end.
+fn pings<'a>() -> BoxStream<'a, OwnerFrame> {
+    let ticks = stream::repeat(()).then(|()| sleep_about(PING_INTERVAL));
+    ticks.map(|()| OwnerFrame { id: PING_ID, request: None, is_packed: false }).boxed()
+}
+
+/// Adds the frames that are available without waiting, so that they share one write to the socket.
+fn put_ready_frames(output: &mut Vec<u8>, frames: &mut SelectAll<BoxStream<'_, OwnerFrame>>) {
+    while output.len() < PEER_FRAME_BYTES as usize {
+        let Some(next) = frames.next().now_or_never().flatten() else { break };
+        put_frame(output, &next);
     }
 }
 
@@ -124,20 +133,15 @@ fn frames_of_stream<'a>(
     requests: BoxStream<'static, KeepWritesRequest>,
     member_unpacks: &'a AtomicBool,
 ) -> BoxStream<'a, OwnerFrame> {
-    let request_frames = requests.map(move |request| owner_frame(id, Some(request), member_unpacks));
+    let request_frames = requests.map(move |request| owner_frame(id, request, member_unpacks));
     let end_frame = OwnerFrame { id, request: None, is_packed: false };
     request_frames.chain(stream::iter([end_frame])).boxed()
 }
 
 /// Puts a request into a frame, with packed writes if the member can unpack them.
-fn owner_frame(id: u64, mut request: Option<KeepWritesRequest>, member_unpacks: &AtomicBool) -> OwnerFrame {
-    let mut is_packed = false;
-    if member_unpacks.load(Ordering::Relaxed)
-        && let Some(request) = &mut request
-    {
-        is_packed = pack(request);
-    }
-    OwnerFrame { id, request, is_packed }
+fn owner_frame(id: u64, mut request: KeepWritesRequest, member_unpacks: &AtomicBool) -> OwnerFrame {
+    let is_packed = if member_unpacks.load(Ordering::Relaxed) { pack(&mut request) } else { false };
+    OwnerFrame { id, request: Some(request), is_packed }
 }
 
 /// Packs all writes of the request or none, and returns whether it did.
@@ -171,18 +175,28 @@ async fn receive_answers(
 
         let mut listeners = listeners.lock();
         while let Some(frame) = input.next::<MemberFrame>()? {
-            match frame {
-                MemberFrame { unpacks: true, .. } => member_unpacks.store(true, Ordering::Relaxed),
-                MemberFrame { id, ended: Some(reason), .. } => {
-                    if let Some(listener) = listeners.remove(&id) {
-                        _ = listener.ended.send(reason);
-                    }
-                }
-                MemberFrame { id, held, ended: None, .. } => {
-                    if let Some(listener) = listeners.get(&id) {
-                        (listener.on_held)(held);
-                    }
-                }
+            if frame.unpacks {
+                // This is the member's first frame, which belongs to no stream.
+                member_unpacks.store(true, Ordering::Relaxed);
+            } else {
+                notify_listener(&mut listeners, frame);
+            }
+        }
+    }
+}
+
+/// Passes an answer to the listener of its stream. There is none for the answer to a ping, or after the stream has ended.
+fn notify_listener(listeners: &mut BTreeMap<u64, Listener>, frame: MemberFrame) {
+    let MemberFrame { id, held, ended, .. } = frame;
+    match ended {
+        Some(reason) => {
+            if let Some(listener) = listeners.remove(&id) {
+                _ = listener.ended.send(reason);
+            }
+        }
+        None => {
+            if let Some(listener) = listeners.get(&id) {
+                (listener.on_held)(held);
             }
         }
     }
@@ -200,6 +214,7 @@ pub(in crate::rpc) async fn run_member(
     let mut timer = pin!(sleep(PING_TIMEOUT));
     let mut last_shrink = Instant::now();
     loop {
+        // Send the answers to the previous frames, and then wait for more.
         let exchange = async {
             send(&mut socket, &mut member.output).await?;
             input.read(&mut socket).await

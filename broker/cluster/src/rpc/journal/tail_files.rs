@@ -8,6 +8,16 @@
 //! Records are written before the header that covers them, so a process that ends in between leaves valid files.
 //! Segment files that lie wholly before `start` are *spare*: they are reused for new records, or deleted by
 //! [`TailFiles::shrink`].
+//!
+//! Example with records of 400 KiB and segments of 512 KiB:
+//!
+//! | Event                         | `durable` | `start..end` (KiB) | Segment files             |
+//! |-------------------------------|-----------|--------------------|---------------------------|
+//! | The writes 11 to 13 arrive    | 10        | 0..1200            | 0, 1, 2                   |
+//! | The bucket has write 12       | 12        | 800..1200          | 0 (spare), 1, 2           |
+//! | Write 14 arrives              | 12        | 800..1600          | 1, 2, 3 (0 was renamed)   |
+//! | The bucket has write 14       | 14        | 1600..1600         | 1 and 2 (spare), 3        |
+//! | `shrink`                      | 14        | 2048..2048         | none                      |
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -58,8 +68,8 @@ struct Segments {
     current: Option<File>,
     /// The number of the oldest segment file that exists.
     oldest: u64,
-    /// The number of the first segment that the stored header refers to. Earlier files are renamed and overwritten,
-    /// which takes a third of the CPU time of filling a new file.
+    /// The number of the first segment that the stored header refers to. The files from `oldest` up to before this one are spare.
+    /// Overwriting one of them takes a third of the CPU time of filling a new file.
     first_needed: u64,
 }
 
@@ -133,26 +143,26 @@ impl TailFiles {
     /// Deletes the spare segment files, and checks that the folder can take new ones.
     pub(super) fn shrink(&mut self) -> io::Result<()> {
         // Without kept writes, the stream skips to the next segment, so that the current one can be deleted too.
-        if self.ends.is_empty() && self.stream.get_ref().current.is_some() {
+        let has_open_segment = self.stream.get_ref().current.is_some();
+        if self.ends.is_empty() && has_open_segment {
             self.skip_to_next_segment()?;
         }
 
-        let Segments { folder, oldest, first_needed, .. } = self.stream.get_mut();
-        let spare_segments = *oldest..*first_needed;
-        *oldest = *first_needed;
-        for number in spare_segments {
-            fs::remove_file(segment(folder, number))?;
-        }
-        check_space(&folder.join(HEADER))
+        let segments = self.stream.get_mut();
+        segments.delete_spare_files()?;
+        // With the header's path, the check also fails if that file was deleted.
+        check_space(&segments.folder.join(HEADER))
     }
 
     /// Closes the current segment file, and lets the stream, which has to be empty, start at the next segment boundary.
     fn skip_to_next_segment(&mut self) -> io::Result<()> {
-        self.stream.get_mut().current = None;
         let boundary = self.header.end.next_multiple_of(SEGMENT_BYTES);
         self.header.start = boundary;
         self.header.end = boundary;
-        self.stream.get_mut().position = boundary;
+
+        let segments = self.stream.get_mut();
+        segments.current = None;
+        segments.position = boundary;
         self.write_header()
     }
 
@@ -166,6 +176,15 @@ impl TailFiles {
 }
 
 impl Segments {
+    fn delete_spare_files(&mut self) -> io::Result<()> {
+        let spare_segments = self.oldest..self.first_needed;
+        self.oldest = self.first_needed;
+        for number in spare_segments {
+            fs::remove_file(segment(&self.folder, number))?;
+        }
+        Ok(())
+    }
+
     /// Opens the segment file for `position`: a renamed spare file if there is one, or else a new file.
     fn open_next(&mut self) -> io::Result<File> {
         let path = segment(&self.folder, self.position / SEGMENT_BYTES);
@@ -235,6 +254,13 @@ pub(super) fn read(folder: &Path, origin: &[u8]) -> Result<(TailHeader, Inherite
         return Err(UnusableFiles::OtherOrigin(header.origin));
     }
 
+    let records = read_kept_range(folder, &header)?;
+    let tail = header.decode_records(records.into()).ok_or(UnusableFiles::Damaged)?;
+    Ok((header, tail))
+}
+
+/// Reads the header's range of the stream, with one piece from each segment file.
+fn read_kept_range(folder: &Path, header: &TailHeader) -> io::Result<Vec<u8>> {
     let mut records = Vec::new();
     let mut position = header.start;
     while position < header.end {
@@ -247,7 +273,5 @@ pub(super) fn read(folder: &Path, origin: &[u8]) -> Result<(TailHeader, Inherite
         file.read_exact_at(&mut records[bytes_read..], offset)?;
         position += len;
     }
-
-    let tail = header.decode_records(records.into()).ok_or(UnusableFiles::Damaged)?;
-    Ok((header, tail))
+    Ok(records)
 }

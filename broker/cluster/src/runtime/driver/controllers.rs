@@ -27,8 +27,16 @@ const MAX_OBJECT_BYTES: u64 = 4 << 10;
 /// Digits of an epoch in an object's name, so that names sort by epoch.
 const DIGITS: usize = 20;
 
-/// Marks an [`Error::Generic`] as being about an object's content, and not about a failed request.
-const CONTENT_ERROR: &str = "controller";
+/// Why a controller object cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+enum ObjectError {
+    /// A request to the bucket has failed.
+    #[error(transparent)]
+    Request(#[from] Error),
+    /// The content is too large, or cannot be converted from or to JSON.
+    #[error("Generic controller error: {0}")]
+    Content(String),
+}
 
 /// Age at which a probe counts as left over, and is deleted. Probes that are still in use are much younger.
 const PROBE_RETENTION: Duration = Duration::from_secs(3600);
@@ -46,15 +54,16 @@ pub(super) fn list(bucket: &Bucket, handle: &DriverHandle) {
     let bucket = bucket.clone();
     let handle = handle.clone();
     tokio::spawn(async move {
-        let event = match timeout(handle.bucket_timeout(), newest(&bucket)).await {
+        let event = match timeout(handle.bucket_timeout(), read_newest(&bucket, MAX_READ_OBJECTS)).await {
             Ok(Ok(controllers)) => Event::ControllersListed(controllers),
-            Ok(Err(error @ Error::Generic { store: CONTENT_ERROR, .. })) => {
+            Ok(Err(error @ ObjectError::Content(_))) => {
                 tracing::warn!(%error, "controller objects not listed");
                 Event::ControllerListFailed
             }
             // Failed requests are not logged here: they are retried several times a second, and the log has the summary
             // "bucket requests failed".
-            Ok(Err(_)) | Err(_) => Event::ControllerListFailed,
+            Ok(Err(ObjectError::Request(_))) => Event::ControllerListFailed,
+            Err(_elapsed) => Event::ControllerListFailed,
         };
         handle.send_event(event);
     });
@@ -62,13 +71,12 @@ pub(super) fn list(bucket: &Bucket, handle: &DriverHandle) {
 
 /// The address of the newest controller, which may be dead.
 pub(crate) async fn last_controller(bucket: &Bucket) -> Option<Address> {
-    let epochs = epochs(bucket).await.ok()?;
-    let newest_epoch = *epochs.first()?;
-    let controller = read(bucket, newest_epoch).await.ok()?;
+    let newest_objects = read_newest(bucket, 1).await.ok()?;
+    let controller = newest_objects.into_iter().next()?;
     Some(controller.address)
 }
 
-/// Epochs of all objects, highest first.
+/// The epochs in the names of all controller objects, highest first. No object is read.
 async fn epochs(bucket: &Bucket) -> Result<Vec<Epoch>, Error> {
     let objects: Vec<_> = bucket.store.list(Some(&bucket.path("controller"))).try_collect().await?;
     let mut epochs: Vec<Epoch> = objects.iter().filter_map(|object| object.location.filename()?.parse().ok()).collect();
@@ -76,17 +84,18 @@ async fn epochs(bucket: &Bucket) -> Result<Vec<Epoch>, Error> {
     Ok(epochs)
 }
 
-/// Reads the newest objects, highest epoch first.
-async fn newest(bucket: &Bucket) -> Result<Vec<ControllerRef>, Error> {
-    let mut epochs = epochs(bucket).await?;
-    epochs.truncate(MAX_READ_OBJECTS);
-    futures_util::stream::iter(epochs).map(|epoch| read(bucket, epoch)).buffered(MAX_READ_OBJECTS).try_collect().await
+/// Reads up to `count` controller objects concurrently, and returns them with the highest epoch first.
+async fn read_newest(bucket: &Bucket, count: usize) -> Result<Vec<ControllerRef>, ObjectError> {
+    let mut newest_epochs = epochs(bucket).await?;
+    newest_epochs.truncate(count);
+    futures_util::stream::iter(newest_epochs).map(|epoch| read(bucket, epoch)).buffered(count).try_collect().await
 }
 
-async fn read(bucket: &Bucket, epoch: Epoch) -> Result<ControllerRef, Error> {
+/// Reads the controller object of one epoch.
+async fn read(bucket: &Bucket, epoch: Epoch) -> Result<ControllerRef, ObjectError> {
     let path = path_of(bucket, epoch);
     let response = bucket.store.get(&path).await?;
-    let damaged = |reason: String| Error::Generic { store: CONTENT_ERROR, source: format!("{path}: {reason}").into() };
+    let damaged = |reason: String| ObjectError::Content(format!("{path}: {reason}"));
     if response.meta.size > MAX_OBJECT_BYTES {
         return Err(damaged("the object is too large".into()));
     }
@@ -107,7 +116,13 @@ pub(super) fn create(bucket: &Bucket, handle: &DriverHandle, object: ControllerR
     let handle = handle.clone();
     tokio::spawn(async move {
         let epoch = object.epoch;
-        match timeout(handle.bucket_timeout(), created(&bucket, object)).await {
+        let write_or_read_existing = async {
+            let is_written = write_if_absent(&bucket, &object).await?;
+            // An existing object may be this broker's own, if the response to an earlier attempt was lost.
+            if is_written { Ok(object) } else { read(&bucket, epoch).await }
+        };
+
+        match timeout(handle.bucket_timeout(), write_or_read_existing).await {
             Ok(Ok(object)) => {
                 handle.send_event(Event::ControllerCreated { object });
                 clean_up(&bucket).await;
@@ -119,6 +134,20 @@ pub(super) fn create(bucket: &Bucket, handle: &DriverHandle, object: ControllerR
             Err(_elapsed) => handle.send_event(Event::ControllerCreateFailed { epoch }),
         }
     });
+}
+
+/// Writes a controller object. Returns `false` if its epoch has one already.
+async fn write_if_absent(bucket: &Bucket, object: &ControllerRef) -> Result<bool, ObjectError> {
+    let content =
+        ControllerObject { broker: object.id, incarnation: object.incarnation.0, address: object.address.to_string() };
+    let bytes = serde_json::to_vec(&content).map_err(|error| ObjectError::Content(error.to_string()))?;
+
+    let path = path_of(bucket, object.epoch);
+    match bucket.store.put_opts(&path, PutPayload::from(bytes), PutMode::Create.into()).await {
+        Ok(_) => Ok(true),
+        Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(false),
+        Err(error) => Err(ObjectError::Request(error)),
+    }
 }
 
 /// Deletes old controller objects and old probes. After a failure, the next controller deletes the remaining ones.
@@ -147,27 +176,13 @@ async fn delete_old_probes(bucket: &Bucket, max_age: Duration) -> Result<(), Err
     let now = bucket.store.head(&path_of(bucket, newest_epoch)).await?.last_modified;
     let probes: Vec<_> = bucket.store.list(Some(&bucket.path("probe"))).try_collect().await?;
     for probe in probes {
-        if (now - probe.last_modified).to_std().is_ok_and(|age| age > max_age) {
+        // The conversion fails for a probe that was written after `now`.
+        let Ok(age) = (now - probe.last_modified).to_std() else { continue };
+        if age > max_age {
             bucket.store.delete(&probe.location).await?;
         }
     }
     Ok(())
-}
-
-/// Creates the object of an epoch, and returns it. If the epoch has an object already, that one is returned.
-async fn created(bucket: &Bucket, object: ControllerRef) -> Result<ControllerRef, Error> {
-    let content =
-        ControllerObject { broker: object.id, incarnation: object.incarnation.0, address: object.address.to_string() };
-    let bytes =
-        serde_json::to_vec(&content).map_err(|error| Error::Generic { store: CONTENT_ERROR, source: error.into() })?;
-
-    let path = path_of(bucket, object.epoch);
-    match bucket.store.put_opts(&path, PutPayload::from(bytes), PutMode::Create.into()).await {
-        Ok(_) => Ok(object),
-        // This may be the broker's own object, if the response to an earlier attempt was lost.
-        Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => read(bucket, object.epoch).await,
-        Err(error) => Err(error),
-    }
 }
 
 /// Writes a small object and reads its modification time: the bucket's clock.
@@ -182,7 +197,7 @@ pub(super) fn read_clock(bucket: &Bucket, handle: &DriverHandle, incarnation: In
                 tracing::warn!(%error, "bucket clock not read");
                 None
             }
-            Err(_) => None,
+            Err(_elapsed) => None,
         };
         handle.send_event(Event::StoreClockRead { wall_ms });
 

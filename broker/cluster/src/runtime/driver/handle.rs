@@ -4,10 +4,22 @@
 //! A [`Lease`] is the time for which this broker may answer reads of a shard, or rely on its copy of the catalog. It
 //! counts from the moment at which the bucket showed who the owner is.
 //!
-//! Usually each lease arrives before the previous one expires. On a slow bucket it arrives afterwards, and may have
-//! expired itself. Such a [`LateLease`] still proves that no other broker served the shard before its end, so it
-//! *covers* the requests that had arrived by then. While a shard's leases are late, a request waits for one that covers
-//! it.
+//! Usually each lease arrives before the previous one expires. On a slow bucket it arrives afterwards, as a [`LateLease`], and
+//! requests wait for it. For example, with leases of 1.4 s and a bucket that takes 2 s:
+//!
+//! * At 0 s, the broker asks the bucket whether it still owns the shard.
+//! * At 1 s, a Fetch request arrives. No lease is valid, so the request waits.
+//! * At 2 s, the bucket says yes. The resulting lease, from 0 to 1.4 s, has expired already. But it shows that no other broker
+//!   served the shard when the request arrived. So it *covers* the request, which is answered.
+//!
+//! The checks differ in what they accept:
+//!
+//! | Method               | Accepts                                                  |
+//! |----------------------|----------------------------------------------------------|
+//! | `may_read`           | a valid lease on a shard that this broker owns           |
+//! | `has_catalog_lease`  | a valid lease on this broker's copy of the catalog       |
+//! | `has_lease`          | the latter for shard 0, and the former for other shards  |
+//! | `is_catalog_trusted` | a valid lease on the catalog, or a recent late one       |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +57,9 @@ pub struct DriverHandle {
 
 struct DriverState {
     clocks: MachineClocks,
+    /// Events from this broker, which are never dropped.
     inputs: mpsc::UnboundedSender<DriverInput>,
+    /// Messages from other brokers, each with its sender.
     messages: mpsc::Sender<(Address, Message)>,
     /// The leases for reads of this broker's shards.
     leases: ArcSwap<BTreeMap<ShardId, Lease>>,
@@ -280,6 +294,12 @@ impl StatusPublisher {
 
     /// Publishes the node's state. It has to run after every event and before its effects.
     pub(super) fn publish(&self, node: &ClusterNode, now: ClockReading, isolation: Option<Arc<str>>) {
+        self.publish_leases(node, now);
+        self.publish_status(node, now, isolation);
+    }
+
+    /// Replaces the copies of the leases that have changed, and wakes the requests that wait for a late lease.
+    fn publish_leases(&self, node: &ClusterNode, now: ClockReading) {
         let shared = &self.handle.shared;
         let leases: BTreeMap<_, _> = node.read_leases(now).collect();
         if **shared.leases.load() != leases {
@@ -296,7 +316,10 @@ impl StatusPublisher {
             shared.late_leases.store(Arc::new(late_leases));
             shared.late_leases_changed.notify_waiters();
         }
+    }
 
+    /// Replaces the status. Its subscribers are woken only if it has changed.
+    fn publish_status(&self, node: &ClusterNode, now: ClockReading, isolation: Option<Arc<str>>) {
         let status = DriverStatus {
             id: node.id(),
             view: node.view().clone(),
@@ -309,7 +332,7 @@ impl StatusPublisher {
             drained: node.is_drained(),
             isolation,
         };
-        shared.status.send_if_modified(|current| {
+        self.handle.shared.status.send_if_modified(|current| {
             let modified = *current != status;
             if modified {
                 *current = status;

@@ -7,6 +7,8 @@
 //!
 //! - [`run_proofs`] is the usual one. This task, of which a shard has at most one, asks SlateDB for one proof at a time.
 //! - [`prove_by_listing`] lists the bucket instead. It *overlaps* (runs beside) a proof of the first kind that is slow.
+//!
+//! Reading and opening go through `offline_shards.attempt`, which logs damage and remembers the shard as offline.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -51,11 +53,34 @@ struct OpenShard {
     has_pending_writes: bool,
     /// The number of copies in the last [`Event::JournalCopies`].
     journal_copies: u32,
-    /// The number of requests for a proof that [`run_proofs`] has yet to answer. The request that raises it from 0
-    /// starts that task.
-    requested_proofs: Arc<AtomicU64>,
+    /// The requests for a proof that [`run_proofs`] has yet to answer.
+    requested_proofs: Arc<ProofRequests>,
     /// When [`run_proofs`] or an overlapping proof was last started.
     proof_began: MonotonicTime,
+}
+
+/// Counts the unanswered requests for a proof of one shard. [`run_proofs`] runs until none is left.
+///
+/// A proof answers only the requests from before its start. If two more requests arrive during the first proof, the count goes
+/// from 1 to 3. That proof lowers it to 2, and the second proof to 0.
+#[derive(Default)]
+struct ProofRequests(AtomicU64);
+
+impl ProofRequests {
+    /// Adds a request, and returns whether it is the only one.
+    fn add(&self) -> bool {
+        let earlier_requests = self.0.fetch_add(1, Ordering::AcqRel);
+        earlier_requests == 0
+    }
+
+    fn count(&self) -> u64 {
+        self.0.load(Ordering::Acquire)
+    }
+
+    /// Removes answered requests, and returns the number of those that are left.
+    fn remove(&self, answered: u64) -> u64 {
+        self.0.fetch_sub(answered, Ordering::AcqRel) - answered
+    }
 }
 
 impl OpenShards {
@@ -142,8 +167,8 @@ impl OpenShards {
     pub(super) fn prove(&mut self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
         let Some(entry) = self.open.get_mut(&(shard, epoch)) else { return };
         let now = clocks.now();
-        let earlier_requests = entry.requested_proofs.fetch_add(1, Ordering::AcqRel);
-        if earlier_requests == 0 {
+        let is_only_request = entry.requested_proofs.add();
+        if is_only_request {
             entry.proof_began = now.monotonic;
             tokio::spawn(run_proofs(
                 entry.shard.clone(),
@@ -196,6 +221,7 @@ impl OpenShards {
         }
     }
 
+    /// Aborts the shard without a flush, and forgets it.
     pub(super) fn close(&mut self, shard: ShardId, epoch: Epoch) {
         if let Some(open) = self.open.remove(&(shard, epoch)) {
             open.shard.abort();
@@ -258,14 +284,14 @@ async fn open_and_report(
 async fn run_proofs(
     database: Arc<Shard>,
     epoch: Epoch,
-    requested_proofs: Arc<AtomicU64>,
+    requested_proofs: Arc<ProofRequests>,
     handle: DriverHandle,
     clocks: MachineClocks,
 ) {
     let shard = database.number();
     loop {
         // The proof of this round answers all requests that have arrived so far.
-        let covered_requests = requested_proofs.load(Ordering::Acquire);
+        let covered_requests = requested_proofs.count();
         tokio::time::sleep(PROOF_DELAY).await;
 
         let began = clocks.now();
@@ -280,9 +306,8 @@ async fn run_proofs(
         }
 
         // Requests that arrived during this proof need one that begins after them.
-        let count_before_subtraction = requested_proofs.fetch_sub(covered_requests, Ordering::AcqRel);
-        let has_new_requests = count_before_subtraction != covered_requests;
-        if !has_new_requests {
+        let newer_requests = requested_proofs.remove(covered_requests);
+        if newer_requests == 0 {
             return;
         }
     }
