@@ -1,6 +1,12 @@
 //! The status of mirrors, from the catalog and from the brokers' progress reports.
 //!
 //! A topic's *origin* is its catalog entry with its mirror and its mirroring state. *Ends* are the end offsets of partitions.
+//!
+//! A status has three inputs:
+//!
+//! - The catalog has the states, and the *problems*: reasons why a copy may differ from its source.
+//! - The leader of each partition knows its *progress*: its end and its lag.
+//! - The controller has a [`MirrorReport`], with the warnings and the skipped topics.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -105,10 +111,9 @@ pub(super) fn with_problems(
     problems: Vec<MirrorProblem>,
     warnings: &[String],
 ) -> MirrorStatus {
-    let shown_by_state = [MirrorProblem::SKIPPED_TOPIC, MirrorProblem::STOPPED_TOPIC, MirrorProblem::DIVERGED_TOPIC];
     let mut new_warnings: Vec<&String> = warnings.iter().collect();
     for problem in &problems {
-        if status.state.is_final() || !shown_by_state.contains(&problem.reason.as_str()) {
+        if status.state.is_final() || !is_shown_by_topic_status(problem) {
             new_warnings.push(&problem.message);
         }
     }
@@ -123,34 +128,50 @@ pub(super) fn with_problems(
     MirrorStatus { problems, ..status }
 }
 
-/// The part of a topic's status that comes from the catalog. `mirror_state` is `None` if the mirror was deleted,
-/// which fails its topics over.
-fn of_topic(topic: &Topic, origin: &TopicMirror, mirror_state: Option<MirrorState>) -> MirrorTopicStatus {
-    let mut reason = None;
-    let mut partitions = Vec::new();
-    let state = match (&origin.state, mirror_state) {
-        (TopicMirrorState::Ended { outcome, ends, .. }, _) => {
-            for (partition, end) in (0..).zip(ends) {
-                partitions.push(MirrorPartitionStatus { partition, end: Some(*end), ..Default::default() });
-            }
-            final_state(*outcome)
-        }
-        (TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver }, _)
-        | (_, None | Some(MirrorState::FailingOver)) => {
-            reason = Some("waits for the leaders of its partitions to store their ends".to_owned());
-            MirrorState::FailingOver
-        }
-        (TopicMirrorState::Stopped { reason: stop_reason }, _) => {
-            reason = Some(stop_reason.clone());
-            MirrorState::Stopped
-        }
-        (TopicMirrorState::Promoting | TopicMirrorState::Sealed { .. }, _) => MirrorState::Promoting,
-        (TopicMirrorState::Adopting { .. }, Some(state)) => {
-            reason = Some("checks whether the existing topic can be continued".to_owned());
-            state
-        }
-        (TopicMirrorState::Mirroring, Some(state)) => state,
+fn is_shown_by_topic_status(problem: &MirrorProblem) -> bool {
+    let shown_reasons = [MirrorProblem::SKIPPED_TOPIC, MirrorProblem::STOPPED_TOPIC, MirrorProblem::DIVERGED_TOPIC];
+    shown_reasons.contains(&problem.reason.as_str())
+}
+
+/// The state that users see for a topic, and its explanation.
+///
+/// The catalog has two states that users do not see. A *sealed* topic takes no more records, and is about to become writable.
+/// An *adopting* one existed before the mirror, which checks whether it can continue it.
+fn shown_state(topic_state: &TopicMirrorState, mirror_state: Option<MirrorState>) -> (MirrorState, Option<String>) {
+    let failing_over = || {
+        let reason = "waits for the leaders of its partitions to store their ends";
+        (MirrorState::FailingOver, Some(reason.to_owned()))
     };
+    // Deleting a mirror fails its topics over.
+    let mirror_state = mirror_state.unwrap_or(MirrorState::FailingOver);
+
+    match topic_state {
+        TopicMirrorState::Ended { outcome, .. } => (final_state(*outcome), None),
+        // The failover of a mirror applies to all its topics that have not ended.
+        _ if mirror_state == MirrorState::FailingOver => failing_over(),
+        TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver } => failing_over(),
+        TopicMirrorState::Sealed { outcome: MirrorOutcome::Promoted } | TopicMirrorState::Promoting => {
+            (MirrorState::Promoting, None)
+        }
+        TopicMirrorState::Stopped { reason } => (MirrorState::Stopped, Some(reason.clone())),
+        TopicMirrorState::Adopting { .. } => {
+            (mirror_state, Some("checks whether the existing topic can be continued".to_owned()))
+        }
+        TopicMirrorState::Mirroring => (mirror_state, None),
+    }
+}
+
+/// The part of a topic's status that comes from the catalog. `mirror_state` is `None` if the mirror was deleted.
+fn of_topic(topic: &Topic, origin: &TopicMirror, mirror_state: Option<MirrorState>) -> MirrorTopicStatus {
+    let (state, reason) = shown_state(&origin.state, mirror_state);
+
+    // The catalog has the ends only once the mirroring has ended. Until then, `add_progress` lists the partitions.
+    let mut partitions = Vec::new();
+    if let TopicMirrorState::Ended { ends, .. } = &origin.state {
+        for (partition, end) in (0..).zip(ends) {
+            partitions.push(MirrorPartitionStatus { partition, end: Some(*end), ..Default::default() });
+        }
+    }
 
     MirrorTopicStatus {
         name: topic.name.to_string(),
@@ -217,15 +238,17 @@ pub(super) fn visible(mut status: MirrorStatus, access: &Access) -> MirrorStatus
 pub(super) fn origins(image: &CatalogImage, access: &Access, now_ms: i64) -> Vec<MirrorStatus> {
     let mut statuses = BTreeMap::new();
     for (topic, origin) in image.topics_with_origin().filter(|(topic, _)| access.sees_topic(topic.name.as_str())) {
-        let state = image.mirror_by_id(origin.mirror).map(|mirror| mirror.state);
-        let mut status = MirrorTopicStatus { reason: None, diverged: None, ..of_topic(topic, origin, state) };
+        let mirror_state = image.mirror_by_id(origin.mirror).map(|mirror| mirror.state);
+        let mut status = MirrorTopicStatus { reason: None, diverged: None, ..of_topic(topic, origin, mirror_state) };
         if let TopicMirrorState::Ended { at_ms, .. } = origin.state {
             status.lag_seconds = Some(now_ms.saturating_sub(at_ms).max(0).unsigned_abs() / 1_000);
         }
 
-        let mirror = statuses.entry((&origin.mirror_name, origin.mirror)).or_insert_with(|| MirrorStatus {
+        // The key has the mirror's id too, because the name of a deleted mirror can be used again.
+        let name_and_id = (&origin.mirror_name, origin.mirror);
+        let mirror = statuses.entry(name_and_id).or_insert_with(|| MirrorStatus {
             name: origin.mirror_name.clone(),
-            state: state.unwrap_or(MirrorState::FailedOver),
+            state: mirror_state.unwrap_or(MirrorState::FailedOver),
             source_cluster_id: Some(origin.source_cluster_id.clone()),
             ..MirrorStatus::default()
         });

@@ -2,8 +2,18 @@
 //!
 //! A response lists the producer and the first offset of each aborted transaction. From that offset up to the producer's abort
 //! marker, the producer's transactional batches are aborted.
+//!
+//! For example, a response lists that producer A has aborted a transaction that begins at offset 10:
+//!
+//! | offsets | batch                | kind      | `aborting` afterwards |
+//! | ------- | -------------------- | --------- | --------------------- |
+//! | 10-11   | A's transaction      | `Aborted` | A                     |
+//! | 12-14   | B's transaction      | `Records` | A                     |
+//! | 15      | A's abort marker     | `Control` |                       |
+//! | 16-17   | A's next transaction | `Records` |                       |
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::ops::Range;
 
@@ -74,8 +84,6 @@ pub struct SourceBatches<'a> {
     aborting: HashSet<i64>,
 }
 
-/// Transactions are ordered by their first offsets.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct AbortedTransaction {
     first_offset: Offset,
     producer_id: i64,
@@ -88,7 +96,7 @@ impl<'a> SourceBatches<'a> {
             .into_iter()
             .map(|(producer_id, first_offset)| AbortedTransaction { first_offset, producer_id })
             .collect();
-        upcoming.sort_unstable_by(|a, b| b.cmp(a));
+        upcoming.sort_unstable_by_key(|transaction| Reverse((transaction.first_offset, transaction.producer_id)));
         Self { rest: records, wanted, previous_end: 0, upcoming, aborting: HashSet::new() }
     }
 
@@ -108,15 +116,11 @@ impl<'a> SourceBatches<'a> {
         if header.base_offset < self.previous_end || header.last_offset_delta < 0 {
             return Err(BatchError::Offsets);
         }
-        // A batch beyond the last stable offset is normal after some wanted ones: Kafka reads that offset before the records,
-        // and the next fetch gets the batch again. If it comes in place of the wanted ones, its base offset may be damaged,
-        // which no CRC would show.
-        if header.last_offset() >= self.wanted.end {
-            let has_returned_wanted_batch = self.previous_end > self.wanted.start;
-            if has_returned_wanted_batch || self.wanted.is_empty() {
-                return Ok(None);
-            }
-            return Err(BatchError::Unstable);
+
+        let is_unstable = header.last_offset() >= self.wanted.end;
+        if is_unstable {
+            self.check_unstable_batch_is_expected()?;
+            return Ok(None);
         }
 
         let kind = self.classify(&header, &bytes)?;
@@ -128,6 +132,14 @@ impl<'a> SourceBatches<'a> {
         self.previous_end = header.last_offset() + 1;
         self.rest = rest;
         Ok(Some(SourceBatch { kind, header, bytes }))
+    }
+
+    /// A batch beyond the last stable offset is normal after some wanted ones: Kafka reads that offset before the records,
+    /// and the next fetch gets the batch again. If it comes in place of the wanted ones, its base offset may be damaged,
+    /// which no CRC would show.
+    fn check_unstable_batch_is_expected(&self) -> Result<(), BatchError> {
+        let has_returned_wanted_batch = self.previous_end > self.wanted.start;
+        if has_returned_wanted_batch || self.wanted.is_empty() { Ok(()) } else { Err(BatchError::Unstable) }
     }
 
     /// Returns the kind of the next batch, and tracks the aborted transactions that begin or end with it.

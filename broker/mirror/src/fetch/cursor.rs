@@ -9,11 +9,24 @@
 //!    become a *gap* in the local log: offsets without records.
 //! 3. **Finished.** This happens only if the mirror has a [`Stop`], a point in time up to which it copies.
 //!
+//! For example, the last local record has offset 7, and offset 8 was a marker. The cursor begins with `position` 7 and `end` 9:
+//!
+//! | the source's batch  | what the cursor does                         | `position` | `end` |
+//! | ------------------- | -------------------------------------------- | ---------- | ----- |
+//! | 5-7, committed      | compares record 7                            | 8          | 9     |
+//! | 8, marker           | passes it, which completes the verification  | 9          | 9     |
+//! | 9-11, committed     | appends it                                   | 12         | 12    |
+//! | 12-14, aborted      | leaves it out                                | 15         | 12    |
+//! | end of the response | writes a gap                                 | 15         | 15    |
+//!
 //! With a stop, a transaction is copied only if it is *in time*: its commit marker is not later than the stop. The marker comes
 //! after the records, so the cursor may have to *look ahead*. It then keeps its position, fetches on until it has seen the marker,
 //! and fetches from its position again.
 //!
-//! A *hole* is a range of offsets whose records the source no longer has, usually because of compaction.
+//! A *hole* is in the source's log, whereas a gap is in the local one: it is a range of offsets whose records the source no
+//! longer has, usually because of compaction.
+//!
+//! A topic's *history* in the catalog lists the ways in which the copy may differ from its source. `mirror.record` adds to it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,6 +53,7 @@ const CLOCK_MARGIN_MS: i64 = 60_000;
 
 /// A partition that is being fetched from one leader of the source. After any failure, a new cursor replaces this one.
 pub(super) struct Cursor {
+    /// The partition's name, status and other state that outlives a cursor.
     pub(super) replica: Replica,
     /// The local log.
     pub(super) log: Arc<Partition>,
@@ -126,7 +140,11 @@ impl Cursor {
 
     /// The offset of the next fetch. While the cursor looks ahead, that is where the search for the marker continues.
     pub(super) fn fetch_offset(&self) -> Offset {
-        if self.markers.awaited.is_some() { self.markers.known_until } else { self.position }
+        if self.is_looking_ahead() { self.markers.known_until } else { self.position }
+    }
+
+    fn is_looking_ahead(&self) -> bool {
+        self.markers.awaited.is_some()
     }
 
     pub(super) fn is_verified(&self) -> bool {
@@ -211,9 +229,11 @@ impl Cursor {
             let batch = batch.map_err(|error| Failure::Batch(self.position, error))?;
             appends.share_thread().await;
             if batch.offsets().end <= self.position {
+                // A response can begin with batches that the cursor has passed.
                 continue;
             }
 
+            // `compare` acts only while the cursor verifies, and `copy_batch` only beyond the local end. A batch can need both.
             self.compare(mirror, &batch)?;
             match self.copy_batch(mirror, &batch, stop, appends).await? {
                 BatchOutcome::Done { next_position } => self.advance(next_position, batch.header.leader_epoch),
@@ -251,9 +271,7 @@ impl Cursor {
             return Ok(BatchOutcome::Done { next_position: offsets.end });
         }
 
-        let follows_hole = offsets.start > self.next_offset_to_copy();
-        let contains_hole = i64::from(batch.header.count) < offsets.end - offsets.start;
-        if follows_hole || contains_hole {
+        if self.reveals_hole(batch) {
             self.pass_hole(mirror).await?;
         }
 
@@ -264,6 +282,14 @@ impl Cursor {
                 Ok(BatchOutcome::Done { next_position: offsets.end })
             }
         }
+    }
+
+    /// Whether the source lacks records right before this batch, or inside of it.
+    fn reveals_hole(&self, batch: &SourceBatch<'_>) -> bool {
+        let offsets = batch.offsets();
+        let follows_hole = offsets.start > self.next_offset_to_copy();
+        let contains_hole = i64::from(batch.header.count) < offsets.end - offsets.start;
+        follows_hole || contains_hole
     }
 
     /// Copies the part of a batch that lies before the stop. Sets `stop_offset` if the batch reaches the stop.
@@ -278,9 +304,11 @@ impl Cursor {
         match in_time {
             InTime::Yes => {}
             InTime::No => {
+                // The batch is left out, but the copy goes on: later batches may still be from before the stop.
                 mirror.record(self.replica.topic.id, |history| history.omits_transactions = true).await?;
             }
             InTime::MarkerNotFetched => {
+                // This begins the look-ahead: see `fetch_offset`.
                 self.markers.awaited = Some(TransactionalBatch::of(batch));
                 return Ok(BatchOutcome::AwaitsMarker);
             }
@@ -360,17 +388,20 @@ impl Cursor {
             }
         }
 
-        // A missed tombstone is newer than the last local record. It also matters only if it still existed when copying began,
-        // so the age counts from the later of these two times.
-        let behind_since_ms = match &self.replica.topic.mirror {
-            Some(origin) if origin.adopted_ends.is_empty() => {
-                let copying_began_ms = origin.history.began_ms.max(mirror.mirror.created_ms);
-                newest_ms.max(copying_began_ms)
-            }
-            // The mirror has adopted an existing topic, whose records are older than the mirror. Only the last record counts.
-            _ => newest_ms.max(0),
-        };
-        mirror.broker.clock.now_ms().saturating_sub(behind_since_ms)
+        mirror.broker.clock.now_ms().saturating_sub(self.behind_since_ms(mirror, newest_ms))
+    }
+
+    /// Since when a copy that has never caught up may have missed tombstones. They are newer than its last record (`newest_ms`).
+    fn behind_since_ms(&self, mirror: &MirrorContext, newest_ms: i64) -> i64 {
+        let Some(origin) = &self.replica.topic.mirror else { return newest_ms.max(0) };
+        let topic_existed_before_mirror = !origin.adopted_ends.is_empty();
+        if topic_existed_before_mirror {
+            return newest_ms.max(0);
+        }
+
+        // A tombstone that was gone when copying began does not matter, because the records that it deleted were gone too.
+        let copying_began_ms = origin.history.began_ms.max(mirror.mirror.created_ms);
+        newest_ms.max(copying_began_ms)
     }
 
     /// Moves on to an offset below which the source has no further committed record.
@@ -394,6 +425,7 @@ impl Cursor {
         let Some(stop) = mirror.stop(&self.replica) else { return };
         let has_reached_configured_offset =
             self.is_verified() && stop.offset.is_some_and(|offset| self.position >= offset);
+        // A fetch that was sent after the stop has a high watermark beyond all records that were written before it.
         let has_caught_up_after_stop = stop.at_ms < requested_ms && self.position >= self.source.high_watermark;
         if has_reached_configured_offset || has_caught_up_after_stop {
             self.stop_offset.get_or_insert(self.end);

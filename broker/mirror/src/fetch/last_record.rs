@@ -30,22 +30,34 @@ struct LocalBatch {
 }
 
 impl LastRecord {
-    /// Finds the last record in a range of offsets. The log may end in a gap of any size, so the search steps back exponentially
-    /// until it finds a record, and then bisects the offsets after that record.
+    /// Finds the last record in a range of offsets.
+    ///
+    /// The log can only be read forwards, and may end in any number of offsets without records. So the search steps back
+    /// exponentially until it finds a record, and then bisects the offsets after that record. If the last record of `0..100`
+    /// has offset 94:
+    ///
+    /// | `search_range` | reads from     | finds     |
+    /// | -------------- | -------------- | --------- |
+    /// | `0..100`       | 99 (1 back)    | nothing   |
+    /// | `0..99`        | 97 (2 back)    | nothing   |
+    /// | `0..97`        | 93 (4 back)    | record 94 |
+    /// | `95..97`       | 96 (the half)  | nothing   |
+    /// | `95..96`       | 95 (the half)  | nothing   |
     pub(super) async fn find(log: &Partition, offsets: Range<Offset>) -> Result<Option<Self>, LogError> {
         // The offsets that may still have a record after `last_batch`.
         let mut search_range = offsets;
-        let mut step = 1_i64;
+        let mut step_back = 1_i64;
         let mut last_batch = None;
         while !search_range.is_empty() {
             let read_from = match last_batch {
-                None => search_range.end.saturating_sub(step).max(search_range.start),
+                None => search_range.end.saturating_sub(step_back).max(search_range.start),
                 Some(_) => search_range.start + (search_range.end - search_range.start) / 2,
             };
-            step = step.saturating_mul(2);
+            step_back = step_back.saturating_mul(2);
 
             match read_until_records(log, read_from..search_range.end).await? {
                 Some(batch) => {
+                    // A read is limited in size, so there may be more records after this batch.
                     search_range.start = batch.header.last_offset().max(read_from) + 1;
                     last_batch = Some(batch);
                 }
@@ -61,9 +73,14 @@ impl LastRecord {
 
     /// The first of the `mirrored_offsets` at which a batch of the source contradicts the local log, or `None` if there is none.
     ///
-    /// The batch contradicts the log if it has something else at this record's offset, or a later record that the log lacks.
-    /// The latter is allowed if the topic `is_compacted`, because local compaction may have removed a tombstone there.
-    /// Records that only the source lacks are no contradiction: it may have compacted them.
+    /// If this record has offset 94, and the local log ends at 100:
+    ///
+    /// | the source has                              | contradiction                                             |
+    /// | ------------------------------------------- | --------------------------------------------------------- |
+    /// | the same record at 94                       | no                                                        |
+    /// | no record at 94                             | no: the source may have compacted it                      |
+    /// | another or aborted record, or marker, at 94 | yes                                                       |
+    /// | a committed record in `95..100`             | yes, unless local compaction may have removed a tombstone |
     pub(super) fn difference(
         &self,
         batch: &SourceBatch<'_>,
@@ -73,7 +90,8 @@ impl LastRecord {
         match batch.kind {
             BatchKind::Empty => Ok(None),
             BatchKind::Aborted | BatchKind::Control => {
-                Ok(batch.offsets().contains(&self.offset).then_some(self.offset))
+                let takes_place_of_record = batch.offsets().contains(&self.offset);
+                if takes_place_of_record { Ok(Some(self.offset)) } else { Ok(None) }
             }
             BatchKind::Records => self.difference_in_records(batch, mirrored_offsets, is_compacted),
         }
@@ -116,18 +134,23 @@ async fn read_until_records(log: &Partition, mut offsets: Range<Offset>) -> Resu
         offsets.start = if slice.next_offset > offsets.start { slice.next_offset } else { offsets.end };
         let bytes = read_slice(slice).await?;
 
-        let mut last_batch = None;
-        for batch in RecordBatches::new(&bytes) {
-            let (header, batch) = batch.map_err(RecordError::from)?;
-            if header.count > 0 && !header.attributes.control() {
-                last_batch = Some(LocalBatch { header, bytes: bytes.slice_ref(batch) });
-            }
-        }
+        let last_batch = last_batch_with_records(&bytes)?;
         if last_batch.is_some() {
             return Ok(last_batch);
         }
     }
     Ok(None)
+}
+
+fn last_batch_with_records(bytes: &Bytes) -> Result<Option<LocalBatch>, RecordError> {
+    let mut last_batch = None;
+    for batch in RecordBatches::new(bytes) {
+        let (header, batch) = batch.map_err(RecordError::from)?;
+        if header.count > 0 && !header.attributes.control() {
+            last_batch = Some(LocalBatch { header, bytes: bytes.slice_ref(batch) });
+        }
+    }
+    Ok(last_batch)
 }
 
 /// Calls `visit` with the offset, timestamp and hash of each record of a batch.

@@ -2,13 +2,22 @@
 //!
 //! A partition's *cut* is the offset at which its copy will end. Timestamps need not ascend, so records from before the stop can
 //! have offsets after the cut. They are not copied, and the preview warns of them. It reads only the batches near the cut.
+//!
+//! For example, with a stop at 12:00:
+//!
+//! | offset    | 40    | 41    | 42    | 43    |
+//! | --------- | ----- | ----- | ----- | ----- |
+//! | timestamp | 11:58 | 12:01 | 11:59 | 12:02 |
+//!
+//! The cut is 41, so the copy's last record is 40. Record 42 is an *earlier record*: it is from before the stop, but left out.
+//! The warning suggests a stop at offset 43, which includes it.
 
 use std::collections::{BTreeMap, HashSet};
 
 use futures_util::{StreamExt, stream};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::mirrors::Mirror;
-use lockgate_common::extensions::{MirrorPartitionStatus, MirrorState, MirrorStatus};
+use lockgate_common::extensions::{MirrorPartitionStatus, MirrorState, MirrorStatus, MirrorTopicStatus};
 use lockgate_log::records::RecordError;
 use lockgate_log::store::Offset;
 use tokio::time::{Instant, timeout_at};
@@ -77,25 +86,37 @@ impl CutSearch {
             self.end = end_in_batch;
         }
 
-        let producer = batch.header.producer_id;
-        let is_transactional = batch.header.attributes.transactional();
-        match (batch.kind, self.end) {
-            (BatchKind::Control, _) => {
-                let was_open = self.open.remove(&producer);
-                if was_open && batch.header.max_timestamp > stop.at_ms {
-                    self.cut.transactions += 1;
-                }
-            }
-            // Before the cut, transactions are tracked until their markers show when they commit.
-            (BatchKind::Records, None) if is_transactional => {
-                self.open.insert(producer);
-            }
-            (BatchKind::Records, Some(end)) if !is_transactional && stop.offset.is_none() => {
-                self.count_earlier_records(batch, end, stop)?;
-            }
-            _ => {}
+        match batch.kind {
+            BatchKind::Control => self.visit_marker(batch, stop),
+            BatchKind::Records => self.visit_records(batch, stop)?,
+            BatchKind::Empty | BatchKind::Aborted => {}
         }
         Ok(())
+    }
+
+    /// Counts the marker's transaction if it has records before the cut, but commits after the stop.
+    fn visit_marker(&mut self, marker: &SourceBatch<'_>, stop: Stop) {
+        let was_open = self.open.remove(&marker.header.producer_id);
+        if was_open && marker.header.max_timestamp > stop.at_ms {
+            self.cut.transactions += 1;
+        }
+    }
+
+    fn visit_records(&mut self, batch: &SourceBatch<'_>, stop: Stop) -> Result<(), RecordError> {
+        let is_transactional = batch.header.attributes.transactional();
+        let Some(end) = self.end else {
+            // Before the cut, transactions are tracked until their markers show when they commit.
+            if is_transactional {
+                self.open.insert(batch.header.producer_id);
+            }
+            return Ok(());
+        };
+
+        // The records' own timestamps do not count in a transaction, or if the user has chosen the cut's offset.
+        if is_transactional || stop.offset.is_some() {
+            return Ok(());
+        }
+        self.count_earlier_records(batch, end, stop)
     }
 
     /// Counts the records from the offset `end` on that are left out although they are not later than the stop.
@@ -143,18 +164,23 @@ pub(crate) async fn preview(mirror: &Mirror, source: &Source, status: &mut Mirro
     let mut warnings = Vec::new();
     for (name, topic) in names.iter().zip(topics) {
         for partition in 0..topic.partition_count {
-            let mut partition_status = MirrorPartitionStatus { partition, ..Default::default() };
-            if let Some(cut) = cuts.get(&(name, partition)) {
-                partition_status.end = Some(cut.end);
-                partition_status.source_end = Some(cut.source_end);
-                cut.add_warnings(name, partition, &mut warnings);
-            }
-            topic.partitions.push(partition_status);
+            add_partition_status(topic, partition, cuts.get(&(name, partition)), &mut warnings);
         }
     }
 
     show_warnings(status, warnings, partition_count - cuts.len());
     Ok(())
+}
+
+/// Adds a partition to its topic's status, and collects its warnings. `cut` is `None` if the partition could not be read.
+fn add_partition_status(topic: &mut MirrorTopicStatus, partition: i32, cut: Option<&Cut>, warnings: &mut Vec<String>) {
+    let mut partition_status = MirrorPartitionStatus { partition, ..Default::default() };
+    if let Some(cut) = cut {
+        partition_status.end = Some(cut.end);
+        partition_status.source_end = Some(cut.source_end);
+        cut.add_warnings(&topic.source_name, partition, warnings);
+    }
+    topic.partitions.push(partition_status);
 }
 
 /// Adds the first warnings to the status, and says how many warnings and partitions are missing from it.
@@ -196,6 +222,7 @@ async fn find_cut(
             .with_max_wait_ms(FETCH_WAIT_MS);
         let response = connection.fetch_by_name(&request).await?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
+        // The kind of failure does not matter: `preview` only counts the partition as unread.
         let data = data.filter(|data| data.error_code == 0).ok_or(Failure::Deleted(position))?;
 
         let fetch_offset = position;

@@ -3,6 +3,14 @@
 //!
 //! Records have the same offsets in both logs. Offsets that the source has deleted before they were copied become a *gap* in the
 //! local log: offsets without records. The result is a [`Cursor`], with which a fetcher reads the partition.
+//!
+//! For example, if the local log has records and ends at offset 100:
+//!
+//! | the source's log | result                                                                                 |
+//! | ---------------- | -------------------------------------------------------------------------------------- |
+//! | `0..150`         | The cursor begins at the last local record, to compare it, and then copies from 100.   |
+//! | `120..150`       | The offsets `100..120` are reported as lost and become a gap. Copying resumes at 120.  |
+//! | `0..80`          | The attempt fails. If the source stays that short, it counts as truncated.             |
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -60,13 +68,9 @@ async fn ask_leader(source: &Source, metadata: &SourceMetadata, replicas: &[Repl
     let mut asked_indexes = Vec::new();
     let mut epoch_queries = Vec::new();
     for (index, replica) in replicas.iter().enumerate() {
-        if let Some(MirroredEpoch { epoch, .. }) = replica.last_epoch
-            && let Some(current_epoch) = leader_epoch(metadata, replica)
-            && epoch < current_epoch
-        {
-            let topic = replica.key.topic.to_string();
+        if let Some(query) = epoch_query(metadata, replica) {
             asked_indexes.push(index);
-            epoch_queries.push(EpochQuery { topic, partition: replica.key.index, leader_epoch: epoch });
+            epoch_queries.push(query);
         }
     }
 
@@ -88,6 +92,20 @@ async fn ask_leader(source: &Source, metadata: &SourceMetadata, replicas: &[Repl
             epoch_end: epoch_end_by_index.remove(&index).unwrap_or(Ok(None)),
         })
         .collect()
+}
+
+/// Asks where the epoch of the last mirrored batch ends. Returns `None` unless the source is known to have a newer epoch.
+fn epoch_query(metadata: &SourceMetadata, replica: &Replica) -> Option<EpochQuery> {
+    let mirrored_epoch = replica.last_epoch?.epoch;
+    let current_epoch = leader_epoch(metadata, replica)?;
+    if current_epoch <= mirrored_epoch {
+        return None;
+    }
+    Some(EpochQuery {
+        topic: replica.key.topic.to_string(),
+        partition: replica.key.index,
+        leader_epoch: mirrored_epoch,
+    })
 }
 
 /// Opens the cursor of one partition. After a failure, hands the partition back to the mirror and returns `None`.
@@ -145,19 +163,19 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
     check_epoch_end(replica, leader.epoch_end, local_end)?;
     replica.check_source_end(source_end, local_end, mirror.broker.timing.truncation_delay)?;
     if source_start > source_end {
+        // The two offsets come from separate requests, so they can contradict each other. The next attempt asks again.
         return Err(Failure::Deleted(source_start));
     }
 
+    // An earlier attempt's search is still valid if nothing was appended since.
     let last_record = match replica.last_record {
         Some(cache) if cache.log_end == local_end => cache.record,
         _ => LastRecord::find(&log, local_start..local_end).await?,
     };
     replica.last_record = Some(CachedLastRecord { log_end: local_end, record: last_record });
 
-    // Records that the source had deleted before copying began do not count as lost.
-    let has_copying_begun = local_end > 0 || replica.status.lock().source_end.is_some();
     let are_next_offsets_deleted = source_start > local_end;
-    if are_next_offsets_deleted && has_copying_begun && !mirror.is_repartition_topic(replica) {
+    if are_next_offsets_deleted && deletion_is_loss(mirror, replica, local_end) {
         mirror.note_loss(replica, local_end, source_start).await?;
     }
 
@@ -178,6 +196,14 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
     Ok(AlignedLog { log, end: local_end.max(source_start), last_record, source })
 }
 
+/// Whether records count as lost if the source has deleted them before they were copied.
+fn deletion_is_loss(mirror: &MirrorContext, replica: &Replica, local_end: Offset) -> bool {
+    // Records that were gone before copying began do not count. `source_end` is set once an attempt has seen the source.
+    let has_copying_begun = local_end > 0 || replica.status.lock().source_end.is_some();
+    // Nor do those of a repartition topic, which Kafka Streams deletes as soon as it has processed them.
+    has_copying_begun && !mirror.is_repartition_topic(replica)
+}
+
 /// Makes a local log without records begin at `log_start`, and returns its new end offset.
 async fn start_log_at(mirror: &MirrorContext, log: Arc<Partition>, log_start: Offset) -> Result<Offset, LogError> {
     let logs = &mirror.broker.cluster.logs;
@@ -186,6 +212,8 @@ async fn start_log_at(mirror: &MirrorContext, log: Arc<Partition>, log_start: Of
 
 /// Detects an election after which the source has lost records (KIP-320), also if compaction hides that from the
 /// comparison of the last record.
+///
+/// For example, offsets up to 100 were copied in epoch 3, but the new leader says that epoch 3 ends at 90.
 fn check_epoch_end(
     replica: &Replica,
     epoch_end: Result<Option<Offset>, SourceError>,

@@ -6,6 +6,16 @@
 //!   caught up.
 //! - A busy partition may never reach the source's present end offset. So one end offset is remembered with its time, and the lag
 //!   counts from that time once the partition has reached that offset.
+//!
+//! For example, with one response every 10 seconds:
+//!
+//! | time | position | source's end | `earlier_end` afterwards | caught up           | lag  |
+//! | ---- | -------- | ------------ | ------------------------ | ------------------- | ---- |
+//! | 0 s  | 100      | 100          |                          | at the last contact | 0    |
+//! | 10 s | 150      | 200          | 200, seen at 10 s        | at 0 s              | 10 s |
+//! | 20 s | 180      | 300          | 200, seen at 10 s        | at 0 s              | 20 s |
+//! | 30 s | 250      | 400          | 400, seen at 30 s        | at 10 s             | 20 s |
+//! | 40 s | 400      | 400          |                          | at the last contact | 0    |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +54,7 @@ pub(super) struct PartitionStatus {
     pub(super) source_end: Option<Offset>,
     /// Whether the end of the local log was found to match the log of the source's present leader.
     pub(super) verified: bool,
-    /// Where the partition ends because of `stop_at_ms`.
+    /// If the mirror copies only up to a point in time (its *stop*): where that ends the partition, once it is reached.
     pub(super) stop_offset: Option<Offset>,
     /// The number of offsets that the source deleted before they were copied.
     pub(super) lost_offsets: u64,
@@ -92,15 +102,17 @@ impl PartitionStatus {
 
         // The partition is behind, so further responses no longer show that it is caught up.
         self.lose_contact();
-        if let Some(earlier_end) = self.earlier_end
-            && position >= earlier_end.offset
-        {
-            self.caught_up = CaughtUp::At(earlier_end.seen_at);
-            self.earlier_end = None;
-            self.has_caught_up = true;
-        }
-        if self.earlier_end.is_none() {
-            self.earlier_end = Some(SeenEnd { offset: source_end, seen_at: now });
+
+        let latest_end = SeenEnd { offset: source_end, seen_at: now };
+        match self.earlier_end {
+            None => self.earlier_end = Some(latest_end),
+            Some(reached_end) if position >= reached_end.offset => {
+                self.caught_up = CaughtUp::At(reached_end.seen_at);
+                self.has_caught_up = true;
+                self.earlier_end = Some(latest_end);
+            }
+            // The remembered end is still ahead, so the lag keeps growing.
+            Some(_) => {}
         }
     }
 

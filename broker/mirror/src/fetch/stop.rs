@@ -3,6 +3,16 @@
 //!
 //! A transaction is *in time* if its commit marker is not later than the stop, regardless of its records' timestamps. So the fetch
 //! of a partition looks ahead for the marker before it copies a transaction's batch.
+//!
+//! For example, with a stop at 12:00:
+//!
+//! | offset | batch                          | timestamp | result                                 |
+//! | ------ | ------------------------------ | --------- | -------------------------------------- |
+//! | 10     | producer A's transaction       | 11:57     | copied: its marker at 12 is in time    |
+//! | 11     | producer B's transaction       | 11:58     | left out: its marker at 14 is too late |
+//! | 12     | A's commit marker              | 11:59     | A's `last_in_time` becomes 12          |
+//! | 13     | a record without a transaction | 11:59     | copied                                 |
+//! | 14     | B's commit marker              | 12:01     | B `has_later`, and the copy ends here  |
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -24,12 +34,21 @@ impl Stop {
     /// The offset before which the partition's copy ends, or `None` if this batch does not reach the stop.
     /// Offsets below `from` are copied already.
     pub(super) fn in_batch(self, batch: &SourceBatch<'_>, from: Offset) -> Result<Option<Offset>, RecordError> {
-        let offsets = batch.offsets();
-        if let Some(configured_offset) = self.offset {
-            let is_reached = configured_offset <= offsets.end;
-            return Ok(is_reached.then_some(configured_offset.max(from)));
+        match self.offset {
+            Some(configured_offset) if configured_offset <= batch.offsets().end => {
+                Ok(Some(configured_offset.max(from)))
+            }
+            Some(_) => Ok(None),
+            None => self.in_batch_by_time(batch, from),
         }
-        if batch.header.max_timestamp <= self.at_ms || offsets.end <= from {
+    }
+
+    /// [`Self::in_batch`] for a partition without a configured offset.
+    fn in_batch_by_time(self, batch: &SourceBatch<'_>, from: Offset) -> Result<Option<Offset>, RecordError> {
+        let offsets = batch.offsets();
+        let is_all_before_stop = batch.header.max_timestamp <= self.at_ms;
+        let is_all_copied = offsets.end <= from;
+        if is_all_before_stop || is_all_copied {
             return Ok(None);
         }
 
@@ -41,6 +60,7 @@ impl Stop {
             BatchKind::Empty | BatchKind::Aborted => None,
         };
 
+        // A damaged record can claim an offset outside of its batch.
         if stop_offset.is_some_and(|offset| !offsets.contains(&offset)) {
             return Err(RecordError::Malformed);
         }
@@ -113,27 +133,34 @@ impl Markers {
     /// Notes that a batch was fetched, and remembers it if it is a marker.
     pub(super) fn add(&mut self, batch: &SourceBatch<'_>, stop: Stop) {
         self.known_until = self.known_until.max(batch.offsets().end);
-        if batch.kind == BatchKind::Control {
-            let markers = self.producers.entry(batch.header.producer_id).or_default();
-            if batch.header.max_timestamp > stop.at_ms {
-                markers.has_later = true;
-            }
-            // After a producer's first marker beyond the stop, none of its markers counts as in time, even with an earlier timestamp.
-            if !markers.has_later {
-                markers.last_in_time = markers.last_in_time.max(batch.header.base_offset);
-            }
+        if batch.kind != BatchKind::Control {
+            return;
+        }
+
+        let markers = self.producers.entry(batch.header.producer_id).or_default();
+        if batch.header.max_timestamp > stop.at_ms {
+            markers.has_later = true;
+        }
+        // After a producer's first marker beyond the stop, none of its markers counts as in time, even with an earlier timestamp.
+        if !markers.has_later {
+            markers.last_in_time = markers.last_in_time.max(batch.header.base_offset);
         }
     }
 
     /// Whether the batch's transaction is in time.
     pub(super) fn is_in_time(&self, batch: TransactionalBatch, high_watermark: Offset) -> InTime {
-        match self.producers.get(&batch.producer_id) {
+        if let Some(markers) = self.producers.get(&batch.producer_id) {
             // The batch's own marker is the producer's next one, so it is in time if any marker after the batch is.
-            Some(markers) if markers.last_in_time > batch.base_offset => InTime::Yes,
-            Some(markers) if markers.has_later => InTime::No,
-            // Some services do not show their markers. A transaction without one up to the high watermark counts as in time.
-            _ if self.known_until >= high_watermark => InTime::Yes,
-            _ => InTime::MarkerNotFetched,
+            if markers.last_in_time > batch.base_offset {
+                return InTime::Yes;
+            }
+            if markers.has_later {
+                return InTime::No;
+            }
         }
+
+        // Some services do not show their markers. A transaction without one up to the high watermark counts as in time.
+        let has_seen_whole_log = self.known_until >= high_watermark;
+        if has_seen_whole_log { InTime::Yes } else { InTime::MarkerNotFetched }
     }
 }

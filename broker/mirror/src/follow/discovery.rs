@@ -5,6 +5,18 @@
 //!
 //! A topic that is skipped for a temporary reason is *postponed*. A *copy at the source* is a topic that the source has itself
 //! mirrored from this cluster. Names are usually taken for that reason: the mirror is the way back after a failover.
+//!
+//! For example, a standby cluster has mirrored `orders` from here, and the mirror `back` now finds `orders` there:
+//!
+//! | situation                                                   | result                                 |
+//! | ----------------------------------------------------------- | -------------------------------------- |
+//! | The standby still mirrors it from here.                     | It is skipped, to avoid a cycle.       |
+//! | It has failed over, and `orders` was deleted here.          | `orders` is created.                   |
+//! | It has just failed over, after copying all local records.   | The local `orders` is adopted.         |
+//! | It has failed over, and lacks the last local records.       | `orders-back` is created beside it.    |
+//!
+//! In a topic's *status*, `name` is its name in the cluster that mirrors it, and `source_name` the one that it is copied from.
+//! For a copy at the source, `source_name` is thus a name in this cluster. A topic's *origin* is its catalog entry about its mirror.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -133,6 +145,12 @@ struct NewTopics<'m> {
     refused: Vec<MirrorTopicStatus>,
 }
 
+/// The changes of the catalog that give candidates their local topics.
+struct TopicPlan<'m> {
+    creations: Vec<Candidate<'m>>,
+    adoptions: Vec<TopicChange>,
+}
+
 /// One search for new topics. A dry run only reports their statuses, and changes nothing.
 pub(super) struct Discovery<'a> {
     services: &'a Services,
@@ -159,15 +177,37 @@ impl<'a> Discovery<'a> {
         }
 
         let copies = self.copies_at_source().await?;
-        let mut end_offsets = self.ends_of_existing(&image, &candidates, &copies).await;
+        let end_offsets = self.ends_of_existing(&image, &candidates, &copies).await;
+        let TopicPlan { creations, adoptions } =
+            self.place_candidates(&image, candidates, &copies, end_offsets, &mut statuses);
 
+        if !self.is_dry_run {
+            adoption::replace_topics(self.services, self.mirror, &adoptions).await?;
+        }
+        for chunk in creations.chunks(TOPICS_AT_ONCE) {
+            statuses.extend(self.create(chunk).await);
+        }
+
+        statuses.sort_by(|one, other| one.source_name.cmp(&other.source_name));
+        Ok(statuses)
+    }
+
+    /// Decides for each candidate whether it is created, adopted or skipped. Adds those that need no creation to `statuses`.
+    fn place_candidates<'m>(
+        &mut self,
+        image: &CatalogImage,
+        candidates: Vec<Candidate<'m>>,
+        copies: &HashMap<String, MirrorTopicStatus>,
+        mut end_offsets: HashMap<Uuid, Vec<i64>>,
+        statuses: &mut Vec<MirrorTopicStatus>,
+    ) -> TopicPlan<'m> {
         let mut creations = Vec::new();
         let mut adoptions = Vec::new();
         for Candidate { mut status, source_topic } in candidates {
             let copy = copies.get(&status.source_name);
             // The two clusters would mirror each other's copy if the source is still mirroring this topic from here.
             let would_form_cycle =
-                copy.is_some_and(|copy| !copy.state.is_final() && !self.is_renamed(&image, &status, copy));
+                copy.is_some_and(|copy| !copy.state.is_final() && !self.is_renamed(image, &status, copy));
             if would_form_cycle {
                 statuses.push(skipped(status, MIRRORED_FROM_HERE.to_owned()));
                 continue;
@@ -177,11 +217,12 @@ impl<'a> Discovery<'a> {
                 continue;
             };
 
-            let config = local_topic.log_config(&self.services.topic_defaults(&image));
+            let config = local_topic.log_config(&self.services.topic_defaults(image));
             let existing_topic =
                 ExistingTopic { topic: local_topic, config, ends: end_offsets.remove(&local_topic.id) };
             match way_back::place(self.mirror, source_topic, copy, existing_topic) {
                 Placement::InPlace(adopted_ends) => {
+                    // Sealing makes the topic refuse producers. `adoption::finish` later checks that its ends have not moved.
                     let origin = TopicMirror::new(self.mirror, &status.source_name, source_topic.id);
                     let sealed_topic = adoption::sealed(local_topic, TopicMirror { adopted_ends, ..origin });
                     adoptions.push(TopicChange { before: Arc::clone(local_topic), after: sealed_topic });
@@ -199,15 +240,7 @@ impl<'a> Discovery<'a> {
             }
         }
 
-        if !self.is_dry_run {
-            adoption::replace_topics(self.services, self.mirror, &adoptions).await?;
-        }
-        for chunk in creations.chunks(TOPICS_AT_ONCE) {
-            statuses.extend(self.create(chunk).await);
-        }
-
-        statuses.sort_by(|one, other| one.source_name.cmp(&other.source_name));
-        Ok(statuses)
+        TopicPlan { creations, adoptions }
     }
 
     /// Asks the source which of its topics are copies of this cluster's. Returns their statuses, by their names at the source.
@@ -298,8 +331,10 @@ impl<'a> Discovery<'a> {
         }
 
         let Some(topic) = image.topic(source_name) else { return false };
-        topic.mirror.as_ref().is_some_and(|origin| origin.mirror == self.mirror.id)
-            || topic.active_mirror().is_some_and(|origin| origin.source_cluster_id == own_id)
+        let is_from_this_mirror = topic.mirror.as_ref().is_some_and(|origin| origin.mirror == self.mirror.id);
+        let is_being_copied_within_cluster =
+            topic.active_mirror().is_some_and(|origin| origin.source_cluster_id == own_id);
+        is_from_this_mirror || is_being_copied_within_cluster
     }
 
     /// The end offsets of the partitions of each local topic that the mirror might adopt.
@@ -341,10 +376,7 @@ impl<'a> Discovery<'a> {
 
             match self.new_topic(&status, configs) {
                 Ok(topic) => {
-                    let origin = TopicMirror::new(self.mirror, &status.source_name, source_topic.id);
-                    let history = CopyHistory { began_ms: self.services.clock.now_ms(), ..CopyHistory::default() };
-                    topics_to_create
-                        .push((topic, TopicMirror { diverged: status.diverged.clone(), history, ..origin }));
+                    topics_to_create.push((topic, self.origin_of_created_topic(&status, source_topic)));
                     pending_statuses.push(status);
                 }
                 Err(reason) => statuses.push(skipped(status, reason)),
@@ -363,6 +395,12 @@ impl<'a> Discovery<'a> {
             });
         }
         statuses
+    }
+
+    fn origin_of_created_topic(&self, status: &MirrorTopicStatus, source_topic: &SourceTopic) -> TopicMirror {
+        let origin = TopicMirror::new(self.mirror, &status.source_name, source_topic.id);
+        let history = CopyHistory { began_ms: self.services.clock.now_ms(), ..CopyHistory::default() };
+        TopicMirror { diverged: status.diverged.clone(), history, ..origin }
     }
 
     /// The settings of a new local topic, or the reason to skip it. It is skipped unless the source or the spec gives its

@@ -5,7 +5,12 @@
 //! 3. Cap the batch's offsets at the local end offsets, because a copy may be behind its source.
 //! 4. Send the batch to the groups' coordinators in this cluster.
 //!
-//! A problem with one group becomes a warning, and the round goes on with the others.
+//! A problem with one group becomes a warning, and the round goes on with the others. There are two kinds:
+//!
+//! - A *lasting* problem, such as a missing right, needs an operator. It is also one of the round's *findings*, which block a
+//!   *promotion*: the planned switch that makes the copies writable.
+//! - A *transient* problem, such as a partition without a leader, is left to the next round. The last round before a promotion
+//!   cannot leave anything, so it fails.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -132,20 +137,11 @@ async fn run(
         return Ok(OffsetsRound::default());
     }
 
-    let mut copy = OffsetCopy {
-        services,
-        mirror,
-        source,
-        purpose,
-        topics,
-        batch: Vec::new(),
-        bytes: 0,
-        round: OffsetsRound::default(),
-        transient: None,
-    };
+    let mut copy = OffsetCopy::new(services, mirror, source, purpose, topics);
 
     let mut groups = selected_groups(&mirror.spec.groups, source).await?;
-    // A group exists if the source has listed it, or if it turns out to have offsets.
+    // The existing groups are collected only to warn of patterns that match none. A group exists if the source has listed it,
+    // or if it turns out to have offsets.
     let listed_groups = groups.iter().filter(|group| group.kind != GroupKind::Unknown);
     let mut existing_groups = BTreeSet::from_iter(listed_groups.map(|group| group.name.clone()));
     if groups.len() > MAX_GROUPS {
@@ -160,25 +156,27 @@ async fn run(
     while groups.peek().is_some() {
         let next_groups = groups.by_ref().take(GROUPS_AT_ONCE).collect();
         for (group, offsets) in read_groups(source, next_groups, purpose).await {
-            let may_exist = match &offsets {
-                Ok(ReadOffsets { offsets, .. }) => !offsets.is_empty(),
-                Err(_) => true,
-            };
-            if may_exist {
+            if may_have_offsets(&offsets) {
                 existing_groups.insert(group.clone());
             }
             copy.add(group, offsets)?;
         }
         let is_batch_full = copy.bytes >= OFFSET_BATCH_BYTES;
-        if is_batch_full || groups.peek().is_none() {
+        let are_all_groups_read = groups.peek().is_none();
+        if is_batch_full || are_all_groups_read {
             copy.store().await?;
         }
     }
 
     copy.round.findings.warnings = unmatched(&mirror.spec.groups, &existing_groups);
-    match copy.transient {
-        Some(problem) if purpose == Purpose::LastCopy => Err(FollowError::Incomplete(problem)),
-        _ => Ok(OffsetsRound { warnings: limit_warnings(copy.round.warnings), ..copy.round }),
+    copy.into_result()
+}
+
+/// Whether a group has offsets, or could not be read.
+fn may_have_offsets(read_result: &Result<ReadOffsets, SourceError>) -> bool {
+    match read_result {
+        Ok(ReadOffsets { offsets, .. }) => !offsets.is_empty(),
+        Err(_) => true,
     }
 }
 
@@ -283,7 +281,37 @@ struct OffsetCopy<'a> {
     transient: Option<String>,
 }
 
-impl OffsetCopy<'_> {
+impl<'a> OffsetCopy<'a> {
+    fn new(
+        services: &'a Services,
+        mirror: &'a Mirror,
+        source: &'a Source,
+        purpose: Purpose,
+        topics: HashMap<String, Arc<Topic>>,
+    ) -> Self {
+        Self {
+            services,
+            mirror,
+            source,
+            purpose,
+            topics,
+            batch: Vec::new(),
+            bytes: 0,
+            round: OffsetsRound::default(),
+            transient: None,
+        }
+    }
+
+    /// Ends the round. The last copy before a promotion fails if it has had a transient problem.
+    fn into_result(self) -> Result<OffsetsRound, FollowError> {
+        if self.purpose == Purpose::LastCopy
+            && let Some(problem) = self.transient
+        {
+            return Err(FollowError::Incomplete(problem));
+        }
+        Ok(OffsetsRound { warnings: limit_warnings(self.round.warnings), ..self.round })
+    }
+
     /// Adds a group's offsets to the batch, or reports why they could not be read.
     fn add(&mut self, group: String, read_result: Result<ReadOffsets, SourceError>) -> Result<(), SourceError> {
         let ReadOffsets { offsets: source_offsets, is_share } = match read_result {
@@ -356,6 +384,8 @@ impl OffsetCopy<'_> {
     }
 
     /// Caps offsets at the local end offsets, and drops the offsets of recreated topics and of partitions without a leader.
+    ///
+    /// If a group is at 120 at the source, and the copy ends at 100, it gets 100. After a failover, 120 would be out of range.
     async fn fit_to_copies(&mut self, batch: &mut [GroupOffsets]) -> Result<(), SourceError> {
         let topics = self.unchanged_topics(batch).await?;
         let ends = local_ends(&self.services.cluster, &topics, EndKind::HighWatermark).await;
@@ -364,6 +394,7 @@ impl OffsetCopy<'_> {
         for GroupOffsets { group, offsets, .. } in batch {
             offsets.retain(|offset| unchanged_topic_ids.contains(&offset.topic));
 
+            // `ends` has only the partitions whose leaders have answered.
             let lacks_leader = offsets.iter().any(|offset| !ends.contains_key(&partition_of(offset)));
             offsets.retain(|offset| ends.contains_key(&partition_of(offset)));
             for offset in offsets.iter_mut() {
@@ -383,8 +414,10 @@ impl OffsetCopy<'_> {
         let mut topics: Vec<_> = self.topics.values().filter(|topic| topic_ids.contains(&topic.id)).cloned().collect();
         let names: Vec<_> = topics.iter().map(|topic| source_name(topic).to_owned()).collect();
         let metadata = self.source.metadata(Some(&names)).await?;
-        topics.retain(|topic| {
-            metadata.topics.get(source_name(topic)).is_none_or(|found| recreation(topic, found).is_none())
+        topics.retain(|topic| match metadata.topics.get(source_name(topic)) {
+            Some(source_topic) => recreation(topic, source_topic).is_none(),
+            // There is no evidence of a recreation.
+            None => true,
         });
         Ok(topics)
     }

@@ -2,17 +2,23 @@
 //!
 //! The steps are:
 //!
-//! 1. Wait until each partition has the same end offset (its *end*) as at the source, and the ends have stood still for a while.
-//! 2. *Seal* the topics: they take no more records, so their ends are final.
-//! 3. Copy the groups' offsets, and compare the ends again. If the source has grown, unseal the topics and start over.
-//! 4. Make the topics writable. A problem that is found now cancels the promotion, unless it is forced.
+//! 1. `equal_ends`: wait until each partition has the same end offset (its *end*) as at the source. The ends then have to stand
+//!    still for a while.
+//! 2. `seal`: the topics take no more records, so their ends are final.
+//! 3. `finish`: copy the groups' offsets, and compare this cluster's `sealed_ends` with the `source_ends` again. If the source
+//!    has grown, `unseal` the topics and start over.
+//! 4. `end_or_cancel`: make the topics writable. A problem that is found now cancels the promotion, unless it is forced.
 //!
-//! All topics of a promotion take these steps together, because a transaction can span them.
+//! A promotion is for some topics, or for the whole mirror. All its topics take these steps together, because a transaction can
+//! span them. A topic's state is in its *origin*, the catalog entry that ties it to its mirror.
 //!
 //! A mirror may have a *stop*, a point in time up to which it copies. A partition that has reached it is complete, even if the
 //! source grows afterwards.
 //!
 //! A step that cannot finish yet returns [`Waiting`] as its error. The mirror's status shows the reason, and the step is tried again.
+//!
+//! The catalog may change during a step. So [`store`] calls its closure with the newest catalog, and the closure returns no
+//! records if the step is outdated. `store` then returns false.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -34,7 +40,7 @@ use super::transitions::{
 use super::{Control, EndKind, limits, local_ends, peers, store};
 use crate::fetch::PartitionProgress;
 use crate::follow::{AccessFollower, Follower, Mode, RoundKind, copy_offsets, remove_stale_offsets, source_name};
-use crate::source::{OffsetQuery, Source, SourceMetadata, code_name};
+use crate::source::{OffsetQuery, Source, SourceError, SourceMetadata, code_name};
 
 /// The reasons for which a promotion waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +64,10 @@ impl Waiting {
 
     /// Fails if any topic has a reason to wait.
     fn on_topics(topics: BTreeMap<Uuid, String>) -> Result<(), Self> {
-        let others = Some("waits for other topics that are being promoted".to_owned());
-        if topics.is_empty() { Ok(()) } else { Err(Self { topics, others }) }
+        if topics.is_empty() {
+            return Ok(());
+        }
+        Err(Self { topics, others: Some("waits for other topics that are being promoted".to_owned()) })
     }
 }
 
@@ -107,11 +115,13 @@ impl Promotion {
 
         let has_sealed_topics = !step.topics_in(&PROMOTION_SEALED).is_empty();
         if has_sealed_topics {
+            // An earlier attempt has got past step 2.
             return step.finish().await;
         }
 
         let topics = step.topics_in(&TopicMirrorState::Promoting);
-        if topics.is_empty() && mirror.state != MirrorState::Promoting {
+        let is_promotion_requested = !topics.is_empty() || step.promotes_whole_mirror();
+        if !is_promotion_requested {
             return step.promote_at_stop().await;
         }
 
@@ -145,6 +155,10 @@ fn has_partition_reached_stop(id: PartitionId, progress: &Progress) -> bool {
 impl Step<'_> {
     fn image(&self) -> Arc<CatalogImage> {
         self.control.services.cluster.catalog.image()
+    }
+
+    fn promotes_whole_mirror(&self) -> bool {
+        self.mirror.state == MirrorState::Promoting
     }
 
     fn topics_in(&self, state: &TopicMirrorState) -> Vec<Arc<Topic>> {
@@ -187,16 +201,20 @@ impl Step<'_> {
 
     /// Waits while the whole mirror is promoted and one of its topics is not being promoted yet.
     fn check_other_topics(&self, image: &CatalogImage) -> Result<(), Waiting> {
-        if self.mirror.state != MirrorState::Promoting {
+        if !self.promotes_whole_mirror() {
             return Ok(());
         }
-        active_topics(image, self.mirror).try_for_each(|(_, origin)| match origin.state {
-            TopicMirrorState::Promoting => Ok(()),
-            TopicMirrorState::Stopped { .. } => {
-                Err(Waiting::on("waits until stopped topics are failed over or deleted"))
+
+        for (_, origin) in active_topics(image, self.mirror) {
+            match origin.state {
+                TopicMirrorState::Promoting => {}
+                TopicMirrorState::Stopped { .. } => {
+                    return Err(Waiting::on("waits until stopped topics are failed over or deleted"));
+                }
+                _ => return Err(Waiting::on("waits for other topics of the mirror")),
             }
-            _ => Err(Waiting::on("waits for other topics of the mirror")),
-        })
+        }
+        Ok(())
     }
 
     /// Returns the ends of the partitions if each has all records of its source, and otherwise the reasons to wait.
@@ -231,6 +249,7 @@ impl Step<'_> {
         let mismatches = topics.iter().filter_map(|topic| Some((topic.id, mismatch(topic, &metadata)?))).collect();
         Waiting::on_topics(mismatches)?;
 
+        // These two lists name the same partitions, as this cluster and as the source knows them.
         let mut ids = Vec::new();
         let mut source_partitions = Vec::new();
         for (topic, name) in topics.iter().zip(&names) {
@@ -244,28 +263,13 @@ impl Step<'_> {
         let last_stable = self.source.list_offsets(&metadata, &source_partitions, OffsetQuery::LastStable).await;
         let high_watermarks = self.source.list_offsets(&metadata, &source_partitions, OffsetQuery::HighWatermark).await;
 
-        let mut ends = HashMap::new();
-        let mut reasons = BTreeMap::new();
-        for ((id, last_stable), high_watermark) in ids.into_iter().zip(last_stable).zip(high_watermarks) {
-            match (last_stable, high_watermark) {
-                (Ok(Some(last_stable)), Ok(Some(high_watermark))) => {
-                    ends.insert(id, SourceEnd { last_stable, high_watermark });
-                }
-                (Err(error), _) | (_, Err(error)) => {
-                    reasons.insert(id.topic, format!("partition {}: {error}", id.index));
-                }
-                (Ok(None), Ok(_)) | (Ok(_), Ok(None)) => {
-                    reasons.insert(id.topic, format!("partition {}: the source names no end", id.index));
-                }
-            }
-        }
-        Waiting::on_topics(reasons)?;
-        Ok(ends)
+        pair_source_ends(ids, last_stable, high_watermarks)
     }
 
     /// Copies the source's topics, configs, offsets and access rights once more, and then seals the topics.
     /// Waits instead if that has added topics or partitions, which have not been compared yet.
     async fn seal(&self, topics: &[Arc<Topic>], follower: &mut Follower) -> Result<(), Waiting> {
+        // The follower copies everything but records. A thorough round looks for new topics, and compares all configs.
         let services = &self.control.services;
         follower.follow_topics(services, self.mirror, self.source, RoundKind::Thorough).await.map_err(Waiting::on)?;
 
@@ -363,8 +367,7 @@ impl Step<'_> {
         group_findings: Findings,
     ) -> Result<(), Waiting> {
         let services = &self.control.services;
-        let is_whole_mirror = self.mirror.state == MirrorState::Promoting;
-        let only_topics = if is_whole_mirror { None } else { Some(ids) };
+        let only_topics = if self.promotes_whole_mirror() { None } else { Some(ids) };
         let inspection = problems::of_promotion(services, self.mirror, self.source, only_topics, group_findings)
             .await
             .map_err(Waiting::on)?;
@@ -390,10 +393,10 @@ impl Step<'_> {
             return Vec::new();
         };
 
-        let is_whole_mirror = self.mirror.state == MirrorState::Promoting;
         let is_cancelled = !inspection.problems.is_empty() && !stored_mirror.is_forced;
         let mut new_mirror = Mirror::clone(stored_mirror);
-        if is_whole_mirror || is_cancelled {
+        // The findings are the problems and warnings that the mirror's status shows.
+        if self.promotes_whole_mirror() || is_cancelled {
             new_mirror.findings = inspection.findings.clone();
         }
 
@@ -410,6 +413,7 @@ impl Step<'_> {
             }
         };
         if new_mirror != **stored_mirror {
+            // This comes first, so that it cannot overwrite another record of the mirror among `records`.
             records.insert(0, new_mirror.into_record());
         }
         records
@@ -425,6 +429,31 @@ impl Step<'_> {
         .map_err(Waiting::on)?;
         Ok(())
     }
+}
+
+/// Combines two answers of the source, both in the order of `ids`. Waits if either lacks an offset.
+fn pair_source_ends(
+    ids: Vec<PartitionId>,
+    last_stable: Vec<Result<Option<i64>, SourceError>>,
+    high_watermarks: Vec<Result<Option<i64>, SourceError>>,
+) -> Result<HashMap<PartitionId, SourceEnd>, Waiting> {
+    let mut ends = HashMap::new();
+    let mut reasons = BTreeMap::new();
+    for ((id, last_stable), high_watermark) in ids.into_iter().zip(last_stable).zip(high_watermarks) {
+        match (last_stable, high_watermark) {
+            (Ok(Some(last_stable)), Ok(Some(high_watermark))) => {
+                ends.insert(id, SourceEnd { last_stable, high_watermark });
+            }
+            (Err(error), _) | (_, Err(error)) => {
+                reasons.insert(id.topic, format!("partition {}: {error}", id.index));
+            }
+            (Ok(None), Ok(_)) | (Ok(_), Ok(None)) => {
+                reasons.insert(id.topic, format!("partition {}: the source names no end", id.index));
+            }
+        }
+    }
+    Waiting::on_topics(reasons)?;
+    Ok(ends)
 }
 
 /// Whether each of the source's partitions ends where its copy does, without an open transaction.
@@ -467,6 +496,7 @@ pub(super) fn incomplete(progress: Option<&PartitionProgress>, at_source: Option
     if last_stable < high_watermark {
         Some(format!("waits for the source's open transaction at offset {last_stable}"))
     } else if progress.end == high_watermark && progress.verified {
+        // The copy has all offsets, and its last record was found to match the source's.
         None
     } else if let Some(error) = &progress.error {
         Some(error.clone())

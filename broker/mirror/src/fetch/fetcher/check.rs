@@ -8,6 +8,12 @@
 //!
 //! A partition is *stalled* if its position has not moved since the last check, although the source has more offsets. A *probe* is
 //! an extra fetch of that partition alone, which finds out whether those offsets have no records and can be skipped.
+//!
+//! For example, the copy is at offset 90 and the source ends at 100, but compaction has removed 90 to 99. Every fetch comes back
+//! empty, so the copy would lag by 10 forever. After [`STALLED_CHECKS`] checks without progress, a probe moves it to 100.
+//!
+//! A *cursor* is the fetcher's state for one partition. To *fail* a partition hands it back to the mirror's *router*, which looks
+//! up its leader and starts it again with a new cursor.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,26 +42,52 @@ const DELETION_JOBS: usize = 16;
 /// With this epoch, `check_epoch` checks only that the partition is open.
 const ANY_LEADER_EPOCH: i32 = -1;
 
-/// Partitions are ordered by how long they have been stalled.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct StalledPartition {
     stalled_checks: u32,
     key: FetchKey,
 }
 
+/// The partitions that need attention after a check.
+struct CursorSurvey {
+    obsolete_keys: Vec<FetchKey>,
+    keys_at_stop: Vec<FetchKey>,
+    stalled_partitions: Vec<StalledPartition>,
+}
+
+/// Returns the keys in the order in which they are probed. Ties go to the higher key.
+fn longest_stalled_first(mut partitions: Vec<StalledPartition>) -> Vec<FetchKey> {
+    partitions.sort_unstable_by(|a, b| a.stalled_checks.cmp(&b.stalled_checks).then_with(|| a.key.cmp(&b.key)));
+    partitions.into_iter().rev().map(|partition| partition.key).collect()
+}
+
 impl Fetcher {
     pub(super) async fn check(&mut self) {
-        // `fail` drops a released partition, and has any other one fetched again.
+        // `finished` has the cursors at their stop. `fail` drops a released partition, and has any other one fetched again.
         for cursor in self.finished.extract_if(.., |cursor| is_obsolete(cursor)) {
             self.mirror.fail(cursor.replica, &LogError::NotLeader.into());
         }
 
-        let mut failed_keys = Vec::new();
+        let CursorSurvey { obsolete_keys, keys_at_stop, stalled_partitions } = self.survey_cursors();
+        for key in &obsolete_keys {
+            self.fail(key, &LogError::NotLeader.into());
+        }
+        for key in &keys_at_stop {
+            // This shows the stop in the partition's status, and moves its cursor to `finished`.
+            self.publish(key);
+        }
+
+        self.follow_log_starts();
+        self.probe(longest_stalled_first(stalled_partitions)).await;
+    }
+
+    /// Updates each cursor's stop offset and its count of stalled checks.
+    fn survey_cursors(&mut self) -> CursorSurvey {
+        let mut obsolete_keys = Vec::new();
         let mut keys_at_stop = Vec::new();
         let mut stalled_partitions = Vec::new();
         for (key, cursor) in &mut self.cursors {
             if is_obsolete(cursor) {
-                failed_keys.push(key.clone());
+                obsolete_keys.push(key.clone());
                 continue;
             }
 
@@ -73,17 +105,7 @@ impl Fetcher {
             }
         }
 
-        for key in &failed_keys {
-            self.fail(key, &LogError::NotLeader.into());
-        }
-        for key in &keys_at_stop {
-            self.publish(key);
-        }
-        self.follow_log_starts();
-
-        // The partitions that have stalled for longest come first.
-        stalled_partitions.sort_unstable_by(|a, b| b.cmp(a));
-        self.probe(stalled_partitions.into_iter().map(|partition| partition.key).collect()).await;
+        CursorSurvey { obsolete_keys, keys_at_stop, stalled_partitions }
     }
 
     /// Hands the partitions whose leader has changed back to the router.
@@ -168,7 +190,9 @@ impl Fetcher {
     /// Moves a partition to `end_offset`, over offsets for which the source has no records.
     async fn skip_empty_offsets(&mut self, key: &FetchKey, end_offset: Offset) {
         let Some(cursor) = self.cursors.get_mut(key) else { return };
+        // The skipped offsets have no batch from which their leader epoch could be known.
         cursor.replica.last_epoch = None;
+        // This notes in the catalog if the offsets may have had a tombstone that the copy has missed.
         if let Err(failure) = cursor.pass_hole(&self.mirror).await {
             self.fail(key, &failure);
             return;
@@ -188,6 +212,7 @@ impl Fetcher {
     /// bucket. So the response has to come sooner than that, and the source's time index has to agree.
     async fn empty_until(&self, key: &FetchKey) -> Option<Offset> {
         let cursor = self.cursors.get(key)?;
+        // A probe counts towards the mirror's bandwidth limit, like any fetch.
         let is_budget_used_up = !self.mirror.usage.budget.delay(Instant::now()).is_zero();
         if is_budget_used_up {
             return None;
@@ -203,7 +228,8 @@ impl Fetcher {
         let metadata = self.source.metadata(Some(std::slice::from_ref(topic_name))).await.ok()?;
         let mut answers =
             self.source.list_offsets(&metadata, &[partition], OffsetQuery::Timestamp(next_timestamp)).await;
-        let next_record_offset = answers.pop()?.ok()?;
+        let only_answer = answers.pop()?;
+        let next_record_offset = only_answer.ok()?;
 
         let has_record = next_record_offset.is_some_and(|offset| offsets.contains(&offset));
         if offsets.is_empty() || has_record { None } else { Some(offsets.end) }
