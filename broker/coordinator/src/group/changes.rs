@@ -6,6 +6,16 @@
 //!
 //! Consumer, streams and share groups apply their own records in the first step ([`GroupChange::AppliedRecords`]).
 //! Only their responses wait for the third.
+//!
+//! Three methods start a change, and all of them end in `apply_when_durable`:
+//!
+//! | Method | Batches |
+//! |---|---|
+//! | `write`, or `write_encoded` if the keys are encoded already | as many as the size needs |
+//! | `write_share_records` | the same, but compressed if there are many records |
+//! | `write_batch` | one, so that the change is atomic |
+//!
+//! Their `entry` is the shared handle with the group's lock, and `group` is its content, which the caller has locked.
 
 use std::sync::Arc;
 
@@ -63,6 +73,7 @@ impl GroupCoordinator {
         };
 
         let receiver = self.write_encoded(entry, group, records, GroupChange::GroupDeleted, now)?;
+        // The holder is the principal that created the group, and towards whose limit it counts.
         self.runtime.forget_holder(entry, group.holder.as_ref(), now.wall_ms);
         group.mark_dead(now);
         Ok(receiver)
@@ -124,18 +135,21 @@ impl GroupCoordinator {
         let mut group = entry.lock();
         let result = change(&mut group, now);
 
-        if let GroupKind::Classic(classic) = &mut group.kind {
-            for cause in std::mem::take(&mut classic.new_causes) {
-                self.causes.add(&entry.id, &cause);
-            }
-        }
-
+        self.record_rebalance_causes(entry, &mut group);
         self.write_metadata(entry, &mut group, now);
         self.schedule_timer(entry, &mut group);
         if let Some(requester) = requester {
             group.note_use(requester);
         }
         result
+    }
+
+    /// Takes the reasons for rebalances that a classic group has noted during the current request.
+    fn record_rebalance_causes(&self, entry: &GroupEntry, group: &mut Group) {
+        let GroupKind::Classic(classic) = &mut group.kind else { return };
+        for cause in std::mem::take(&mut classic.new_causes) {
+            self.causes.add(&entry.id, &cause);
+        }
     }
 
     /// Appends the metadata of a classic group, once for each write that the current request has queued.
@@ -286,15 +300,9 @@ impl GroupCoordinator {
         // Batches become durable in order, so it is enough to wait for the last one.
         let mut last_append: Option<AppendFuture> = None;
         let mut batch = Vec::new();
-        let mut batch_bytes = 0;
         let mut records = records.into_iter().peekable();
-        while let Some((key, value)) = records.next() {
-            batch_bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-            batch.push(NewRecord { key: Some(key), value, timestamp: now.wall_ms });
-            if batch_bytes < BATCH_BYTES && records.peek().is_some() {
-                continue;
-            }
-
+        while records.peek().is_some() {
+            refill_batch(&mut batch, &mut records, now);
             let append_result = match encoding {
                 BatchEncoding::Plain => self.runtime.log.append(entry.partition, &batch),
                 BatchEncoding::Compressed => self.runtime.log.append_compressed(entry.partition, &batch),
@@ -310,9 +318,6 @@ impl GroupCoordinator {
                     return Err(code);
                 }
             }
-
-            batch.clear();
-            batch_bytes = 0;
         }
 
         // Without records, there is nothing to wait for.
@@ -328,8 +333,22 @@ impl GroupCoordinator {
             return code;
         }
 
+        // After any other error, the groups of this partition are loaded from the log again.
         self.runtime.schedule_reload(entry);
         ResponseError::NotCoordinator
+    }
+}
+
+/// Replaces the content of `batch` with the next records, until they reach [`BATCH_BYTES`] or none is left.
+fn refill_batch(batch: &mut Vec<NewRecord>, records: &mut impl Iterator<Item = EncodedRecord>, now: CurrentTime) {
+    batch.clear();
+    let mut batch_bytes = 0;
+    for (key, value) in records {
+        batch_bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+        batch.push(NewRecord { key: Some(key), value, timestamp: now.wall_ms });
+        if batch_bytes >= BATCH_BYTES {
+            break;
+        }
     }
 }
 

@@ -6,6 +6,15 @@
 //!
 //! A group that was empty always waits for an *initial delay* in step 2, so that members which start together need only
 //! one rebalance. A *static* member has an instance id, and keeps its place when it restarts. All others are *dynamic*.
+//!
+//! [`ClassicGroup::join`] passes each request on by the ids in it:
+//!
+//! | Member id | Handled by | Which continues with |
+//! |---|---|---|
+//! | none, but a known instance id | `join_replacing_static` | a rebalance, unless the group can stay stable |
+//! | none | `join_without_id` | handing out an id, or `join_new` |
+//! | handed out, and not used yet | `join_existing` | `join_new` |
+//! | that of a member | `join_existing` | `rejoin`, or an answer at once |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,23 +68,15 @@ impl ClassicGroup {
 
     /// Checks the limits of the group, and that all members have a common protocol.
     fn check_join(&self, join: &JoinRequest, room: MemoryRoom<'_>) -> Result<(), ResponseError> {
-        let max_size = self.settings.max_size;
-        let member = self.members.get(&join.member);
-        let has_free_place = match self.state {
-            GroupState::Dead => return Err(ResponseError::CoordinatorNotAvailable),
-            GroupState::Empty => true,
-            // During a rebalance, only the members that have joined again count.
-            GroupState::PreparingRebalance => {
-                member.is_some_and(|member| member.joining.is_some())
-                    || self.members.values().filter(|member| member.joining.is_some()).count() < max_size
-            }
-            _ => member.is_some() || self.members.len() < max_size,
-        };
+        if self.state == GroupState::Dead {
+            return Err(ResponseError::CoordinatorNotAvailable);
+        }
 
+        let has_free_place = self.has_place_for(&join.member);
         let has_memory = self.has_memory_for(join, room);
         // Ids that were handed out but not used yet are limited too. Only a client without an id adds to them.
         let pending_ids = if join.member.is_empty() { self.pending_join.len() } else { 0 };
-        let is_within_limits = has_free_place && has_memory && pending_ids < max_size;
+        let is_within_limits = has_free_place && has_memory && pending_ids < self.settings.max_size;
         if !is_within_limits {
             return Err(ResponseError::GroupMaxSizeReached);
         }
@@ -84,6 +85,21 @@ impl ClassicGroup {
             return Err(ResponseError::InconsistentGroupProtocol);
         }
         Ok(())
+    }
+
+    /// Whether the limit of members admits this client: it counts as a member already, or the group is not full.
+    fn has_place_for(&self, id: &str) -> bool {
+        let max_size = self.settings.max_size;
+        let member = self.members.get(id);
+        match self.state {
+            GroupState::Empty => true,
+            // During a rebalance, only the members that have joined again count.
+            GroupState::PreparingRebalance => {
+                member.is_some_and(|member| member.joining.is_some())
+                    || self.members.values().filter(|member| member.joining.is_some()).count() < max_size
+            }
+            _ => member.is_some() || self.members.len() < max_size,
+        }
     }
 
     /// Whether the member's names and protocols fit into the group's record, and into the memory of all groups.
@@ -150,6 +166,7 @@ impl ClassicGroup {
         let _ = reply.send(Ok(response));
     }
 
+    /// Adds a member, whose response waits for the next generation.
     fn join_new(&mut self, id: Arc<str>, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         if self.is_in_initial_delay() {
             self.new_member_added = true;
@@ -165,6 +182,7 @@ impl ClassicGroup {
         self.rebalance(now);
     }
 
+    /// Updates an existing member, whose response waits for the next generation.
     fn rejoin(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = Arc::clone(&join.member);
         if let Some(member) = self.members.get_mut(&id) {
@@ -184,7 +202,7 @@ impl ClassicGroup {
         }
 
         let Some(member) = self.members.get_mut(&id) else { return };
-        member.update(join, None);
+        member.update(join, /* reply */ None);
         member.restart_session(now.at);
 
         // A stable group needs no rebalance if its protocol stays the same.
@@ -194,6 +212,7 @@ impl ClassicGroup {
             } else {
                 self.response_as_follower(&id, old_leader)
             };
+            // The response is sent when the new member id is durable.
             self.metadata_writes.push(MetadataWrite::StaticMemberReplaced { reply, response });
             return;
         }
@@ -216,7 +235,7 @@ impl ClassicGroup {
     /// Like [`Self::response_that_skips_assignment`], for an older client, which always computes assignments if it is
     /// the leader. The response has the leader's id from before the restart, so the client takes itself for a follower.
     fn response_as_follower(&self, id: &Arc<str>, old_leader: Option<Arc<str>>) -> JoinResponse {
-        let mut response = self.join_response(id, false);
+        let mut response = self.join_response(id, /* with_members */ false);
         if let Some(leader) = old_leader {
             response.leader = leader;
         }
@@ -257,6 +276,7 @@ impl ClassicGroup {
         }
     }
 
+    /// Begins the join phase, and sets its deadline.
     fn prepare_rebalance(&mut self, now: CurrentTime) {
         if self.state == GroupState::CompletingRebalance {
             self.answer_pending_syncs(Err(ResponseError::RebalanceInProgress), now);
@@ -266,14 +286,20 @@ impl ClassicGroup {
         let was_empty = self.state == GroupState::Empty;
         self.transition(GroupState::PreparingRebalance, now);
         if was_empty {
-            let delay = self.settings.initial_rebalance_delay;
-            let remaining = self.rebalance_timeout().saturating_sub(delay);
-            self.new_member_added = false;
-            self.join_timer = Some(JoinTimer::Initial { at: now.at + delay, remaining });
+            self.wait_for_more_members(self.settings.initial_rebalance_delay, self.rebalance_timeout(), now);
         } else {
             self.join_timer = Some(JoinTimer::Rebalance { at: now.at + self.rebalance_timeout() });
             self.complete_if_all_joined(now);
         }
+    }
+
+    /// Starts one period of the initial delay, which uses up `delay` of `time_left`. At its end, another period follows if
+    /// a member has joined meanwhile and time is left.
+    ///
+    /// With a delay of 3 s and a rebalance timeout of 10 s, the periods end after 3, 6, 9 and 10 s.
+    fn wait_for_more_members(&mut self, delay: Duration, time_left: Duration, now: CurrentTime) {
+        self.new_member_added = false;
+        self.join_timer = Some(JoinTimer::Initial { at: now.at + delay, remaining: time_left.saturating_sub(delay) });
     }
 
     /// Completes the join phase if all members have joined, but not before the end of the initial delay.
@@ -290,9 +316,7 @@ impl ClassicGroup {
             Some(JoinTimer::Initial { at, remaining }) if at <= now.at => {
                 if self.new_member_added && !remaining.is_zero() {
                     let delay = self.settings.initial_rebalance_delay.min(remaining);
-                    self.new_member_added = false;
-                    self.join_timer =
-                        Some(JoinTimer::Initial { at: now.at + delay, remaining: remaining.saturating_sub(delay) });
+                    self.wait_for_more_members(delay, remaining, now);
                 } else {
                     self.complete_join(now);
                 }
@@ -302,7 +326,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins the next generation with the members that have joined.
+    /// Ends the join phase. Dynamic members that have not joined are removed, and the others begin a new generation.
     fn complete_join(&mut self, now: CurrentTime) {
         self.join_timer = None;
         self.remove_unjoined_members();
@@ -314,7 +338,11 @@ impl ClassicGroup {
                 return;
             }
         }
+        self.start_generation(now);
+    }
 
+    /// Begins the next generation. The group then waits for its leader's assignments, or is empty.
+    fn start_generation(&mut self, now: CurrentTime) {
         // After an overflow, the count starts again at 1, because 0 means that the group was never stored.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.pending_sync.clear();

@@ -4,6 +4,13 @@
 //! are *parked*: moved to an *alias*, which is a name made from the topic's id. When the topic is restored, they are
 //! *unparked*: moved to its current name. An offset that needs either step is *misplaced*.
 //!
+//! | Event | The offsets of the topic with id 7 are under |
+//! |---|---|
+//! | The group commits for `orders`, which has id 7. | `orders` |
+//! | `orders` is deleted, and can still be restored: it is in its *grace period*. | the alias of 7 |
+//! | A new `orders` with id 8 gets commits. | the alias of 7 |
+//! | Topic 7 is restored as `old-orders`. | `old-orders` |
+//!
 //! A move writes a copy under the new name, and only then a tombstone under the old one, so a crash loses no offset. A
 //! move that was based on an outdated catalog is undone by the opposite step.
 
@@ -32,9 +39,14 @@ impl Step {
     /// Whether an offset that moves replaces an offset of the same topic at its destination. The later commit wins. If
     /// both have the same millisecond, the one that is already parked counts as the earlier.
     fn replaces(self, moving: &OffsetCommitValue, existing: &OffsetCommitValue) -> bool {
+        if moving.commit_timestamp != existing.commit_timestamp {
+            return moving.commit_timestamp > existing.commit_timestamp;
+        }
         match self {
-            Step::Park => existing.commit_timestamp <= moving.commit_timestamp && existing != moving,
-            Step::Unpark => existing.commit_timestamp < moving.commit_timestamp,
+            // `existing` is the parked one. If it is an exact copy, there is nothing to write.
+            Step::Park => existing != moving,
+            // `moving` is the parked one.
+            Step::Unpark => false,
         }
     }
 }
@@ -44,6 +56,32 @@ struct NextMove {
     step: Step,
     /// The topic name or alias to which the offset moves.
     new_name: Arc<str>,
+}
+
+/// What becomes of a misplaced offset, given the offset that is at its destination already.
+enum Arrival {
+    /// It is copied to the destination, and removed from its old place.
+    Copied,
+    /// The destination has the same or a later commit, so it is only removed from its old place.
+    Superseded,
+    /// The destination belongs to a topic that this broker does not know yet, so both offsets stay where they are.
+    Blocked,
+}
+
+impl Arrival {
+    fn decide(
+        image: &CatalogImage,
+        step: Step,
+        moving: &OffsetCommitValue,
+        existing: Option<&OffsetCommitValue>,
+    ) -> Self {
+        let Some(existing) = existing else { return Self::Copied };
+        if existing.topic_id == moving.topic_id {
+            return if step.replaces(moving, existing) { Self::Copied } else { Self::Superseded };
+        }
+        // The offset there is of another topic with this name: a newer one, or a former one.
+        if is_of_later_catalog(image, existing) { Self::Blocked } else { Self::Copied }
+    }
 }
 
 #[derive(Default)]
@@ -56,10 +94,12 @@ struct OffsetMoves {
 
 /// Returns the next move of an offset that is stored under `topic`, or `None` if the offset can stay.
 fn next_step(image: &CatalogImage, topic: &str, value: &OffsetCommitValue) -> Option<NextMove> {
+    // An offset in an old format has no topic id, and never moves.
     let id = value.topic_id?;
     let current_name = image.topic_names.get(&id);
     let is_parked = parse_id_alias(topic).is_some();
     if is_parked {
+        // The offset stays parked until its topic is restored, and so has a name again.
         return current_name.map(|name| NextMove { step: Step::Unpark, new_name: name.as_str().into() });
     }
 
@@ -130,21 +170,20 @@ impl Group {
             };
 
             let target = (new_name, *partition);
+            // A copy that this plan has already made counts as being there.
             let offset_at_target = moves.copies.get(&target).or_else(|| latest.get(&target).copied());
-            let needs_copy = match offset_at_target {
-                Some(existing) if existing.topic_id == value.topic_id => step.replaces(value, existing),
-                // The name belongs to a topic that this broker does not know yet, so both offsets stay where they are.
-                Some(existing) if is_of_later_catalog(image, existing) => continue,
-                // The place is free, or has the offset of another topic that had this name.
-                Some(_) | None => true,
-            };
-            if needs_copy {
-                // The copy drops its expiry time: it needs the topic's id, and no record version has both.
-                moves.copies.insert(target, OffsetCommitValue { expire_timestamp: None, ..value.clone() });
+            match Arrival::decide(image, step, value, offset_at_target) {
+                Arrival::Copied => {
+                    // The copy drops its expiry time: it needs the topic's id, and no record version has both.
+                    moves.copies.insert(target, OffsetCommitValue { expire_timestamp: None, ..value.clone() });
+                }
+                Arrival::Superseded => {}
+                Arrival::Blocked => continue,
             }
 
             // The old key stays while an open transaction has an offset for it, which a tombstone would delete too.
-            if !self.offsets.is_unstable(topic, *partition) {
+            let is_in_open_transaction = self.offsets.is_unstable(topic, *partition);
+            if !is_in_open_transaction {
                 moves.removed.push(source.clone());
             }
         }
@@ -170,11 +209,14 @@ impl GroupCoordinator {
     ) -> Result<(), ResponseError> {
         let image = self.catalog.image();
         let is_already_placed = group.offsets_placed_at == Some(image.version);
-        if !image.has_format(Feature::Mirrors) || is_already_placed || group.is_dead() {
+        // The catalog's format that introduced mirrors also introduced the grace period.
+        let supports_grace_period = image.has_format(Feature::Mirrors);
+        if !supports_grace_period || is_already_placed || group.is_dead() {
             return Ok(());
         }
 
         if group.has_misplaced_offsets(&image) {
+            // Parking comes first: it frees names, and an offset may need both steps.
             for step in [Step::Park, Step::Unpark] {
                 let moves = group.plan_moves(&image, step);
                 self.write_moves(entry, group, moves, now)?;

@@ -7,7 +7,12 @@
 //! The *cursor* is a text in the link to the next page. It has each partition's offset and timestamp, so the next page
 //! scans only the partitions that come next. A [`PartitionCursor`] is one partition's entry in it, with the buffer.
 //! A *tail* is the live view of new records. A page's *budget* is [`PAGE_BYTES`] and [`PAGE_TIME`].
+//!
+//! For example, the cursor `0-40-90-1000_1-7-20-1500` says that partition 0 continues at offset 40, ends at 90, and has
+//! reached the time 1000. Partition 1 has reached 1500. If its scan fails, a page that reads forwards still shows the
+//! records of partition 0 up to the time 1500, and ends there.
 
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::time::Instant;
 
@@ -30,16 +35,6 @@ enum State {
     /// It was scanned to its end.
     Finished,
     Failed(String),
-}
-
-/// The partition with the lowest rank supplies the next record. The fields are compared in their order.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
-    /// The time that the partition has reached, negated when reading backwards. An unknown time sorts first, because
-    /// that partition may have a record of any time.
-    time: Option<i128>,
-    /// Among equal times, a partition with a record at hand comes first.
-    lacks_records: bool,
 }
 
 /// How far one partition is read.
@@ -94,9 +89,33 @@ impl PartitionCursor {
         self.records.front().map(|record| record.timestamp).or(self.time)
     }
 
-    fn rank(&self, is_backwards: bool) -> Rank {
-        let time = self.next_time().map(i128::from).map(|time| if is_backwards { -time } else { time });
-        Rank { time, lacks_records: self.records.is_empty() }
+    /// Orders partitions so that the one which supplies the next record comes first.
+    fn reading_order(&self, other: &Self, is_backwards: bool) -> Ordering {
+        let by_time = match (self.next_time(), other.next_time()) {
+            (Some(time), Some(other_time)) if is_backwards => other_time.cmp(&time),
+            (Some(time), Some(other_time)) => time.cmp(&other_time),
+            // An unknown time comes first, because that partition may have a record of any time.
+            (None, Some(_)) => Ordering::Less,
+            (Some(_), None) => Ordering::Greater,
+            (None, None) => Ordering::Equal,
+        };
+
+        // Among equal times, a partition with a record at hand comes first.
+        let by_buffer = match (self.has_records(), other.has_records()) {
+            (true, false) => Ordering::Less,
+            (false, true) => Ordering::Greater,
+            (true, true) | (false, false) => Ordering::Equal,
+        };
+        by_time.then(by_buffer)
+    }
+
+    fn has_records(&self) -> bool {
+        !self.records.is_empty()
+    }
+
+    /// Whether the partition has failed at a known time. To keep the order, a page has to end at that time.
+    fn holds_others_back(&self) -> bool {
+        self.has_failed() && self.time.is_some()
     }
 
     fn needs_scan(&self) -> bool {
@@ -217,7 +236,8 @@ impl Pager {
             }
 
             // The partition needs a scan. The budget applies only after a successful one, so that pages make progress.
-            if successful_scans > 0 && (bytes_read >= PAGE_BYTES || started_at.elapsed() > PAGE_TIME) {
+            let is_budget_spent = bytes_read >= PAGE_BYTES || started_at.elapsed() > PAGE_TIME;
+            if successful_scans > 0 && is_budget_spent {
                 is_over_budget = true;
                 // A tail still shows the records that other partitions have buffered.
                 if self.is_tail {
@@ -237,16 +257,12 @@ impl Pager {
     fn next_partition(&mut self, is_over_budget: bool) -> Option<&mut PartitionCursor> {
         let is_backwards = self.start.is_backwards();
         let is_tail = self.is_tail;
-        self.partitions
-            .iter_mut()
-            .filter(|cursor| match cursor.state {
-                _ if !cursor.records.is_empty() => true,
-                State::Unread | State::Read => !is_over_budget,
-                State::Finished => false,
-                // A failed partition keeps its place in the order if its time is known. The page ends there.
-                State::Failed(_) => !is_tail && cursor.time.is_some(),
-            })
-            .min_by_key(|cursor| cursor.rank(is_backwards))
+        let candidates = self.partitions.iter_mut().filter(|cursor| {
+            let can_be_scanned = cursor.needs_scan() && !is_over_budget;
+            let ends_page = cursor.holds_others_back() && !is_tail;
+            cursor.has_records() || can_be_scanned || ends_page
+        });
+        candidates.min_by(|one, other| one.reading_order(other, is_backwards))
     }
 
     /// Scans the partitions that come next, all at once, and buffers their records.
@@ -263,7 +279,7 @@ impl Pager {
         let first_limit = (2 * RECORDS_PER_PAGE / self.partitions.len().max(1)).max(MIN_RECORDS_PER_SCAN);
 
         let mut cursors: Vec<_> = self.partitions.iter_mut().filter(|cursor| cursor.needs_scan()).collect();
-        cursors.sort_by_key(|cursor| cursor.rank(is_backwards));
+        cursors.sort_by(|one, other| one.reading_order(other, is_backwards));
         cursors.truncate(CONCURRENT_PARTITIONS);
 
         let mut scans = Vec::new();
@@ -317,6 +333,7 @@ impl Pager {
         let is_overtaken = cursor.has_failed() && failed_partitions == FailedPartitions::Overtake;
         let time = if self.is_tail || is_overtaken { None } else { cursor.next_time() };
 
+        // An unknown number is left empty, and empty ones at the end are dropped: `3-40--1000`, `3-40`, `3`.
         let numbers = [cursor.position(self.start.is_backwards()), cursor.end, time];
         let numbers = numbers.map(|number| number.map_or_else(String::new, |number| number.to_string()));
         format!("{}-{}", cursor.partition, numbers.join("-")).trim_end_matches('-').to_owned()
@@ -347,7 +364,7 @@ impl Pager {
 
     /// Whether a failed partition holds back the records of the other partitions, to keep the order of time.
     pub(super) fn is_waiting(&self) -> bool {
-        !self.is_tail && self.partitions.iter().any(|cursor| cursor.has_failed() && cursor.time.is_some())
+        !self.is_tail && self.partitions.iter().any(PartitionCursor::holds_others_back)
     }
 
     pub(super) fn has_old_leader(&self) -> bool {

@@ -1,4 +1,6 @@
 //! Valid JSON as a page shows it. It is split into tokens, because a parser would sort keys and round large numbers.
+//!
+//! The [`tokens`] are laid out in two ways: as [`indented`] text, and as the lines of a [`tree`].
 
 use std::borrow::Cow;
 
@@ -12,15 +14,21 @@ pub(super) fn tokens(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
     let mut rest = json;
     std::iter::from_fn(move || {
         rest = rest.trim_ascii_start();
-        let length = match *rest.as_bytes().first()? {
-            b'"' => string_length(rest),
-            byte if is_punctuation(byte) => 1,
-            _ => rest.bytes().position(|byte| is_punctuation(byte) || byte.is_ascii_whitespace()).unwrap_or(rest.len()),
-        };
-        let (token, after) = rest.split_at(length);
+        let (token, after) = rest.split_at(first_token_length(rest)?);
         rest = after;
         Some(if token.starts_with('"') { readable(token) } else { token.into() })
     })
+}
+
+/// The length of the token with which `json` begins (bytes), or `None` if it is empty.
+fn first_token_length(json: &str) -> Option<usize> {
+    let length = match *json.as_bytes().first()? {
+        b'"' => string_length(json),
+        byte if is_punctuation(byte) => 1,
+        // A number, `true`, `false` or `null` reaches up to the next separator.
+        _ => json.bytes().position(|byte| is_punctuation(byte) || byte.is_ascii_whitespace()).unwrap_or(json.len()),
+    };
+    Some(length)
 }
 
 pub(super) fn is_punctuation(byte: u8) -> bool {
@@ -103,6 +111,27 @@ pub(crate) enum LineKind {
     Constant,
 }
 
+impl LineKind {
+    /// The kind of the line that a bracket or a scalar begins.
+    fn of_token(token: &str) -> Self {
+        match token.as_bytes()[0] {
+            b'{' | b'[' => Self::Open,
+            b'}' | b']' => Self::Close,
+            b'"' => Self::String,
+            b'-' | b'0'..=b'9' => Self::Number,
+            _ => Self::Constant,
+        }
+    }
+}
+
+/// One line of a tree. For example, `{"a": 1, "b": []}` has four:
+///
+/// | `kind` | `key` | `text` | `has_comma` |
+/// |---|---|---|---|
+/// | `Open` | | `{` | no |
+/// | `Number` | `"a"` | `1` | yes |
+/// | `Constant` | `"b"` | `[]` | no |
+/// | `Close` | | `}` | no |
 #[derive(Debug)]
 pub(crate) struct TreeLine {
     pub(crate) kind: LineKind,
@@ -124,36 +153,34 @@ pub(crate) fn tree(json: &str, max_bytes: usize) -> (Vec<TreeLine>, bool) {
     let mut is_cut = false;
 
     while !is_cut && let Some(token) = tokens.next() {
+        // The token that reaches a limit is still handled, as far as it fits. The loop ends after it.
         let (mut text, is_shortened) = shortened([&token], bytes_left);
         bytes_left -= text.len();
         is_cut = is_shortened || lines.len() >= TREE_LINES;
 
-        let kind = match token.as_bytes()[0] {
-            b',' => {
-                if let Some(line) = lines.last_mut() {
-                    line.has_comma = true;
-                }
-                continue;
+        // A comma goes on the line before it.
+        if token == "," {
+            if let Some(line) = lines.last_mut() {
+                line.has_comma = true;
             }
-            // A string before a colon is a member's name, and goes on the line of its value.
-            b'"' if tokens.peek().is_some_and(|next| next == ":") => {
-                let _colon = tokens.next();
-                key = text;
-                continue;
-            }
-            // An empty object or array takes one line.
-            b'{' | b'[' => match tokens.next_if(|next| next == "}" || next == "]") {
-                Some(close) => {
-                    text.push_str(&close);
-                    LineKind::Constant
-                }
-                None => LineKind::Open,
-            },
-            b'}' | b']' => LineKind::Close,
-            b'"' => LineKind::String,
-            b'-' | b'0'..=b'9' => LineKind::Number,
-            _ => LineKind::Constant,
-        };
+            continue;
+        }
+
+        let mut kind = LineKind::of_token(&token);
+        // A string before a colon is a member's name, and goes on the line of its value.
+        if kind == LineKind::String && tokens.peek().is_some_and(|next| next == ":") {
+            let _colon = tokens.next();
+            key = text;
+            continue;
+        }
+
+        // An empty object or array takes one line.
+        if kind == LineKind::Open
+            && let Some(close) = tokens.next_if(|next| next == "}" || next == "]")
+        {
+            text.push_str(&close);
+            kind = LineKind::Constant;
+        }
 
         match kind {
             LineKind::Open => depth += 1,

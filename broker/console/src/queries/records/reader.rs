@@ -2,6 +2,10 @@
 //!
 //! A *fetch* reads some batches from the log into a queue. A *step* decodes records from the first batch in that queue,
 //! up to [`STEP_BYTES`], and removes their offsets from the range that is left. It fetches first if the queue is empty.
+//!
+//! A log can only be read forwards. So to read backwards, a fetch covers a *window* of offsets at the end of the range,
+//! and its batches are reversed. With `0..100` left, the fetches cover `99..100`, `97..99`, `93..97` and so on: the window
+//! doubles each time. If a window has more bytes than a fetch returns, it is halved, and the fetch is repeated.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
@@ -76,8 +80,36 @@ impl Transaction {
 /// The records that one step has decoded from a batch.
 struct DecodedRecords {
     records: VecDeque<StoredRecord>,
+    /// The memory that `records` take (bytes).
+    memory: usize,
     /// False if the batch has more records in the range, which did not fit into the step.
     is_batch_finished: bool,
+}
+
+impl DecodedRecords {
+    /// Whether one more record fits into the step. The first one always does.
+    fn has_room_for(&self, record: &StoredRecord) -> bool {
+        self.records.is_empty() || self.memory + record.memory() <= STEP_BYTES
+    }
+
+    /// Adds a record when reading forwards.
+    fn append(&mut self, record: StoredRecord) {
+        self.memory += record.memory();
+        self.records.push_back(record);
+    }
+
+    /// Adds a record when reading backwards. The step needs the newest records, but a batch yields the oldest first. So
+    /// older records are dropped to make room, and a later step decodes them again.
+    fn prepend_dropping_oldest(&mut self, record: StoredRecord) {
+        while !self.has_room_for(&record)
+            && let Some(oldest) = self.records.pop_back()
+        {
+            self.memory -= oldest.memory();
+            self.is_batch_finished = false;
+        }
+        self.memory += record.memory();
+        self.records.push_front(record);
+    }
 }
 
 pub(super) struct RecordReader {
@@ -104,7 +136,7 @@ impl RecordReader {
 
     /// A reader for the one record at `offset`, even if its transaction was aborted.
     pub(super) fn at(partition: Arc<Partition>, offset: i64) -> Self {
-        Self::new(partition, offset..offset + 1, false, false)
+        Self::new(partition, offset..offset + 1, /* is_backwards */ false, /* skips_aborted */ false)
     }
 
     /// The next records in the order of reading, perhaps none. Call it only while `self.left` is not empty.
@@ -134,7 +166,7 @@ impl RecordReader {
 
     /// Takes the next records of a batch and advances past them. A batch that is not finished is queued again.
     fn take_records(&mut self, batch: Batch) -> Result<VecDeque<StoredRecord>, RecordError> {
-        let DecodedRecords { records, is_batch_finished } = self.records_of(&batch)?;
+        let DecodedRecords { records, is_batch_finished, .. } = self.records_of(&batch)?;
         match records.back() {
             Some(last_record) if !is_batch_finished => self.advance_past(last_record.offset..=last_record.offset),
             _ => self.advance_past(batch.header.base_offset..=batch.header.last_offset()),
@@ -146,6 +178,7 @@ impl RecordReader {
         Ok(records)
     }
 
+    /// Removes these offsets from the remaining range, with all that come before them in the order of reading.
     fn advance_past(&mut self, offsets: RangeInclusive<i64>) {
         if self.is_backwards {
             self.advance(*offsets.start());
@@ -171,11 +204,11 @@ impl RecordReader {
             let from = if self.is_backwards { end.saturating_sub(self.window).max(start) } else { start };
             let fetched =
                 self.partition.fetch(from, FETCH_BYTES, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await?;
+            // An empty fetch means that there are no records from `from` on.
             let fetched_end = if fetched.slice.is_empty() { end } else { fetched.slice.next_offset };
 
-            // Logs can only be read forwards, so a backwards read fetches the last `window` offsets before `end`. If
-            // the fetch does not reach `end`, it is repeated with half the window. After a success the window doubles.
-            if self.is_backwards && fetched_end < end {
+            let is_window_too_large = self.is_backwards && fetched_end < end;
+            if is_window_too_large {
                 self.window = (self.window / 2).max(1);
                 continue;
             }
@@ -232,6 +265,7 @@ impl RecordReader {
             } else {
                 None
             };
+            // A fetch is limited by bytes, so it may return batches beyond the range.
             if header.base_offset < self.left.end {
                 self.batches.push_back(Batch { header, bytes: bytes.slice_ref(batch), transaction });
             }
@@ -246,9 +280,7 @@ impl RecordReader {
     /// Decodes as many of a batch's remaining records as fit into a step, and adds to `bytes_read`.
     fn records_of(&mut self, batch: &Batch) -> Result<DecodedRecords, RecordError> {
         let Batch { header, bytes, transaction } = batch;
-        let mut records = VecDeque::new();
-        let mut memory = 0;
-        let mut is_batch_finished = true;
+        let mut decoded = DecodedRecords { records: VecDeque::new(), memory: 0, is_batch_finished: true };
 
         for record in read_batch(header, bytes)? {
             let record = record?;
@@ -267,22 +299,15 @@ impl RecordReader {
             }
 
             let stored = StoredRecord { offset, timestamp, transaction: *transaction, record };
-            memory += stored.memory();
             if self.is_backwards {
-                // A batch can only be read forwards, so older records make room for newer ones.
-                while memory > STEP_BYTES {
-                    let Some(oldest) = records.pop_back() else { break };
-                    memory -= StoredRecord::memory(&oldest);
-                    is_batch_finished = false;
-                }
-                records.push_front(stored);
-            } else if memory > STEP_BYTES && !records.is_empty() {
-                is_batch_finished = false;
-                break;
+                decoded.prepend_dropping_oldest(stored);
+            } else if decoded.has_room_for(&stored) {
+                decoded.append(stored);
             } else {
-                records.push_back(stored);
+                decoded.is_batch_finished = false;
+                break;
             }
         }
-        Ok(DecodedRecords { records, is_batch_finished })
+        Ok(decoded)
     }
 }

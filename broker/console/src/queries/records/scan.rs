@@ -2,6 +2,14 @@
 //!
 //! The broker that renders a page sends a [`Scan`] to the partition's leader, and gets a [`ScanResult`]. Either broker
 //! may run an earlier release, which neither reads nor writes the newer fields. Those fields therefore have defaults.
+//!
+//! A scan that reaches a limit says where the next one starts. For example, in a partition with the offsets `0..100`:
+//!
+//! | Start | `offsets` of the result | Last record examined | `next` |
+//! |---|---|---|---|
+//! | `From(40)` | `40..100` | 59 | 60 |
+//! | `Before(40)` | `0..40` | 20 | 20 |
+//! | `Before(20)` | `0..20` | 0 | none |
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -62,7 +70,7 @@ pub(crate) struct Scan {
     pub(crate) key: String,
     pub(crate) text: String,
     pub(crate) read_committed: bool,
-    /// The number of scans that share the page's limits.
+    /// The number of scans that share the page's byte limit. This one may read `PAGE_BYTES / shares`.
     pub(crate) shares: u16,
     /// Maximum number of records to return, if that is fewer than a page has.
     pub(crate) limit: Option<usize>,
@@ -132,6 +140,7 @@ impl Scan {
         }
     }
 
+    /// Runs the scan on the partition's leader, if the user may read the topic.
     pub(crate) async fn run(
         self,
         console: &Console,
@@ -145,11 +154,12 @@ impl Scan {
         let end = self.readable(&partition).end;
         let deadline = Instant::now() + PAGE_TIME;
         let scanned = match self.start {
-            // Most scans of a live tail find nothing, and need not wait for a thread.
+            // Most scans of the live view find no new records, and need not wait for a thread.
             ScanStart::From(offset) if offset >= end => {
                 Ok(ScanResult { offsets: Some(end..end), ..Default::default() })
             }
             _ => {
+                // This runs the search on a blocking thread, with the schemas that the user may read.
                 with_schemas(console, access, async move |schemas| self.search(partition, schemas, deadline).await)
                     .await?
             }
@@ -199,6 +209,7 @@ impl Scan {
         let mut result = ScanResult { offsets: Some(offsets.clone()), ..Default::default() };
         let mut offsets_left = offsets;
         'steps: while !offsets_left.is_empty() {
+            // A step returns the next records in the scan's direction, from at most one batch.
             for stored in reader.step().await? {
                 if let Some(shown) = self.show_if_wanted(&stored, &filter, &mut schemas).await {
                     export_bytes += shown.json_line.as_ref().map_or(0, String::len);
@@ -209,11 +220,7 @@ impl Scan {
                 let is_result_full = result.records.len() >= record_limit || export_bytes >= EXPORT_BYTES;
                 if is_result_full || Instant::now() > deadline {
                     // The reader is already past the whole step, but the next scan has to continue after this record.
-                    if is_backwards {
-                        offsets_left.end = stored.offset;
-                    } else {
-                        offsets_left.start = stored.offset + 1;
-                    }
+                    offsets_left = self.offsets_beyond(offsets_left, stored.offset);
                     break 'steps;
                 }
             }
@@ -224,14 +231,20 @@ impl Scan {
             }
         }
 
-        let next = if offsets_left.is_empty() {
-            None
-        } else if is_backwards {
-            Some(offsets_left.end)
-        } else {
-            Some(offsets_left.start)
-        };
-        Ok(ScanResult { next, bytes_read: reader.bytes_read, ..result })
+        Ok(ScanResult { next: self.next_start(&offsets_left), bytes_read: reader.bytes_read, ..result })
+    }
+
+    /// The part of `offsets` that the scan reaches after the record at `last_examined`.
+    fn offsets_beyond(&self, offsets: Range<i64>, last_examined: i64) -> Range<i64> {
+        if self.start.is_backwards() { offsets.start..last_examined } else { last_examined + 1..offsets.end }
+    }
+
+    /// The offset for the start of the next scan, or `None` if no offsets are left.
+    fn next_start(&self, offsets_left: &Range<i64>) -> Option<i64> {
+        if offsets_left.is_empty() {
+            return None;
+        }
+        Some(if self.start.is_backwards() { offsets_left.end } else { offsets_left.start })
     }
 
     /// The most records that the scan returns.

@@ -3,6 +3,16 @@
 //!
 //! Groups also change their protocol here. A classic group is *upgraded* when the first member with the consumer
 //! protocol joins. A consumer group is *downgraded* when the last such member leaves and classic members remain.
+//!
+//! | Request | The group is | Result |
+//! |---|---|---|
+//! | ConsumerGroupHeartbeat that joins | classic | upgraded |
+//! | ConsumerGroupHeartbeat or LeaveGroup of the last such member | consumer, with classic members | downgraded |
+//! | JoinGroup that takes over the instance id of the last such member | consumer | downgraded |
+//! | JoinGroup | consumer, and empty | replaced by an empty classic group |
+//!
+//! A request first changes the group in memory, which leaves *pending* records. `append_pending` appends them, or rolls
+//! the group back if that fails. `append_change` appends the records that it is given.
 
 use std::sync::Arc;
 
@@ -82,10 +92,14 @@ impl GroupCoordinator {
             GroupKind::Classic(classic) => {
                 let mut consumer = Box::new(ConsumerGroup::from_classic(classic, context)?);
                 let tombstone = classic.tombstone();
-                self.apply_heartbeat(requester, &mut consumer, request, context, now).and_then(|response| {
-                    self.finish_upgrade(entry, &mut group, consumer, tombstone, context.image, now)?;
-                    Ok(response)
-                })
+                match self.apply_heartbeat(requester, &mut consumer, request, context, now) {
+                    Ok(response) => {
+                        let append_result =
+                            self.finish_upgrade(entry, &mut group, consumer, tombstone, context.image, now);
+                        response_if_appended(response, append_result)
+                    }
+                    Err(error) => Err(error),
+                }
             }
             // A downgrade. `downgrade` itself removes the member and schedules the timer, so this arm returns early.
             GroupKind::Consumer(consumer)
@@ -97,12 +111,13 @@ impl GroupCoordinator {
                 return Ok(PendingResponse { response, durability: DurabilityWait::new(&group) });
             }
             // The usual case: the group keeps its protocol.
-            GroupKind::Consumer(consumer) => {
-                self.apply_heartbeat(requester, consumer, request, context, now).and_then(|response| {
-                    self.append_pending::<ConsumerProtocol>(entry, &mut group, now)?;
-                    Ok(response)
-                })
-            }
+            GroupKind::Consumer(consumer) => match self.apply_heartbeat(requester, consumer, request, context, now) {
+                Ok(response) => {
+                    let append_result = self.append_pending::<ConsumerProtocol>(entry, &mut group, now);
+                    response_if_appended(response, append_result)
+                }
+                Err(error) => Err(error),
+            },
         };
 
         // Even a refused heartbeat may have set deadlines, so its error is returned only after these steps.
@@ -111,7 +126,8 @@ impl GroupCoordinator {
         Ok(PendingResponse { response: result?, durability: DurabilityWait::new(&group) })
     }
 
-    /// Applies a heartbeat in memory. The caller has to append the group's pending records.
+    /// Applies a heartbeat in memory, and rolls the group back if it is refused or exceeds the memory limit. The caller
+    /// has to append the group's pending records.
     fn apply_heartbeat(
         &self,
         requester: &Requester,
@@ -139,6 +155,7 @@ impl GroupCoordinator {
         image: &CatalogImage,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
+        // A classic group that was never stored has no tombstone.
         let mut records = Vec::from_iter(classic_tombstone);
         records.extend(consumer.encoded_pending_records());
         self.append_change(entry, group, records, now)?;
@@ -161,9 +178,10 @@ impl GroupCoordinator {
         let Some(consumer) = group.as_consumer() else { return Err(ResponseError::GroupIdNotFound) };
         let mut classic = consumer.to_classic(leaving, image, now);
 
+        // One batch deletes the consumer group and stores the classic one.
         let mut records = consumer.encoded_tombstones();
         let key = OffsetsTopicKey::Group { group: Arc::clone(&entry.id) };
-        records.push((key.encode(), Some(classic.to_record(None).encode())));
+        records.push((key.encode(), Some(classic.to_record(/* assignments */ None).encode())));
         self.append_change(entry, group, records, now)?;
 
         tracing::info!(group = %entry.id, members = classic.members.len(), "group downgraded to classic protocol");
@@ -232,6 +250,7 @@ impl GroupCoordinator {
             GroupKind::Consumer(consumer) => consumer,
         };
 
+        // An empty group takes the protocol of its first member, so the caller handles this as a classic join.
         if consumer.is_empty() {
             let records = consumer.encoded_tombstones();
             self.append_change(entry, &mut group, records, now).map_err(refused)?;
@@ -242,17 +261,31 @@ impl GroupCoordinator {
         let response = self.apply_classic_join(requester, consumer, join, &context, now)?;
         self.append_pending::<ConsumerProtocol>(entry, &mut group, now).map_err(refused)?;
 
-        let needs_downgrade = group.as_consumer().is_some_and(|consumer| consumer.replaced_last_consumer_member(join));
-        if needs_downgrade {
-            // No member has to leave, because the join has already removed the one that it replaced.
-            if let Err(code) = self.downgrade(entry, &mut group, &[], &image, now) {
-                tracing::warn!(group = %entry.id, %code, "group cannot be downgraded to classic protocol");
-            }
-        }
-
+        self.downgrade_after_join(entry, &mut group, join, &image, now);
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
         Ok(JoinOutcome::Joined { response, durability: DurabilityWait::new(&group) })
+    }
+
+    /// Downgrades the group if the joining static member has replaced its last member with the consumer protocol. A
+    /// failure is only logged, because the join itself has succeeded.
+    fn downgrade_after_join(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        join: &JoinRequest,
+        image: &CatalogImage,
+        now: CurrentTime,
+    ) {
+        let needs_downgrade = group.as_consumer().is_some_and(|consumer| consumer.replaced_last_consumer_member(join));
+        if !needs_downgrade {
+            return;
+        }
+
+        // No member has to leave, because the join has already removed the one that it replaced.
+        if let Err(code) = self.downgrade(entry, group, &[], image, now) {
+            tracing::warn!(group = %entry.id, %code, "group cannot be downgraded to classic protocol");
+        }
     }
 
     /// Applies a JoinGroup in memory. Rolls the group back if the request is refused or exceeds the memory limit.
@@ -292,6 +325,7 @@ impl GroupCoordinator {
         let now = self.now();
         let image = self.catalog.image();
         let mut group = entry.lock();
+        // Each look-up has the id of one requested member, or the error for that member.
         let lookups = match &group.kind {
             GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => return None,
             GroupKind::Consumer(consumer) => consumer.classic_leavers(members),
@@ -311,6 +345,14 @@ impl GroupCoordinator {
         let member_results = lookups.into_iter().map(|lookup| lookup.map(|_id| ())).collect();
         Some(Ok(member_results))
     }
+}
+
+fn response_if_appended(
+    response: ConsumerHeartbeatResponse,
+    append_result: Result<(), ResponseError>,
+) -> Result<ConsumerHeartbeatResponse, GroupError> {
+    append_result?;
+    Ok(response)
 }
 
 /// Checks the heartbeat of a leaving member and returns its response, but leaves the member in the group.

@@ -3,8 +3,17 @@
 //! A *dynamic* member is known by its member id alone. A *static* member also has an instance id. It can leave
 //! temporarily, and the next member that joins with that instance id takes over its partitions.
 //!
+//! For example, a client with the instance id `i` restarts:
+//!
+//! 1. As member `a`, it leaves with epoch -2. It stays in the group with that epoch, and keeps its partitions.
+//! 2. It joins as member `b`, with epoch 0. [`ModernGroup::replace`] gives it the place and the partitions of `a`.
+//! 3. A late heartbeat of `a` is refused, because `i` now belongs to `b`.
+//!
 //! Each request carries the epoch that the member last received. `owned` is always the set of partitions that the
 //! member reports in its heartbeat, or `None` if the heartbeat omits them.
+//!
+//! Members and assignments change through `put`, which applies a record in memory and queues it for the log. A record
+//! with `None` is a tombstone.
 
 use std::sync::Arc;
 
@@ -127,7 +136,7 @@ impl<P: Protocol> ModernGroup<P> {
         owned: Option<&Partitions<P::Key>>,
     ) -> Result<Option<MemberOf<P>>, GroupError> {
         let Some(member) = self.members.get(id).cloned() else { return Err(unknown_member(id, &self.id)) };
-        if epoch == JOIN_GROUP_EPOCH && member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+        if epoch == JOIN_GROUP_EPOCH && has_left_temporarily::<P>(&member) {
             // The member returns from a temporary leave. Replacing it with itself resets its epochs.
             return Ok(self.replace(id, id));
         }
@@ -138,11 +147,8 @@ impl<P: Protocol> ModernGroup<P> {
     /// Checks that member `id` may take an instance id over from member `old`. The old member must have left, unless it
     /// uses the classic protocol, which has no temporary leave.
     fn check_instance_released(&self, id: &str, instance: &str, old: &str) -> Result<(), GroupError> {
-        let is_released = self
-            .members
-            .get(old)
-            .is_none_or(|member| member.is_classic() || member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH);
-        if is_released {
+        let Some(old_member) = self.members.get(old) else { return Ok(()) };
+        if old_member.is_classic() || has_left_temporarily::<P>(old_member) {
             return Ok(());
         }
 
@@ -223,7 +229,8 @@ impl<P: Protocol> ModernGroup<P> {
         }
 
         let Some(member) = self.members.get(id) else { return Err(unknown_member(id, &self.id)) };
-        if epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && instance.is_some() {
+        let is_temporary = epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && instance.is_some();
+        if is_temporary {
             let kept_assignment = CurrentAssignment {
                 epoch,
                 revoking: Default::default(),
@@ -245,6 +252,7 @@ impl<P: Protocol> ModernGroup<P> {
         for id in members {
             self.remove(id);
         }
+        // This raises the group epoch.
         P::on_members_removed(self, image);
         if self.is_empty() {
             // There is nothing to assign, so the empty target assignment is already that of the new epoch.
@@ -252,6 +260,7 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
+    /// Deletes the three records of a member. Unlike [`Self::fence`], it causes no new assignment.
     fn remove(&mut self, id: &Arc<str>) {
         self.put(GroupRecord::CurrentAssignment(Arc::clone(id), None));
         self.put(GroupRecord::TargetAssignment(Arc::clone(id), None));
@@ -263,26 +272,40 @@ impl<P: Protocol> ModernGroup<P> {
     /// A tool sends a negative epoch, and may commit if the group has no members. A member may use an earlier epoch for
     /// partitions that it has owned since that epoch. Without this rule, each new group epoch would abort all
     /// transactions in progress.
+    ///
+    /// For example, a member in epoch 7 got partition 0 in epoch 3, and partition 1 in epoch 7. A commit with epoch 5 is
+    /// accepted if it has only partition 0.
     pub(in crate::group) fn check_commit(
         &self,
         identity: &MemberIdentity,
         offsets: &[(TopicPartition, OffsetCommitValue)],
     ) -> Result<(), ResponseError> {
-        if identity.generation < 0 && self.members.is_empty() {
+        let commit_epoch = identity.generation;
+        let is_from_tool = commit_epoch < 0;
+        if is_from_tool && self.members.is_empty() {
             return Ok(());
         }
 
         let current = &self.members.get(&identity.member).ok_or(ResponseError::UnknownMemberId)?.current;
-        if identity.generation < current.epoch {
-            let owns_all_since_that_epoch = offsets.iter().all(|((topic, partition), offset)| {
-                let key = self.protocol.key_of(topic, offset);
-                key.is_some_and(|key| current.epoch_of(key, *partition) <= identity.generation)
-            });
-            if owns_all_since_that_epoch {
-                return Ok(());
-            }
+        if commit_epoch < current.epoch && self.has_owned_all_since(current, offsets, commit_epoch) {
+            return Ok(());
         }
-        self.check_epoch_of_member(&identity.member, identity.generation)
+        self.check_epoch_of_member(&identity.member, commit_epoch)
+    }
+
+    /// Whether a member got the partitions of all these offsets in `earlier_epoch` or before, and still has them.
+    fn has_owned_all_since(
+        &self,
+        current: &CurrentAssignment<P::Key>,
+        offsets: &[(TopicPartition, OffsetCommitValue)],
+        earlier_epoch: i32,
+    ) -> bool {
+        offsets.iter().all(|((topic, partition), offset)| {
+            let Some(key) = self.protocol.key_of(topic, offset) else { return false };
+            // For a partition that the member lacks, this is its current epoch, which fails the comparison.
+            let assigned_epoch = current.epoch_of(key, *partition);
+            assigned_epoch <= earlier_epoch
+        })
     }
 
     /// Checks that a client may fetch offsets. A tool, which sends neither a member id nor an epoch, always may.
@@ -293,6 +316,7 @@ impl<P: Protocol> ModernGroup<P> {
         self.check_epoch_of_member(member.unwrap_or_default(), epoch)
     }
 
+    /// Checks the epoch of an offset request, which has to match exactly. Heartbeats use [`check_member_epoch`].
     fn check_epoch_of_member(&self, member: &str, epoch: i32) -> Result<(), ResponseError> {
         let member = self.members.get(member).ok_or(ResponseError::UnknownMemberId)?;
         if member.current.epoch == epoch {
@@ -307,6 +331,12 @@ impl<P: Protocol> ModernGroup<P> {
     }
 }
 
+fn has_left_temporarily<P: Protocol>(member: &MemberOf<P>) -> bool {
+    member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH
+}
+
+/// Checks the epoch of a heartbeat.
+///
 /// Accepts the member's current epoch, and the epoch for joining again. Also accepts its previous epoch, because the
 /// last response may have been lost, but only if all partitions that the member reports are still assigned to it.
 fn check_member_epoch<P: Protocol>(

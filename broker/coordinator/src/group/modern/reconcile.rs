@@ -5,8 +5,18 @@
 //! 2. `UnreleasedPartitions`: it has the target's epoch, but other members still own some of its new partitions.
 //! 3. `Stable`: it has its whole target.
 //!
+//! For example, member A has partitions 0 and 1 in epoch 4. B joins, and the target of epoch 5 gives it partition 1:
+//!
+//! | Heartbeat | New state | Epoch | Assigned | Revoking |
+//! |---|---|---|---|---|
+//! | B joins | `UnreleasedPartitions` | 5 | | |
+//! | A reports 0 and 1 | `UnrevokedPartitions` | 4 | 0 | 1 |
+//! | A reports 0 | `Stable` | 5 | 0 | |
+//! | B, again | `Stable` | 5 | 1 | |
+//!
 //! In a streams group the partitions are tasks, and an *active* task can have *standby* copies on other members.
-//! Consumer groups have no standbys.
+//! Consumer groups have no standbys. The *key* of a partition is its topic id, and that of a task is its subtopology and
+//! role. `P::standby_of` turns the key of an active task into that of its standby, and returns `None` for all others.
 
 use std::sync::Arc;
 
@@ -51,7 +61,7 @@ impl<P: Protocol> ModernGroup<P> {
             return Err(unknown_state(P::NAME));
         }
 
-        let next = self.next_assignment(id, member, self.revocation_epoch(current), owned);
+        let next = self.next_assignment(id, member, owned);
         if next != *current {
             self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(next)));
         }
@@ -61,9 +71,12 @@ impl<P: Protocol> ModernGroup<P> {
     /// Returns the epoch that a member gets if its next step is to revoke partitions.
     fn revocation_epoch(&self, current: &CurrentAssignment<P::Key>) -> i32 {
         match current.state {
+            // The member has finished one revocation, and a newer target demands another. Some protocols count that as
+            // a step towards the target's epoch.
             MemberState::UnrevokedPartitions if P::RAISES_EPOCH_AFTER_REVOCATION => {
                 (current.epoch + 1).min(self.target_assignment_epoch)
             }
+            // The usual case: a member stays in its epoch until it has revoked.
             MemberState::Stable | MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => current.epoch,
             MemberState::Unknown => self.target_assignment_epoch,
         }
@@ -74,7 +87,6 @@ impl<P: Protocol> ModernGroup<P> {
         &self,
         id: &str,
         member: &Member<P::Key, P::Metadata>,
-        revocation_epoch: i32,
         owned: Option<&Partitions<P::Key>>,
     ) -> CurrentAssignment<P::Key> {
         let current = &member.current;
@@ -83,13 +95,15 @@ impl<P: Protocol> ModernGroup<P> {
         let Split { assigned, revoking } = Self::split_by_target(&current.assigned, target);
 
         let mut next = CurrentAssignment { previous_epoch: current.epoch, assigned, ..Default::default() };
-        if !revoking.is_empty() && may_still_have(owned, &revoking) {
-            next.epoch = revocation_epoch;
+        let has_to_revoke = !revoking.is_empty() && may_still_have(owned, &revoking);
+        if has_to_revoke {
+            next.epoch = self.revocation_epoch(current);
             next.state = MemberState::UnrevokedPartitions;
             next.revoking = revoking;
             self.grant_standbys_of_revoked_tasks(id, &member.metadata, target, &mut next);
         } else {
             next.epoch = self.target_assignment_epoch;
+            next.state = MemberState::Stable;
             self.grant_free_partitions(id, &member.metadata, target, &mut next);
         }
 
@@ -140,13 +154,15 @@ impl<P: Protocol> ModernGroup<P> {
     }
 
     /// Returns the epoch in which a member got each partition that it keeps, if that is earlier than its next epoch.
+    /// With these, the member may still commit offsets of such a partition under an earlier epoch.
     fn epochs_of_kept_partitions(
         current: &CurrentAssignment<P::Key>,
         next: &CurrentAssignment<P::Key>,
     ) -> AssignmentEpochs<P::Key> {
         let mut epochs = AssignmentEpochs::new();
         for (key, partition) in next.owned() {
-            if !current.assigned.contains(key.clone(), partition) {
+            let is_newly_granted = !current.assigned.contains(key.clone(), partition);
+            if is_newly_granted {
                 continue;
             }
             let assigned_epoch = current.epoch_of(key.clone(), partition);
@@ -182,10 +198,17 @@ impl<P: Protocol> ModernGroup<P> {
         Split { assigned, revoking }
     }
 
-    /// Whether no other member owns anything that this one needs for the partition.
+    /// Whether the member can get a partition without taking it from another. It needs the partition's *claims*:
+    /// resources that only one member can own at a time. In a consumer group, the only claim is the partition itself.
     fn is_free_for(&self, id: &str, metadata: &P::Metadata, key: &P::Key, partition: i32) -> bool {
-        P::claims(metadata, key.clone(), partition)
-            .all(|claim| self.owners.get(&claim).is_none_or(|owner| &**owner == id))
+        for claim in P::claims(metadata, key.clone(), partition) {
+            if let Some(owner) = self.owners.get(&claim)
+                && &**owner != id
+            {
+                return false;
+            }
+        }
+        true
     }
 }
 

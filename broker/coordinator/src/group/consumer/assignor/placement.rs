@@ -13,6 +13,17 @@
 //!
 //! A flow of minimum cost decides how many units of each kind go to each class. The network is small for any size of
 //! group: nine links for one subscription in three zones. Then the members of each class share its units evenly.
+//!
+//! For example, members A and B are in zone 1, and C is in zone 2. All subscribe to one topic, which has three
+//! partitions in each zone. That makes two kinds, two classes and four links. Each member has to get two units, so the
+//! amounts are:
+//!
+//! | | class of A and B | class of C |
+//! |---|---|---|
+//! | kind in zone 1 | 3 | 0 |
+//! | kind in zone 2 | 1 | 2 |
+//!
+//! A and B first keep as many of their current units as these amounts allow, up to two each. The rest fills their gaps.
 
 use std::collections::BTreeMap;
 
@@ -52,13 +63,18 @@ pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]
     let kinds = Grouping::by(units.iter().map(|unit| (unit.audience, &unit.zones)));
     let mut placement = Placement { members, units, classes, kinds, owned: BTreeMap::new() };
 
+    // Step 1: find the links, and count the units that each carries now.
     placement.owned = placement.links(audiences)?;
     placement.count_owned();
+    // Step 2: decide how many units each link should carry.
     let amounts = placement.amounts();
+    // Step 3: choose the individual units and members.
     placement.distribute(amounts)
 }
 
 /// Groups the items of a list by equal keys. Items and groups are identified by indexes.
+///
+/// The keys `x, y, x` give the `items` `[[0, 2], [1]]`, and `group_of` is `[0, 1, 0]`.
 pub(super) struct Grouping {
     /// The items of each group, in order.
     pub(super) items: Vec<Vec<usize>>,
@@ -89,16 +105,7 @@ struct OwnedUnit {
     link: Link,
 }
 
-/// The order in which units are offered to their owners. It is compared field by field, and the lowest comes first.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct KeepOrder {
-    /// Whether the owner's class has to give up some units of this kind anyway.
-    class_loses_units: bool,
-    /// An owner with many units has more others that it can keep instead.
-    units_of_owner: usize,
-}
-
-/// How the members of a class share its units.
+/// How the members of a class share its units. Three members share 8 units as 2 per member, and 2 extras.
 struct Quota {
     per_member: usize,
     /// How many members still get one unit more.
@@ -154,7 +161,9 @@ impl Distribution {
 struct Placement<'a> {
     members: &'a [Member],
     units: &'a [Unit],
+    /// The members, grouped into classes.
     classes: Grouping,
+    /// The units, grouped into kinds.
     kinds: Grouping,
     /// Has an entry for every link: the number of units of the kind that the members of the class own now.
     owned: BTreeMap<Link, usize>,
@@ -227,21 +236,32 @@ impl Placement<'_> {
         }
 
         let mut link_edges = Vec::with_capacity(self.owned.len());
-        for (&link, &owned_count) in &self.owned {
-            let from = kind_nodes[link.kind];
-            let to = class_nodes[link.class];
-            let unit_count = self.kinds.items[link.kind].len();
-            let keep_cost = Cost { imbalance: 0, remote_partitions: self.remote_partitions(link) as i64, moves: 0 };
-            let move_cost = Cost { moves: 1, ..keep_cost };
-
-            let keep_edge = network.add_edge(from, to, owned_count, keep_cost);
-            let move_edge = network.add_edge(from, to, unit_count, move_cost);
-            link_edges.push(LinkEdges { keep_edge, move_edge });
+        for &link in self.owned.keys() {
+            let edges = self.add_link_edges(&mut network, link, kind_nodes[link.kind], class_nodes[link.class]);
+            link_edges.push((link, edges));
         }
 
+        // This sends as many units as possible to the sink, at the lowest total cost.
         network.fill();
-        let amounts = link_edges.into_iter().map(|edges| network.flow(edges.keep_edge) + network.flow(edges.move_edge));
-        self.owned.keys().copied().zip(amounts).collect()
+
+        let mut amounts = BTreeMap::new();
+        for (link, LinkEdges { keep_edge, move_edge }) in link_edges {
+            amounts.insert(link, network.flow(keep_edge) + network.flow(move_edge));
+        }
+        amounts
+    }
+
+    /// Adds the edges of a link. In their costs, any imbalance outweighs remote partitions, and those outweigh moves.
+    fn add_link_edges(&self, network: &mut Network, link: Link, kind_node: usize, class_node: usize) -> LinkEdges {
+        let owned_count = self.owned[&link];
+        let unit_count = self.kinds.items[link.kind].len();
+        let keep_cost = Cost { imbalance: 0, remote_partitions: self.remote_partitions(link) as i64, moves: 0 };
+        let move_cost = Cost { moves: 1, ..keep_cost };
+
+        LinkEdges {
+            keep_edge: network.add_edge(kind_node, class_node, owned_count, keep_cost),
+            move_edge: network.add_edge(kind_node, class_node, unit_count, move_cost),
+        }
     }
 
     /// Adds the node for the class of these members, with its edges to the sink.
@@ -249,6 +269,8 @@ impl Placement<'_> {
     /// A member's n-th unit costs n, so the cheapest flow is the most even one. In a balanced assignment a member has
     /// between `share - 1` and `share + 1` units. So its first `share - 1` units are free, and it cannot get more than
     /// `share + 1`.
+    ///
+    /// For two members with a share of 5, the edges take 8 units for free, 2 at a cost of 5 each, and 2 at a cost of 6.
     fn add_class_node(&self, network: &mut Network, members: &[usize]) -> usize {
         let node = network.add_node();
         let class_share: usize = members.iter().map(|member| self.members[*member].share).sum();
@@ -326,15 +348,20 @@ impl Placement<'_> {
             unit_counts[unit.owner] += 1;
         }
 
-        units.sort_by_cached_key(|unit| KeepOrder {
-            class_loses_units: amounts[&unit.link] < self.owned[&unit.link],
-            units_of_owner: unit_counts[unit.owner],
+        units.sort_by_cached_key(|unit| {
+            // If the class has to give up some units of this kind anyway, the unit comes after all others.
+            let class_loses_units = amounts[&unit.link] < self.owned[&unit.link];
+            let round = if class_loses_units { 2 } else { 1 };
+            // Within a round, owners with few units come first. The others have more that they can keep instead.
+            (round, unit_counts[unit.owner])
         });
         units
     }
 }
 
 /// Returns the *vacancies* of a class: each member appears once for every unit that it still has to get.
+///
+/// With a quota of 3 and no extras, if member 0 has kept one unit and member 1 two, the vacancies are `[0, 0, 1]`.
 fn list_vacancies(members: &[usize], mut quota: Quota, kept_counts: &[usize]) -> Vec<usize> {
     let mut vacancies = Vec::new();
     for &member in members {

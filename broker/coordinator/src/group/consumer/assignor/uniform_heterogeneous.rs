@@ -58,6 +58,7 @@ impl<'a> UniformAssignmentBuilder<'a> {
         Self { spec, subscribers, assigned: vec![Assignment::default(); count], sizes: vec![0; count], owners }
     }
 
+    /// Step 1: members keep their partitions of the topics that they still subscribe to.
     fn keep_owned(&mut self) {
         for (number, member) in self.spec.members.values().enumerate() {
             for (topic, partition) in member.owned.partitions().filter(|(topic, _)| member.topics.contains(topic)) {
@@ -80,20 +81,30 @@ impl<'a> UniformAssignmentBuilder<'a> {
         self.sizes[member] += 1;
     }
 
+    /// Step 2: gives each partition without an owner to the least loaded subscriber of its topic.
     fn assign_free(&mut self) {
         for topic in self.sorted_topics() {
             let mut subscribers = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
-            let free_partitions: Vec<i32> = self.owners[&topic]
-                .iter()
-                .enumerate()
-                .filter(|(_, owner)| owner.is_none())
-                .map(|(partition, _)| partition as i32)
-                .collect();
-            for partition in free_partitions {
+            for partition in self.free_partitions(topic) {
                 let member = subscribers.next_least(&self.sizes);
                 self.assign_partition(topic, partition, member);
             }
         }
+    }
+
+    fn free_partitions(&self, topic: Uuid) -> Vec<i32> {
+        let owners = self.owners[&topic].iter().enumerate();
+        owners.filter(|(_, owner)| owner.is_none()).map(|(partition, _)| partition as i32).collect()
+    }
+
+    fn partitions_by_owner(&self, topic: Uuid) -> BTreeMap<usize, Vec<i32>> {
+        let mut partitions_by_owner: BTreeMap<usize, Vec<i32>> = BTreeMap::new();
+        for (partition, owner) in self.owners[&topic].iter().enumerate() {
+            if let Some(owner) = owner {
+                partitions_by_owner.entry(*owner).or_default().push(partition as i32);
+            }
+        }
+        partitions_by_owner
     }
 
     /// Returns the topics, beginning with those that have the most partitions per subscriber.
@@ -115,22 +126,20 @@ impl<'a> UniformAssignmentBuilder<'a> {
         by_ratio.then(subscribers.cmp(&other_subscribers)).then(one.cmp(&other))
     }
 
+    /// Step 3: balances the topics in turn, until all of them are balanced at the same time.
     fn balance(&mut self) {
         let mut topics = self.sorted_topics();
         topics.retain(|topic| self.subscribers[topic].len() >= 2);
 
-        // The topic of the latest move, or the first topic if nothing has moved. Balancing is done when it comes back
-        // to this topic, because a full round has then passed without a move.
-        let mut stop_index = None;
+        // The number of topics in a row that are known to be balanced.
+        let mut balanced_topics = 0;
         for _ in 0..MAX_ROUNDS {
-            for (index, topic) in topics.iter().enumerate() {
-                if stop_index == Some(index) {
-                    return;
-                }
-
+            for topic in &topics {
                 let has_moved_partitions = self.balance_topic(*topic);
-                if has_moved_partitions || stop_index.is_none() {
-                    stop_index = Some(index);
+                // A move changes the loads, so all other topics have to be checked again.
+                balanced_topics = if has_moved_partitions { 1 } else { balanced_topics + 1 };
+                if balanced_topics == topics.len() {
+                    return;
                 }
             }
         }
@@ -143,13 +152,8 @@ impl<'a> UniformAssignmentBuilder<'a> {
             return false;
         }
 
-        let mut partitions_by_owner: BTreeMap<usize, Vec<i32>> = BTreeMap::new();
-        for (partition, owner) in self.owners[&topic].iter().enumerate() {
-            if let Some(owner) = owner {
-                partitions_by_owner.entry(*owner).or_default().push(partition as i32);
-            }
-        }
-
+        // This is a working copy. Taking a partition from it changes nothing until `assign_partition`.
+        let mut partitions_by_owner = self.partitions_by_owner(topic);
         let mut has_moved_partitions = false;
         while !subscribers.is_balanced() {
             let Some(partition) = subscribers.take_from_most(&self.sizes, &mut partitions_by_owner) else { break };
@@ -178,6 +182,16 @@ impl<'a> UniformAssignmentBuilder<'a> {
 /// In one *pass*, each receiver gets one partition. That raises the receivers' load by one, so the members that already
 /// have this load become receivers for the next pass. The donors give partitions away in the same manner, from right to
 /// left.
+///
+/// For example, A, B and C begin with the loads 1, 2 and 6:
+///
+/// | Move | Receivers | `least_count` | Donors | `most_count` | Loads afterwards |
+/// |---|---|---|---|---|---|
+/// | C to A | A | 1 | C | 6 | 2, 2, 5 |
+/// | C to A | A, B | 2 | C | 5 | 3, 2, 4 |
+/// | C to B | A, B | 2 | C | 4 | 3, 3, 3 |
+///
+/// In names, `least` stands for the receivers, and `most` for the donors.
 ///
 /// The `loads` argument of each method has the current load of every member of the group, by member number.
 struct SubscriberLoads {
@@ -269,14 +283,19 @@ impl SubscriberLoads {
             self.start_donor_pass(loads);
         }
 
-        self.next_most = self.next_most.checked_sub(1)?;
+        let are_all_exhausted = self.next_most == 0;
+        if are_all_exhausted {
+            return None;
+        }
+        self.next_most -= 1;
         Some(self.members[self.next_most])
     }
 
     /// Lowers the donors' load, and adds the members with that load to the donors.
     fn start_donor_pass(&mut self, loads: &[usize]) {
         let has_no_donors = self.most_end <= self.most_start;
-        if has_no_donors && self.most_start > 0 {
+        let has_other_members = self.most_start > 0;
+        if has_no_donors && has_other_members {
             // Skip to the highest load among the other members.
             self.most_count = self.load_at(self.most_start - 1, loads);
         } else {
@@ -296,10 +315,14 @@ impl SubscriberLoads {
             if let Some(partition) = partitions_by_owner.get_mut(&donor).and_then(Vec::pop) {
                 return Some(partition);
             }
-
-            // Move this donor to the exhausted ones.
-            self.members.swap(self.next_most, self.most_end - 1);
-            self.most_end -= 1;
+            self.exhaust_current_donor();
         }
+    }
+
+    /// Moves the donor that was chosen last to the exhausted ones. The rightmost donor, which has had its turn in this
+    /// pass, takes its place.
+    fn exhaust_current_donor(&mut self) {
+        self.members.swap(self.next_most, self.most_end - 1);
+        self.most_end -= 1;
     }
 }
