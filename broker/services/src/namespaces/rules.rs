@@ -2,6 +2,9 @@
 //!
 //! A *violation* is a sentence that describes a broken rule, and [`enforce`] turns violations into an error. A new topic has to
 //! meet all rules. An existing topic may be older than the rules, so it may keep a wrong value or bring it closer to its rule.
+//!
+//! For example, a rule allows a `retention.ms` of at most 1000, and an older topic has 5000. That topic may keep 5000 or change to
+//! 2000, but not to 6000, nor to -1, which means unlimited. The methods `Rules::of_*` all return violations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -144,18 +147,26 @@ impl<'a> Rules<'a> {
             let Some(config) = topic_config::find(name) else { continue };
             let value = after.value_of(config);
             let Some(Deviation { distance, expected }) = deviation(rule, &value) else { continue };
-            if let Some(before) = before {
-                let old_value = before.value_of(config);
-                let has_come_closer = deviation(rule, &old_value).is_some_and(|old| distance < old.distance);
-                if old_value == value || has_come_closer {
-                    continue;
-                }
+            if before.is_some_and(|before| is_tolerated(rule, &before.value_of(config), &value, distance)) {
+                continue;
             }
 
             let origin = if after.own.contains_key(name) { "" } else { " by default" };
             violations.push(format!("topic '{topic}': {name} is {value}{origin}, but must be {expected}"));
         }
         violations
+    }
+}
+
+/// Whether an existing topic may have a value that misses its rule by `new_distance`: it is unchanged, or closer than before.
+fn is_tolerated(rule: &ConfigRule, old_value: &str, new_value: &str, new_distance: u64) -> bool {
+    if old_value == new_value {
+        return true;
+    }
+    match deviation(rule, old_value) {
+        Some(old_deviation) => new_distance < old_deviation.distance,
+        // The old value has met the rule.
+        None => false,
     }
 }
 

@@ -2,12 +2,16 @@
 //!
 //! A topic's *holder* is the principal that created it. Beyond the cluster's limit there is a small *reserve* for holders with few
 //! partitions, so that one principal cannot lock out all others.
+//!
+//! `admit_topic` and `admit_partitions` check both the cluster and the namespace. `admit_renamed` and `admit_to_namespace` check
+//! only the namespace. A successful call counts its partitions, so that later calls see less room.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::OnceLock;
 
 use lockgate_catalog::acl::ResourceType;
+use lockgate_catalog::namespaces::StoredNamespace;
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::holdings::SharedLimit;
 use lockgate_common::limits::PARTITIONS_PER_BROKER;
@@ -82,8 +86,16 @@ impl<'a> TopicAdmission<'a> {
         new_partitions: i32,
         configs: Option<&BTreeMap<String, String>>,
     ) -> Result<(), TopicError> {
-        let image = self.image;
         let new_partitions = u64::from(new_partitions.unsigned_abs());
+        self.check_cluster_limit(topic, new_partitions)?;
+        self.admit_to_namespace(topic.name.as_str(), new_partitions, configs)?;
+        self.added += new_partitions;
+        Ok(())
+    }
+
+    /// Fails if the new partitions fit neither within the cluster's limit nor into its reserve.
+    fn check_cluster_limit(&self, topic: &Topic, new_partitions: u64) -> Result<(), TopicError> {
+        let image = self.image;
         let partition_count = image.partitions.unsigned_abs() + self.added;
         let limit = partition_limit(self.services.cluster.membership.ids().len());
         let SharedLimit(max_partitions) = limit;
@@ -100,9 +112,6 @@ impl<'a> TopicAdmission<'a> {
                  the limit is {max_partitions}; {remedy}"
             )));
         }
-
-        self.admit_to_namespace(topic.name.as_str(), new_partitions, configs)?;
-        self.added += new_partitions;
         Ok(())
     }
 
@@ -148,18 +157,20 @@ impl<'a> TopicAdmission<'a> {
             violations.push(format!(
                 "topic '{name}': cannot add {new_partitions} partitions to {partition_count}; the limit is {limit}"
             ));
-
-            // Name the largest deleted topics, because purging them would make room.
-            let mut deleted_topics = Vec::from_iter(namespace.deleted_topics(image));
-            deleted_topics.sort_by_key(|topic| Reverse(topic.partitions));
-            for topic in deleted_topics.iter().take(NAMES_IN_LINE) {
-                violations
-                    .push(format!("deleted topic '{}' holds {} until it is purged", topic.name, topic.partitions));
-            }
+            violations.extend(purge_hints(namespace, image));
         }
 
+        // In a namespace with `report_only`, `enforce` accepts the violations.
         enforce(namespace, violations, self.stage)?;
         *partition_count += new_partitions;
         Ok(())
     }
+}
+
+/// Names the namespace's largest deleted topics, because purging them would make room.
+fn purge_hints(namespace: &StoredNamespace, image: &CatalogImage) -> impl Iterator<Item = String> {
+    let mut deleted_topics = Vec::from_iter(namespace.deleted_topics(image));
+    deleted_topics.sort_by_key(|topic| Reverse(topic.partitions));
+    let largest_topics = deleted_topics.into_iter().take(NAMES_IN_LINE);
+    largest_topics.map(|topic| format!("deleted topic '{}' holds {} until it is purged", topic.name, topic.partitions))
 }

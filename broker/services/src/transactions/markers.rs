@@ -4,6 +4,13 @@
 //!
 //! Transactions store topic names. A topic can be deleted and recreated while the deleted one can still be restored, so markers
 //! also go to these *former topics* of a name. They are addressed by an *alias*, which is the topic's id in place of a name.
+//!
+//! A marker starts at [`ClusterMarkerWriter::write_to_leader`], and takes one of two ways to [`LocalMarkerWriter::try_write`]:
+//!
+//! | The partition's leader | Way                           | If the partition was deleted |
+//! |------------------------|-------------------------------|------------------------------|
+//! | This broker            | `write_locally`               | The marker counts as written |
+//! | A peer                 | `write_for_peer` at that peer | The coordinator retries      |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +24,7 @@ use lockgate_cluster_state::Address;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, MarkerWriter};
-use lockgate_log::{ActiveProducer, EndMarker, LogError};
+use lockgate_log::{ActiveProducer, EndMarker, LogError, Partition};
 use uuid::Uuid;
 
 use crate::cluster::{ClusterServices, LeaderLocation};
@@ -46,14 +53,7 @@ impl LocalMarkerWriter {
         let Some(topic) = find_topic(&image, topic_name, index) else {
             return Err(self.missing_partition_error(topic_name, index).await);
         };
-        let partition = match self.cluster.logs.get(topic.partition_id(index)) {
-            Ok(partition) => partition,
-            // The partition exists and still needs the marker, but a peer leads it, or this broker is still opening it.
-            Err(LogError::UnknownPartition) if !self.cluster.membership.is_single_broker() => {
-                return Err(LogError::NotLeader);
-            }
-            Err(error) => return Err(error),
-        };
+        let partition = self.local_partition(topic, index)?;
 
         if is_former_topic {
             // If the producer has no open transaction here, it wrote to another topic of this name, and no marker is needed.
@@ -68,15 +68,26 @@ impl LocalMarkerWriter {
         partition.append_marker(marker)?.wait_until_durable().await
     }
 
+    /// Finds the open log of a partition that the catalog has.
+    fn local_partition(&self, topic: &Topic, index: i32) -> Result<Arc<Partition>, LogError> {
+        match self.cluster.logs.get(topic.partition_id(index)) {
+            // The partition exists and still needs the marker, but a peer leads it, or this broker is still opening it.
+            Err(LogError::UnknownPartition) if !self.cluster.membership.is_single_broker() => Err(LogError::NotLeader),
+            result => result,
+        }
+    }
+
     /// The error for a partition that the catalog does not have: `UnknownPartition` if the catalog is up to date, which proves the
     /// deletion. Otherwise it is `NotLeader`, so that the coordinator retries.
     async fn missing_partition_error(&self, topic: &str, index: i32) -> LogError {
         let is_current = self.cluster.membership.confirm_catalog().await && self.cluster.catalog.is_usable();
-        if is_current && find_topic(&self.cluster.catalog.image(), topic, index).is_none() {
-            LogError::UnknownPartition
-        } else {
-            LogError::NotLeader
+        if !is_current {
+            return LogError::NotLeader;
         }
+
+        // The partition may have appeared in the catalog during the wait.
+        let is_still_missing = find_topic(&self.cluster.catalog.image(), topic, index).is_none();
+        if is_still_missing { LogError::UnknownPartition } else { LogError::NotLeader }
     }
 
     /// Like [`Self::try_write`], with the result translated for the coordinator. A deleted partition gives `if_deleted`.

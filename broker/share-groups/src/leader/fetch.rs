@@ -9,6 +9,15 @@
 //! A partition is *cold* if its next records are only in the bucket. The fetch starts to load them, and is woken when they arrive.
 //!
 //! So each round of a fetch attaches new partitions, visits the ready ones, and then either responds or parks.
+//!
+//! These are the usual results of a visit:
+//!
+//! | The partition                            | Goes to                    | Is visited again               |
+//! |------------------------------------------|----------------------------|--------------------------------|
+//! | has delivered records                    | `served`                   | by the next fetch              |
+//! | has records that are too large, or cold  | `deferred`                 | in the next round              |
+//! | has no records                           | no list                    | when it adds itself to the queue |
+//! | has an error, or is closed               | the session's `unattached` | after it is attached again     |
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -31,7 +40,7 @@ use super::live::{LivePartition, Supply};
 use super::sessions::ShareSession;
 use super::{ShareError, readable_topic};
 use crate::limits::{SHARE_READS_PER_VISIT, SHARE_STATE_RETRY_PAUSE, SHARE_STATE_TIMEOUT};
-use crate::state::{AcquireMode, AcquireRequest, Batch, LogRead};
+use crate::state::{AcquireMode, AcquireRequest, AcquiredRange, Batch, LogRead};
 
 /// The limits of a fetch. `max_records` and `max_bytes` count down as the response fills.
 pub struct FetchLimits {
@@ -43,6 +52,23 @@ pub struct FetchLimits {
     pub deadline: Instant,
     /// This deadline applies instead of `deadline` while records are being loaded.
     pub load_deadline: Instant,
+}
+
+impl FetchLimits {
+    /// Lowers the limits by the records and bytes that were added to the response.
+    fn subtract(&mut self, ranges: &[AcquiredRange], bytes: usize) {
+        let record_count: i64 = ranges.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
+        self.max_records = self.max_records.saturating_sub(record_count.try_into().unwrap_or(i32::MAX));
+        self.max_bytes = self.max_bytes.saturating_sub(bytes);
+    }
+}
+
+/// Reduces the batches of a read to their offsets, and to whether consumers may see them.
+fn batch_offsets(list: &BatchList) -> Vec<Batch> {
+    list.batches
+        .iter()
+        .map(|batch| Batch { base_offset: batch.first, last_offset: batch.last, deliverable: batch.is_for_consumers })
+        .collect()
 }
 
 /// How one read of a partition has ended.
@@ -247,10 +273,7 @@ impl<'a> ShareFetch<'a> {
     /// records to be loaded from the bucket.
     async fn visit_ready(&mut self) -> bool {
         let rules = self.session.group.refresh_rules(self.broker.as_ref());
-        // Going through the queue's set removes duplicates.
-        let mut partitions_to_visit = self.session.queue.take();
-        partitions_to_visit.extend(self.deferred.drain(..).chain(self.ready.drain(..)));
-        self.ready.extend(partitions_to_visit);
+        self.collect_ready_partitions();
 
         let waits_for_min_bytes = self.limits.min_bytes > 1 && Instant::now() < self.limits.deadline;
         if waits_for_min_bytes && !self.has_min_bytes(&rules).await {
@@ -259,8 +282,7 @@ impl<'a> ShareFetch<'a> {
         }
 
         // A partition stays in the list during its visit, in case the request is cancelled.
-        while self.limits.max_records > 0
-            && self.limits.max_bytes > 0
+        while self.has_room()
             && let Some(&id) = self.ready.front()
         {
             if let Some(live) = self.session.attached(id)
@@ -273,6 +295,18 @@ impl<'a> ShareFetch<'a> {
         }
 
         self.start_cold_loads()
+    }
+
+    /// Puts the partitions of this round into `ready`, each once: first those of the session's queue, then those left over.
+    fn collect_ready_partitions(&mut self) {
+        let mut partitions: IndexSet<PartitionId> = self.session.queue.take();
+        partitions.extend(self.deferred.drain(..).chain(self.ready.drain(..)));
+        self.ready.extend(partitions);
+    }
+
+    /// Whether the response can take more records.
+    fn has_room(&self) -> bool {
+        self.limits.max_records > 0 && self.limits.max_bytes > 0
     }
 
     /// Starts to load the next records of this round's cold partitions. Returns whether any partition waits for its load.
@@ -299,6 +333,7 @@ impl<'a> ShareFetch<'a> {
             let from = match live.supply(queue, 1, rules) {
                 Supply::Records(offsets) => offsets.start,
                 Supply::Nothing if live.log.check(self.broker.as_ref(), self.leases).is_ok() => continue,
+                // The partition is closed or has lost its lease.
                 Supply::Nothing | Supply::Closed => return true,
             };
 
@@ -346,7 +381,7 @@ impl<'a> ShareFetch<'a> {
                 }
             };
 
-            // The minimum length of the read doubles with each attempt, to get past long runs of offsets without records.
+            // Reads cover at least 1, 2, 4, ... offsets, to get past long runs of offsets without records.
             let min_offset_count = 1 << attempt;
             offsets.end = offsets.end.max(offsets.start.saturating_add(min_offset_count));
             match self.read_and_acquire(live, offsets, rules).await? {
@@ -414,15 +449,7 @@ impl<'a> ShareFetch<'a> {
     /// Locks records of the batches that were read from the offset `from`, and adds them to the response.
     /// Returns whether the member got any.
     fn acquire(&mut self, live: &Arc<LivePartition>, from: i64, list: &BatchList) -> bool {
-        let batches: Vec<_> = list
-            .batches
-            .iter()
-            .map(|batch| Batch {
-                base_offset: batch.first,
-                last_offset: batch.last,
-                deliverable: batch.is_for_consumers,
-            })
-            .collect();
+        let batches = batch_offsets(list);
         let read = LogRead { offsets: from..list.next_offset, batches: &batches };
         let FetchLimits { mode, max_records, batch_size, .. } = self.limits;
         let request = AcquireRequest { member: self.session.holder(), mode, max_records, batch_size };
@@ -433,10 +460,7 @@ impl<'a> ShareFetch<'a> {
         let last_range = &ranges[ranges.len() - 1];
 
         let records = list.slice(first_range.first_offset, last_range.last_offset);
-        let record_count: i64 = ranges.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
-        self.limits.max_records = max_records.saturating_sub(record_count.try_into().unwrap_or(i32::MAX));
-        self.limits.max_bytes = self.limits.max_bytes.saturating_sub(records.len());
-
+        self.limits.subtract(&ranges, records.len());
         self.stop_if_first_delivery();
 
         live.log.partition.count_sent(records.len());

@@ -9,6 +9,9 @@
 //!
 //! Sessions *subscribe* to the partition, and are identified by their ready queues. A session whose fetch finds no records *waits*.
 //! When there are records again, the partition adds itself to the queues of waiting sessions, until that wakes a sleeping fetch.
+//!
+//! Three methods wake sessions. `wake_next` takes the lock and calls `wake_first`, which wakes one fetch if there are records.
+//! `wake_all` tells every session even without records, so that their fetches notice an error.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -50,6 +53,17 @@ enum Phase {
 }
 
 /// The delivery state, and the progress of storing it with the coordinator.
+///
+/// An example of how the four sequence numbers move:
+///
+/// | Event                            | `changed` | `wanted` | `sent` | `confirmed` |
+/// |----------------------------------|-----------|----------|--------|-------------|
+/// | A stored state is loaded.        | 0         | 0        | 0      | 0           |
+/// | A member accepts a record.       | 1         | 1        | 0      | 0           |
+/// | Write 1 begins.                  | 1         | 1        | 1      | 0           |
+/// | Write 1 fails.                   | 1         | 1        | 0      | 0           |
+/// | A check is requested.            | 1         | 2        | 0      | 0           |
+/// | Write 2 begins, and succeeds.    | 1         | 2        | 2      | 2           |
 struct Loaded {
     state: SharePartition,
     /// The epoch that the coordinator gave with the load. It refuses writes with an outdated one.
@@ -63,13 +77,13 @@ struct Loaded {
     /// The sequence number of the last write that succeeded.
     confirmed: u64,
     /// Each waiter is told when its sequence number is confirmed.
-    waiters: Vec<Waiter>,
+    waiters: Vec<ConfirmationWaiter>,
     /// The task that is writing dead letters, if there is one.
     dead_letters: Option<AbortOnDropHandle<()>>,
 }
 
 /// A caller that waits for a [`Confirmation`].
-struct Waiter {
+struct ConfirmationWaiter {
     sequence: u64,
     sender: oneshot::Sender<()>,
 }
@@ -162,6 +176,21 @@ impl Inner {
 }
 
 impl Loaded {
+    fn new(state: SharePartition, state_epoch: u64, is_stored: bool) -> Self {
+        // A state that is not stored counts as the first change.
+        let sequence = if is_stored { 0 } else { 1 };
+        Self {
+            state,
+            state_epoch,
+            changed: sequence,
+            wanted: sequence,
+            sent: 0,
+            confirmed: 0,
+            waiters: Vec::new(),
+            dead_letters: None,
+        }
+    }
+
     /// Whether there is a change or check that no write has carried yet, or whose write has failed.
     fn is_write_due(&self) -> bool {
         self.wanted > self.sent
@@ -169,6 +198,28 @@ impl Loaded {
 
     fn has_unstored_change(&self) -> bool {
         self.changed > self.confirmed
+    }
+
+    /// Builds the write that carries all changes and checks so far, and notes it as sent.
+    fn begin_write(&mut self, id: PartitionId) -> ShareStateWrite {
+        self.sent = self.wanted;
+        // Without a change, the write only checks the state epoch.
+        let snapshot = if self.has_unstored_change() { Some(self.state.snapshot()) } else { None };
+        ShareStateWrite {
+            topic: id.topic,
+            partition: id.index,
+            state_epoch: self.state_epoch,
+            sequence: self.sent,
+            snapshot,
+        }
+    }
+
+    /// Makes a new write due, unless another one has already taken the place of the failed one.
+    fn note_failed_write(&mut self, sequence: u64) {
+        let is_latest_write = sequence == self.sent;
+        if is_latest_write {
+            self.sent = self.confirmed;
+        }
     }
 
     /// Notes that the coordinator has confirmed all sequence numbers up to this one, and tells their waiters.
@@ -200,7 +251,7 @@ impl Loaded {
         let (sender, receiver) = oneshot::channel();
         // Forget the callers that have stopped waiting.
         self.waiters.retain(|waiter| !waiter.sender.is_closed());
-        self.waiters.push(Waiter { sequence: self.wanted, sender });
+        self.waiters.push(ConfirmationWaiter { sequence: self.wanted, sender });
         Confirmation::Pending(receiver)
     }
 
@@ -242,22 +293,12 @@ impl LivePartition {
         is_stored: bool,
     ) {
         let state = SharePartition::new(snapshot, log_offsets, Instant::now().into_std());
-        // A state that is not stored counts as the first change.
-        let sequence = if is_stored { 0 } else { 1 };
-        let mut loaded = Loaded {
-            state,
-            state_epoch,
-            changed: sequence,
-            wanted: sequence,
-            sent: 0,
-            confirmed: 0,
-            waiters: Vec::new(),
-            dead_letters: None,
-        };
+        let mut loaded = Loaded::new(state, state_epoch, is_stored);
 
         let rules = self.group.rules();
         let mut inner = self.inner.lock();
         if matches!(inner.phase, Phase::NotLoaded) {
+            // `count` moves the state's counters into the metrics.
             self.count(&mut loaded.state, &rules.delivery);
             loaded.note_change();
             inner.phase = Phase::Loaded(loaded);
@@ -412,20 +453,8 @@ impl LivePartition {
             let task = tokio::spawn(essential("dead letters", self.clone().archive(broker.clone())));
             loaded.dead_letters = Some(AbortOnDropHandle::new(task));
         }
-        if !loaded.is_write_due() {
-            return None;
-        }
 
-        loaded.sent = loaded.wanted;
-        // Without a change, the write only checks the state epoch.
-        let snapshot = if loaded.has_unstored_change() { Some(loaded.state.snapshot()) } else { None };
-        Some(ShareStateWrite {
-            topic: self.id().topic,
-            partition: self.id().index,
-            state_epoch: loaded.state_epoch,
-            sequence: loaded.sent,
-            snapshot,
-        })
+        if loaded.is_write_due() { Some(loaded.begin_write(self.id())) } else { None }
     }
 
     /// Takes the outcome of the write with this sequence number. Writes can finish out of order.
@@ -435,10 +464,7 @@ impl LivePartition {
 
         match outcome {
             WriteOutcome::Stored => loaded.confirm_up_to(sequence),
-            // The latest write has failed. Setting `sent` back makes another one due.
-            WriteOutcome::Failed if sequence == loaded.sent => loaded.sent = loaded.confirmed,
-            // Another write has taken the place of this one.
-            WriteOutcome::Failed => {}
+            WriteOutcome::Failed => loaded.note_failed_write(sequence),
         }
 
         self.schedule_if_due(&mut inner);

@@ -6,6 +6,13 @@
 //! The *window* has the offsets from the start offset to the last delivered one, as *spans* of neighbors in the same state.
 //! Offsets after the window are *new*. Three limits end an acquisition: the request's `max_records`, the *lock limit* for new
 //! records, and the size of a piece. It may *overshoot* the first two to reach the end of a batch.
+//!
+//! For example, the window has 10..12 (available again) and 12..15 (held by another member). A read finds a batch at 10..15, a
+//! transaction marker at 15, and a batch at 16..30. With `max_records` 5, the plan has three steps:
+//!
+//! 1. Deliver 10..12 again.
+//! 2. Skip 15..16, which finishes the marker's offset.
+//! 3. Deliver 16..19 with [`AcquireMode::RecordLimit`], or all of 16..30 with [`AcquireMode::BatchOptimized`].
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -96,11 +103,7 @@ impl SharePartition {
         config: &DeliveryConfig,
         now: Instant,
     ) -> Vec<AcquiredRange> {
-        let mut selection =
-            Selection { request, config, start: self.window.start(), steps: Vec::new(), taken: 0, piece: None };
-        // The steps are valid whether the walk has reached the end of the read or has stopped at a limit.
-        let _ = selection.select(&self.window, read);
-        let steps = selection.steps;
+        let steps = plan_steps(&self.window, request, read, config);
         let Some(last_step) = steps.last() else { return Vec::new() };
         self.window.extend_to(last_step.offsets.end);
 
@@ -122,14 +125,11 @@ impl SharePartition {
                     let first_offset = offsets.start;
                     let last_offset = offsets.end - 1;
                     acquired_ranges.push(AcquiredRange { first_offset, last_offset, delivery_count: count });
-                    Delivery {
-                        state: State::Acquired {
-                            member: Arc::clone(request.member),
-                            until: now + config.lock_duration,
-                        },
-                        count,
-                        first: first_delivery.or_else(|| Some(FirstDelivery { offsets: offsets.clone(), at: now })),
-                    }
+
+                    let state =
+                        State::Acquired { member: Arc::clone(request.member), until: now + config.lock_duration };
+                    let first = first_delivery.unwrap_or_else(|| FirstDelivery { offsets: offsets.clone(), at: now });
+                    Delivery { state, count, first: Some(first) }
                 }
             };
             changes.push((offsets, delivery));
@@ -140,6 +140,19 @@ impl SharePartition {
     }
 }
 
+/// Plans an acquisition without changing the window. The steps are in the order of their offsets.
+fn plan_steps(
+    window: &Window,
+    request: &AcquireRequest<'_>,
+    read: &LogRead<'_>,
+    config: &DeliveryConfig,
+) -> Vec<PlannedStep> {
+    let mut selection = Selection { request, config, start: window.start(), steps: Vec::new(), taken: 0, piece: None };
+    // The steps are valid whether the walk has reached the end of the read or has stopped at a limit.
+    let _ = selection.select(window, read);
+    selection.steps
+}
+
 /// The lock limit: new records are delivered only below this offset.
 fn lock_limit(start_offset: i64, config: &DeliveryConfig) -> i64 {
     start_offset.saturating_add(config.max_record_locks.into())
@@ -148,6 +161,7 @@ fn lock_limit(start_offset: i64, config: &DeliveryConfig) -> i64 {
 /// Limits the size of a delivery after repeated failures. Returns `None` if the records have not failed often enough.
 ///
 /// As in Kafka, from half the delivery limit on, each delivery is half as large as the one before. The last has one record.
+/// For example, with a limit of 5 and a first delivery of 100 records, the fourth delivery has 50 records, and the fifth has 1.
 fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
     let failed_deliveries = i32::from(delivery.count);
     let limit = i32::from(config.delivery_limit);
@@ -205,6 +219,8 @@ struct AvailableRecords<'a> {
 }
 
 /// The steps of one acquisition, chosen before any of them is applied.
+///
+/// Methods that return `ControlFlow` break at a limit, so a `?` after them ends the whole walk.
 struct Selection<'a> {
     request: &'a AcquireRequest<'a>,
     config: &'a DeliveryConfig,
@@ -265,6 +281,7 @@ impl Selection<'_> {
                         is_batch_begun,
                     })?;
                 }
+                // These offsets have no records for consumers, so they are finished without a delivery.
                 State::Available => {
                     self.pass(&overlap);
                     self.push(overlap, Step::Skip);
@@ -314,22 +331,26 @@ impl Selection<'_> {
     /// How many more records the three limits allow, from the first of `records` on.
     /// The result is negative if a limit is exceeded already.
     fn room_at(&self, records: &AvailableRecords<'_>) -> i64 {
-        // Once `max_records` is reached, a batch that is begun may be completed, but no further batch may begin.
-        let records_left = i64::from(self.request.max_records) - self.taken;
-        let may_overshoot = records_left > 0 || records.is_batch_begun;
-        let mut room = if may_overshoot { self.with_overshoot(records_left) } else { records_left };
-
+        let mut room = self.room_in_request(records.is_batch_begun);
         if records.is_new {
-            let free_locks = lock_limit(self.start, self.config) - records.offsets.start;
-            // New records need a free lock even if their batch is begun.
-            let lock_room = if free_locks > 0 { self.with_overshoot(free_locks) } else { free_locks };
-            room = room.min(lock_room);
+            room = room.min(self.room_below_lock_limit(records.offsets.start));
         }
-
         if let Some(piece_size) = self.piece {
             room = room.min(piece_size - self.taken);
         }
         room
+    }
+
+    /// Once `max_records` is reached, a batch that is begun may be completed, but no further batch may begin.
+    fn room_in_request(&self, is_batch_begun: bool) -> i64 {
+        let records_left = i64::from(self.request.max_records) - self.taken;
+        if records_left > 0 || is_batch_begun { self.with_overshoot(records_left) } else { records_left }
+    }
+
+    /// New records from `offset` on need at least one free lock, even if their batch is begun.
+    fn room_below_lock_limit(&self, offset: i64) -> i64 {
+        let free_locks = lock_limit(self.start, self.config) - offset;
+        if free_locks > 0 { self.with_overshoot(free_locks) } else { free_locks }
     }
 
     /// Adds the records by which the request's mode may exceed a limit to reach the end of a batch.

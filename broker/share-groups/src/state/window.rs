@@ -1,5 +1,8 @@
 //! A share partition's *window*: the offsets from the start offset to the last delivered one, kept as *spans* of neighbors in the
 //! same state. All offsets before the window are finished, and those after it were never delivered.
+//!
+//! For example, a member holds the only span, 10..20. Accepting 14..16 cuts it into three: 10..14 is held, 16..20 is held, and
+//! 14..16 between them is finished. Accepting 10..14 next moves the start offset to 16, and leaves only the span 16..20.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -137,7 +140,7 @@ impl Window {
     /// The changes are in ascending order and do not overlap; their offsets outside the window are ignored. All are applied in
     /// one pass over the spans, because a request can have a change for each offset.
     pub(crate) fn change<T>(&mut self, changes: &[(Range<i64>, T)], mut apply: impl FnMut(&mut Span, &T)) {
-        let mut changes = changes.iter().peekable();
+        let mut remaining_changes = changes;
         // The spans are built again. A change in the middle of a span adds two more.
         let capacity = self.spans.len() + 2;
         let old_spans = std::mem::replace(&mut self.spans, Vec::with_capacity(capacity));
@@ -146,21 +149,19 @@ impl Window {
             // The span is cut into parts at the bounds of the changes, from left to right.
             let mut rest = Some(span);
             while let Some(mut part) = rest {
-                // Skip the changes that end before this part.
-                while changes.peek().is_some_and(|(offsets, _)| offsets.end <= part.offsets.start) {
-                    changes.next();
-                }
-
-                match changes.peek() {
+                remaining_changes = changes_from(remaining_changes, part.offsets.start);
+                rest = match remaining_changes.first() {
                     // The next change covers the beginning of the part.
                     Some((offsets, change)) if offsets.start <= part.offsets.start => {
-                        rest = part.split_off(offsets.end);
+                        let after_change = part.split_off(offsets.end);
                         apply(&mut part, change);
+                        after_change
                     }
                     // The part stays as it is up to the next change.
-                    Some((offsets, _)) => rest = part.split_off(offsets.start),
-                    None => rest = None,
-                }
+                    Some((offsets, _)) => part.split_off(offsets.start),
+                    // No change is left, so the whole part stays as it is.
+                    None => None,
+                };
                 self.push(part);
             }
         }
@@ -170,4 +171,10 @@ impl Window {
             self.spans = Vec::new();
         }
     }
+}
+
+/// Leaves out the leading changes that end at or before `offset`.
+fn changes_from<T>(changes: &[(Range<i64>, T)], offset: i64) -> &[(Range<i64>, T)] {
+    let ended_count = changes.iter().take_while(|(offsets, _)| offsets.end <= offset).count();
+    &changes[ended_count..]
 }

@@ -6,6 +6,10 @@
 //! A write is *acknowledged* as soon as either the journal's members or the bucket have stored it. Its memory is
 //! *released* only when the bucket has. A *group* is a series of writes that [`super::writer`] sends to the bucket
 //! together.
+//!
+//! For example, the journaled writes 7, 8 and 9 are pending. The bucket has the writes up to 7, and the journal those up to 8.
+//! Write 7 is acknowledged and released, and leaves the queue. Write 8 is acknowledged, but stays until the bucket has it too.
+//! Write 9 still waits for both.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -46,6 +50,16 @@ pub(super) struct GroupEnd {
     pub(super) callers: Vec<oneshot::Sender<()>>,
 }
 
+impl GroupEnd {
+    /// Tells the shard that the group's data objects are in the bucket, and tells its throttle how long the flush took.
+    fn report_stored(&self, shard: &ShardContext) {
+        shard.objects.advance_last_durable(self.last_object);
+        if let Some(flush_start) = self.flushed {
+            shard.throttle.adjust_window(flush_start.elapsed(), self.bytes, self.bytes_in_flight);
+        }
+    }
+}
+
 impl PendingWrite {
     /// A write that journal members can acknowledge before the bucket has stored it.
     pub(super) fn journaled(sequence: u64, batches: Vec<AppendedBatch>) -> Self {
@@ -68,6 +82,7 @@ pub(super) async fn run_acknowledger(
     let mut queue = PendingWrites::default();
     let mut last_manifest_version = None;
     loop {
+        // The block limits the borrow of the status, which holds its channel's lock.
         let (durable_sequence, close_reason) = {
             let status = status.borrow_and_update();
             let manifest = &status.current_manifest;
@@ -91,6 +106,7 @@ pub(super) async fn run_acknowledger(
         queue.complete_stored_writes(&shard, durable_sequence);
 
         if let Some(reason) = close_reason {
+            // `fail` also fails the shard's partitions, and cancels its token `stop`.
             match reason {
                 slatedb::CloseReason::Fenced => shard.fail("another broker has taken over the shard"),
                 _ => shard.fail(&format!("the database was closed: {reason:?}")),
@@ -143,7 +159,8 @@ impl NewEnds {
 #[derive(Default)]
 struct PendingWrites {
     writes: VecDeque<PendingWrite>,
-    /// The number of writes at the front of `writes` that [`Self::acknowledge`] has already processed.
+    /// The number of writes at the front of `writes` that [`Self::acknowledge`] has passed, and that only wait for the bucket.
+    /// In the module's example it ends up as 1, for write 8.
     held: usize,
 }
 
@@ -190,13 +207,13 @@ impl PendingWrites {
             self.held = self.held.saturating_sub(1);
             match write.group {
                 Some(group) => {
-                    shard.objects.advance_last_durable(group.last_object);
-                    if let Some(flush_start) = group.flushed {
-                        shard.throttle.adjust_window(flush_start.elapsed(), group.bytes, group.bytes_in_flight);
-                    }
+                    group.report_stored(shard);
                     callers.extend(group.callers);
                 }
-                None => shard.memory.remove_journaled(write.batches.iter().map(|batch| batch.bytes).sum()),
+                None => {
+                    let journaled_bytes = write.batches.iter().map(|batch| batch.bytes).sum();
+                    shard.memory.remove_journaled(journaled_bytes);
+                }
             }
             batches.extend(write.batches);
         }

@@ -4,12 +4,15 @@
 //! When [`write()`] returns, its caller *archives* the failed records: they are finished, and never delivered again. So, unlike in
 //! Kafka, a failed write is retried without limit. The write is cancelled if the partition's *live state* (its delivery state in
 //! memory) is closed.
+//!
+//! Each attempt waits until the coordinator has stored the delivery state, reads the group's config, and appends one batch of
+//! letters. A failed attempt is followed by a pause.
 
 mod batch;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
@@ -18,7 +21,7 @@ use lockgate_catalog::share_config::DeadLetterConfig;
 use lockgate_log::{IsolationLevel, LogError, Partition, read_slice};
 use lockgate_monitoring::metrics::{LogLimiter, ShareCounts};
 use thiserror::Error;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use self::batch::{BatchSettings, Letters};
 use super::Broker;
@@ -87,18 +90,22 @@ pub(super) async fn write(
         if matches!(error, WriteError::Append(ResponseError::MessageTooLarge)) {
             writer.halvings += 1;
         }
+        // This also counts the failure.
         let pause = backoff.next_delay();
         if backoff.failures > DEAD_LETTER_QUIET_FAILURES {
             writer.warn_of_failure(&config, &error);
         }
 
-        // A change of the catalog may have corrected the config, so it ends the pause early. The shortest pause always
-        // applies, so that a busy catalog does not cause a stream of attempts.
-        let early_retry =
-            async { tokio::join!(tokio::time::sleep(DeadLetterBackoff::FIRST), catalog_changes.changed()) };
-        let _ = tokio::time::timeout(pause, early_retry).await;
+        pause_before_retry(pause, &mut catalog_changes).await;
     }
     writer.due
+}
+
+/// Waits for `pause`, or until the catalog changes, since that may have corrected the config. The backoff's shortest pause
+/// always applies, so that a busy catalog does not cause a stream of attempts.
+async fn pause_before_retry(pause: Duration, catalog_changes: &mut watch::Receiver<u64>) {
+    let early_retry = async { tokio::join!(tokio::time::sleep(DeadLetterBackoff::FIRST), catalog_changes.changed()) };
+    let _ = tokio::time::timeout(pause, early_retry).await;
 }
 
 /// Counts a warning against the rate limit for its group and reason, and returns whether it may be logged.
@@ -120,6 +127,13 @@ struct SourceRecords {
     batches: Bytes,
     /// `batches` has all records below this offset that still exist. Letters for later offsets need another read.
     end_offset: i64,
+}
+
+impl SourceRecords {
+    /// For letters without copies. No read limits the offsets that their batch can cover.
+    fn without_copies() -> Self {
+        Self { batches: Bytes::new(), end_offset: i64::MAX }
+    }
 }
 
 struct Writer<'a> {
@@ -179,21 +193,14 @@ impl Writer<'_> {
         let SourceRecords { batches, end_offset } = if config.copies_records && self.may_copy() {
             self.read(self.due[0].offsets.start).await?
         } else {
-            // No records are copied, so no read limits the offsets that this batch can cover.
-            SourceRecords { batches: Bytes::new(), end_offset: i64::MAX }
+            SourceRecords::without_copies()
         };
 
         let due_ranges = self.due.clone();
         let build_task = tokio::task::spawn_blocking(move || batch::build(&settings, due_ranges, &batches, end_offset));
         let Letters { batch, count, rest } = build_task.await.map_err(|_| ResponseError::UnknownServerError)?;
 
-        let target_index = self.partition.id().index % target.partitions;
-        match tokio::time::timeout(DEAD_LETTER_TIMEOUT, broker.append(&target, target_index, batch)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(ResponseError::InvalidRecord)) => return Err(WriteError::Invalid),
-            Ok(Err(code)) => return Err(WriteError::Append(code)),
-            Err(_) => return Err(WriteError::Append(ResponseError::RequestTimedOut)),
-        }
+        self.append_letters(&target, batch).await?;
 
         self.due = rest;
         broker.parts().metrics.count_share(
@@ -202,6 +209,17 @@ impl Writer<'_> {
             ShareCounts { dead_letters: count, ..Default::default() },
         );
         Ok(())
+    }
+
+    /// Appends a batch to the dead letter topic. Its partition follows from the index of the failed records' partition.
+    async fn append_letters(&self, target: &Topic, batch: Bytes) -> Result<(), WriteError> {
+        let target_index = self.partition.id().index % target.partitions;
+        match tokio::time::timeout(DEAD_LETTER_TIMEOUT, self.broker.append(target, target_index, batch)).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(ResponseError::InvalidRecord)) => Err(WriteError::Invalid),
+            Ok(Err(code)) => Err(WriteError::Append(code)),
+            Err(_elapsed) => Err(WriteError::Append(ResponseError::RequestTimedOut)),
+        }
     }
 
     /// The settings of the next batch. `allowed_bytes` is the size of the largest batch that the dead letter topic takes.

@@ -4,6 +4,9 @@
 //! `restored_before`, says how many of them earlier runs have restored. These are skipped, except that the last one is
 //! compared with the new topic. The remaining records are packed into new batches and produced. At the end, the new
 //! topic must have exactly the counted number of records.
+//!
+//! For example, the source has 250 committed records, and `restored_before` is 100. Counting from 0, the records 0 to 98 are
+//! skipped, record 99 is compared, and the records 100 to 249 are produced.
 
 use std::slice;
 
@@ -22,6 +25,15 @@ use super::{RETRY_PAUSE, failed, only, retry};
 
 /// How often a batch that is refused as too large is retried. A raised size limit takes a moment to reach the leader.
 const SIZE_RETRIES: usize = 20;
+
+/// What happens to a committed record of the source.
+enum RecordAction {
+    /// An earlier run has restored it.
+    Skip,
+    /// It is the last record that an earlier run has restored.
+    Compare,
+    Restore,
+}
 
 pub(super) struct PartitionRestore<'a> {
     admin: &'a Admin,
@@ -95,6 +107,7 @@ impl<'a> PartitionRestore<'a> {
         let log_start = self.source.stored.log_start;
         let restored_before = self.report.restored_before;
         let batch_records = i64::from(header.count);
+        // This batch belongs to a transaction that is not committed.
         if self.source.uncommitted.contains(header) {
             self.report.uncommitted += batch_records;
             return Ok(());
@@ -118,14 +131,25 @@ impl<'a> PartitionRestore<'a> {
                 continue;
             }
 
-            if self.count >= restored_before {
-                self.queue_record(header, &record).await?;
-            } else if self.count + 1 == restored_before {
-                self.compare_last(header, &record).await?;
+            match self.action_for_next_record() {
+                RecordAction::Skip => {}
+                RecordAction::Compare => self.compare_last(header, &record).await?,
+                RecordAction::Restore => self.queue_record(header, &record).await?,
             }
             self.count += 1;
         }
         Ok(())
+    }
+
+    fn action_for_next_record(&self) -> RecordAction {
+        let restored_before = self.report.restored_before;
+        if self.count >= restored_before {
+            RecordAction::Restore
+        } else if self.count + 1 == restored_before {
+            RecordAction::Compare
+        } else {
+            RecordAction::Skip
+        }
     }
 
     /// Adds a record to the outgoing batch. If it does not fit, that batch is sent first.
@@ -153,9 +177,7 @@ impl<'a> PartitionRestore<'a> {
             let record = record.map_err(unreadable)?;
             if header.offset(record.offset_delta) == offset
                 && header.timestamp(record.timestamp_delta) == source_header.timestamp(source_record.timestamp_delta)
-                && record.key == source_record.key
-                && record.value == source_record.value
-                && record.headers == source_record.headers
+                && has_same_content(&record, source_record)
             {
                 return Ok(());
             }
@@ -173,6 +195,7 @@ impl<'a> PartitionRestore<'a> {
         // The offset of the batch's first record is also its sequence number.
         let expected_offset = self.count - i64::from(builder.count());
         let batch = Bytes::from(builder.finish(self.target.producer_id, expected_offset).map_err(unreadable)?);
+        // This raises the topic's `max.message.bytes` if the batch needs it.
         self.target.allow_batch(batch.len()).await?;
         let offset = self.produce(batch).await?;
 
@@ -225,6 +248,10 @@ impl<'a> PartitionRestore<'a> {
             "{topic} was changed by others: {how}; to restore the records again, choose a new name with --as"
         ))
     }
+}
+
+fn has_same_content(one: &RecordView<'_>, other: &RecordView<'_>) -> bool {
+    one.key == other.key && one.value == other.value && one.headers == other.headers
 }
 
 fn unreadable(error: impl std::fmt::Display) -> CliError {

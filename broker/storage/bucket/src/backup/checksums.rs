@@ -52,18 +52,32 @@ pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
         let Some((run_bytes, rest)) = bytes.split_at_checked(run.bytes as usize) else { return false };
         let Some(batches) = batches(run_bytes) else { return false };
 
-        let headers = Vec::from_iter(batches.iter().map(|batch| &batch.header));
-        // A run names both its first and its last batch by the batch's last offset.
-        let starts_as_listed = headers.first().is_some_and(|first| first.last_offset == run.first_offset);
-        let matches_run = starts_as_listed
-            && headers.last().is_some_and(|last| last.last_offset == run.last_offset)
-            && headers.is_sorted_by(|one, next| one.last_offset + 1 == next.base_offset);
+        let Some(first) = batches.first() else { return false };
+        let last = &batches[batches.len() - 1];
+        // A run names both its first and its last batch by the batch's last offset. With batches of the offsets 0 to 9 and 10 to
+        // 19, it has `first_offset` 9 and `last_offset` 19.
+        let matches_run = first.header.last_offset == run.first_offset
+            && last.header.last_offset == run.last_offset
+            && are_consecutive(&batches);
         if !matches_run {
             return false;
         }
         bytes = rest;
     }
     true
+}
+
+/// Whether each batch begins at the offset after the previous batch.
+fn are_consecutive(batches: &[Batch<'_>]) -> bool {
+    batches.windows(2).all(|pair| pair[0].header.last_offset + 1 == pair[1].header.base_offset)
+}
+
+/// Whether a data object has an intact batch with this last offset at the place that the pointer names.
+fn has_intact_batch(object: &[u8], pointer: &BatchPointer, last_offset: i64) -> bool {
+    let range = pointer.range();
+    let Some(batch) = object.get(range.start as usize..range.end as usize) else { return false };
+    // `first_offset` verifies the batch, and returns `None` for a corrupt one.
+    first_offset(batch, last_offset).is_some()
 }
 
 /// Whether a data object has each batch that the shard still points to. After a repair or a compaction, that can be
@@ -75,20 +89,17 @@ pub(super) async fn matches_pointers(
     row: &ObjectRow,
 ) -> Result<bool, StoreError> {
     for run in row.runs.iter().filter(|run| run.first_offset <= run.last_offset) {
-        let keys = keys::batch_range(name.prefix, run.partition, run.first_offset..run.last_offset + 1);
-        let mut rows = Cursor::new(shard, name.prefix, keys.start.clone());
+        let batch_keys = keys::batch_range(name.prefix, run.partition, run.first_offset..run.last_offset + 1);
+        let mut cursor = Cursor::new(shard, name.prefix, batch_keys.start.clone());
         let mut last_damaged_offset = None;
-        while let Some((key, value)) = rows.next(&keys).await? {
+        while let Some((key, value)) = cursor.next(&batch_keys).await? {
             let Some(ShardKey::Batch(_prefix, _partition, last_offset)) = ShardKey::parse(&key) else { continue };
             let Some(pointer) = BatchPointer::decode(&value).filter(|pointer| pointer.object == name.id) else {
                 // The batch is stored in SlateDB itself, or in another data object.
                 continue;
             };
 
-            let batch = bytes.get(pointer.range().start as usize..pointer.range().end as usize);
-            // `first_offset` verifies the batch, and returns `None` for a corrupt one.
-            let is_intact = batch.is_some_and(|batch| first_offset(batch, last_offset).is_some());
-            if !is_intact {
+            if !has_intact_batch(bytes, &pointer, last_offset) {
                 last_damaged_offset = Some(last_offset);
             }
         }
@@ -123,7 +134,7 @@ pub(super) fn may_replace(source: &[u8], copy: &[u8]) -> bool {
         && copied_batches.iter().zip(&source_batches).all(|(copy, original)| copy.has_same_content(original))
 }
 
-/// Checks one of SlateDB's files, whose bytes arrive in order.
+/// Checks one of SlateDB's files, whose bytes arrive in order. The file begins with *data blocks*, each of which ends with a CRC.
 pub(super) struct FileCheck {
     /// The lengths of the blocks that are not complete yet.
     blocks: VecDeque<usize>,
@@ -148,6 +159,8 @@ impl FileCheck {
     }
 
     /// Takes the next bytes of the file, and checks each block that they complete.
+    ///
+    /// For example, with blocks of 100 bytes, adding the first 250 bytes checks two blocks, and leaves 50 bytes in `begun`.
     pub(super) fn add(&mut self, mut bytes: &[u8]) {
         while let Some(block_len) = self.blocks.front() {
             let missing_len = block_len - self.begun.len();

@@ -10,6 +10,11 @@
 //! 2. It copies and verifies those objects, and then writes the record.
 //! 3. If only some points are to be kept, it deletes the records of older ones, and then the objects that no point
 //!    needs.
+//!
+//! Deletion works by elimination: every listed object starts as a candidate in [`Unused`], and those that a kept point needs are
+//! struck off. Files belong to a key *prefix*, and have to be *scanned* to learn which data objects of that prefix they need.
+//!
+//! A [`Snapshot`] is one shard as a manifest describes it. `data(point)` is the part of a bucket that has the point's shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,6 +80,8 @@ impl PointStore {
 
     /// Deletes the oldest points of `point`'s origin until `keep` are left, but only those before `point`. Then deletes
     /// the objects that are no longer needed, and returns the ids of the deleted points.
+    ///
+    /// For example, with the points A, B, C and D and `keep` 1, copying D deletes A, B and C. Copying B again deletes only A.
     async fn delete_surplus(
         &self,
         point: &RestorePoint,
@@ -100,7 +107,7 @@ impl PointStore {
     }
 
     /// Copies the objects that this backup lacks, and then the point's record. Returns the candidates for deletion, by
-    /// shard.
+    /// shard. With `verify_again`, objects that an earlier copy has verified are not trusted.
     async fn copy_point(
         &self,
         from: &Self,
@@ -131,12 +138,11 @@ impl PointStore {
         let mut plans = Vec::new();
         let mut unused = BTreeMap::new();
         while let Some((plan, target_listing)) = planned_shards.try_next().await? {
-            // Planning has removed this point's data objects from the listing, so its files count as scanned.
-            let scanned = plan.source.files.keys().map(|prefix| file_ids(&plan.source, *prefix)).collect();
-            unused.insert(plan.source.number, Unused { listed: target_listing, scanned });
+            unused.insert(plan.source.number, Unused::after_planning(&plan, target_listing));
             plans.push(plan);
         }
 
+        // Corrupt objects do not stop the transfer. They are reported afterwards, and the record is then not written.
         transfers.run(&plans, CorruptObjects::Skip).await?;
         if let Some(damaged_object) = from.status_after(point, &plans).await?.damaged_objects.first() {
             return Err(corrupt(format_args!(
@@ -177,14 +183,20 @@ impl PointStore {
             let mut origin_points = points.clone();
             origin_points.retain(|point| self.data(point).prefix == origin_folder);
             let data = Bucket { prefix: origin_folder, ..self.bucket.clone() };
-            for folder in self.folders(data.path("shards")).await? {
-                // The name of a shard's folder is its number.
-                let Some(shard) = stem(&folder) else { continue };
-                let unused = Unused { listed: Inventory::list(&data, shard).await?, scanned: BTreeSet::new() };
-                unused.delete(&data, shard, &origin_points).await?;
-            }
+            self.delete_unused_of_origin(&data, &origin_points).await?;
         }
         record_result
+    }
+
+    /// Deletes the objects that none of `kept_points` needs, in all shards of one origin. `data` is that origin's folder.
+    async fn delete_unused_of_origin(&self, data: &Bucket, kept_points: &[RestorePoint]) -> Result<(), StoreError> {
+        for folder in self.folders(data.path("shards")).await? {
+            // The name of a shard's folder is its number.
+            let Some(shard) = stem(&folder) else { continue };
+            let unused = Unused { listed: Inventory::list(data, shard).await?, scanned: BTreeSet::new() };
+            unused.delete(data, shard, kept_points).await?;
+        }
+        Ok(())
     }
 
     /// Lists the folders directly below `parent`.
@@ -195,6 +207,12 @@ impl PointStore {
 }
 
 impl Unused {
+    /// Planning has removed the copied point's data objects from the listing, so that point's files count as scanned.
+    fn after_planning(plan: &ShardPlan, target_listing: Inventory) -> Self {
+        let scanned = plan.source.files.keys().map(|prefix| file_ids(&plan.source, *prefix)).collect();
+        Self { listed: target_listing, scanned }
+    }
+
     /// Deletes the objects of shard `number` that none of `kept_points` needs. Deletes nothing if one of these points
     /// is damaged, because it is then unknown which objects that point needs.
     async fn delete(mut self, data: &Bucket, number: u32, kept_points: &[RestorePoint]) -> Result<(), StoreError> {

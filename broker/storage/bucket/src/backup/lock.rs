@@ -4,12 +4,18 @@
 //! A lock is an object whose name starts with its kind, `copy` or `delete`. Each command writes its own lock before it
 //! looks for locks of the other kind. Each renewal writes a new object, since an immutable bucket refuses to replace
 //! one.
+//!
+//! For example, a deletion finds a copy's lock that is 10 s old, and waits. If the copy is running, it renews the lock about 5 s
+//! later, and the deletion fails. If the copy was killed, its lock expires 80 s later, and the deletion proceeds.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chrono::{DateTime, Utc};
 use lockgate_bucket::Bucket;
 use lockgate_common::extensions::TransferProgress;
 use lockgate_log::store::StoreError;
+use object_store::ObjectMeta;
 use object_store::path::Path;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -58,6 +64,37 @@ pub(super) async fn check_writable(bucket: &Bucket) -> Result<(), StoreError> {
     // The error is ignored, because an immutable bucket refuses deletions but can still hold a backup.
     _ = delete(bucket, &path).await;
     Ok(())
+}
+
+/// What a waiting command knows about another command's lock.
+enum LockState {
+    /// The lock was written or renewed during the wait, so its command is running.
+    Active,
+    /// The lock is unchanged, but too young to tell whether its command is running.
+    Undecided,
+    Expired,
+}
+
+/// The locks and the time at the start of a wait.
+struct WaitStart {
+    locks: BTreeMap<Path, ObjectMeta>,
+    at: Instant,
+    /// The same moment by the bucket's clock, from which the locks have their timestamps.
+    bucket_time: DateTime<Utc>,
+}
+
+impl WaitStart {
+    fn state_of(&self, path: &Path, lock: &ObjectMeta) -> LockState {
+        let is_unchanged = self.locks.get(path) == Some(lock);
+        if !is_unchanged {
+            return LockState::Active;
+        }
+
+        let age_at_start = (self.bucket_time - lock.last_modified).to_std().unwrap_or_default();
+        let age = age_at_start + self.at.elapsed();
+        let lifetime = if lock.size == 0 { EMPTY_LOCK_LIFETIME } else { LIFETIME };
+        if age > lifetime { LockState::Expired } else { LockState::Undecided }
+    }
 }
 
 /// The locks of one command.
@@ -130,39 +167,37 @@ impl<'a> Locks<'a> {
         timeout(LIFETIME / 2, renewal).await.map_err(|_| unknown(format_args!("writing {next} timed out")))?
     }
 
+    async fn begin_wait(&self) -> Result<WaitStart, StoreError> {
+        let locks = list(&*self.bucket.store, &self.folder).await?;
+        let at = Instant::now();
+
+        // This command's lock was written just now, so its timestamp is the bucket's time.
+        let own_times = locks.values().filter(|lock| self.is_own(&lock.location)).map(|lock| lock.last_modified);
+        let bucket_time = own_times.max().ok_or_else(|| unknown(format_args!("{} lacks the new lock", self.folder)))?;
+        Ok(WaitStart { locks, at, bucket_time })
+    }
+
     /// Waits until all locks of `conflicting_kind` have expired, as those of killed commands do, and then deletes the
     /// expired locks of all kinds. Fails if a conflicting lock is added or renewed, because its command is running.
     async fn wait_for(&self, conflicting_kind: LockKind) -> Result<(), StoreError> {
         let other_command = conflicting_kind.name();
-        let initial_locks = list(&*self.bucket.store, &self.folder).await?;
-        let start = Instant::now();
-        // Ages are measured by the bucket's clock. This command's lock was written just now, so its timestamp is the
-        // bucket's time.
-        let own_times =
-            initial_locks.values().filter(|lock| self.is_own(&lock.location)).map(|lock| lock.last_modified);
-        let bucket_time_at_start =
-            own_times.max().ok_or_else(|| unknown(format_args!("{} lacks the new lock", self.folder)))?;
+        let start = self.begin_wait().await?;
 
-        let mut locks = initial_locks.clone();
+        let mut locks = start.locks.clone();
         loop {
             let mut expired_locks = Vec::new();
             let mut must_wait = false;
             for (path, lock) in locks.into_iter().filter(|(path, _)| !self.is_own(path)) {
                 let is_conflicting = path.filename().is_some_and(|name| name.starts_with(other_command));
-                let is_new = initial_locks.get(&path) != Some(&lock);
-                if is_conflicting && is_new {
-                    return Err(rejected(format_args!(
-                        "`lockgate backup {other_command}` is using this backup; try again when it has ended"
-                    )));
-                }
-
-                let age_at_start = (bucket_time_at_start - lock.last_modified).to_std().unwrap_or_default();
-                let age = age_at_start + start.elapsed();
-                let lifetime = if lock.size == 0 { EMPTY_LOCK_LIFETIME } else { LIFETIME };
-                if !is_new && age > lifetime {
-                    expired_locks.push(path);
-                } else if is_conflicting {
-                    must_wait = true;
+                match start.state_of(&path, &lock) {
+                    LockState::Active if is_conflicting => {
+                        return Err(rejected(format_args!(
+                            "`lockgate backup {other_command}` is using this backup; try again when it has ended"
+                        )));
+                    }
+                    LockState::Undecided if is_conflicting => must_wait = true,
+                    LockState::Active | LockState::Undecided => {}
+                    LockState::Expired => expired_locks.push(path),
                 }
             }
 
