@@ -1,8 +1,16 @@
 //! A shard: a SlateDB database with one owner.
 //!
-//! [`Shard::open`] opens the database, reads its *headers* (the descriptions of partitions and segments), recovers the previous owner's
-//! journal, and spawns the shard's tasks. An orderly end has two steps: [`Shard::stop_writes`] lets another broker take over, and
-//! [`Shard::close`] ends the tasks.
+//! [`Shard::open`] opens the database, reads its *headers* (the descriptions of partitions and segments), and spawns the
+//! shard's tasks. It also recovers the previous owner's *journal*: the writes that other brokers, the journal's *members*,
+//! were keeping until the bucket would have them.
+//!
+//! An orderly end is `stop_writes`, after which another broker may take over, and then `close`:
+//!
+//! | method | pending writes | tasks and database |
+//! | --- | --- | --- |
+//! | [`Shard::stop_writes`] | are awaited | keep running |
+//! | [`Shard::close`] | are awaited, with a timeout | are ended and awaited |
+//! | [`Shard::abort`] | have an unknown outcome | end in the background |
 //!
 //! Invariant: opening a shard fences every earlier owner. The writer epoch of the opening is the leader epoch of all partitions
 //! in the shard.
@@ -47,7 +55,7 @@ use super::registry::ShardPartitions;
 use super::rows::FORMAT_ROW;
 use super::settings::ShardEnvironment;
 use super::throttle::run_manifest_refresher;
-use super::writer::{ShardWriter, WriteOp, WriteRoute};
+use super::writer::{ShardWriter, WriteCommand, WriteOp, WriteRoute};
 use super::{rejected, unknown};
 
 /// Longest interval between two flushes of the memtable. The next owner replays all writes since the last one, and reads one
@@ -64,6 +72,7 @@ pub struct Shard {
     pub(super) holds: mpsc::UnboundedSender<HoldRequest>,
     /// The work of [`Shard::stop_writes`], which all its callers wait for.
     last_writes: OnceLock<Shared<BoxFuture<'static, Result<(), StoreError>>>>,
+    /// Cancelling this ends the tasks and closes the database. [`ShardContext::fail`] cancels it too.
     stop: CancellationToken,
     /// The shard's tasks. They have finished when the database is closed.
     tasks: TaskTracker,
@@ -114,7 +123,6 @@ impl Shard {
         environment: ShardEnvironment,
         progress: &Progress,
     ) -> Result<Arc<Self>, StoreError> {
-        let settings = &environment.settings;
         let writer_epoch = db.manifest().writer_epoch();
         let epoch = i32::try_from(writer_epoch)
             .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
@@ -128,44 +136,17 @@ impl Shard {
         );
         *registry.write() = ShardPartitions { writer_epoch, ..partitions };
 
-        // The writer receives commands and hold requests. It sends groups of writes to the committer, which gives them to SlateDB, and
-        // pending writes to the acknowledger, which waits until they are durable.
         let (command_sender, commands) = mpsc::unbounded_channel();
-        let (pending_sender, pending_writes) = mpsc::unbounded_channel();
-        let (group_sender, groups) = mpsc::unbounded_channel();
         let (holds, hold_requests) = mpsc::unbounded_channel();
-
         let stop = CancellationToken::new();
-        let close_timeout = settings.close_timeout;
-        let memtable_interval = settings.garbage_interval.min(MAX_MEMTABLE_AGE);
         let moves = ShardMoves::new(bucket.clone(), number);
-        let context =
-            ShardContext::new(db.clone(), environment, registry, objects, moves, command_sender, stop.clone());
-        // All earlier writes are durable by now, so the last durable sequence number is the last one that was used.
-        let last_sequence = db.subscribe().borrow().durable_seq;
-        let writer = ShardWriter::new(context.clone(), last_sequence, group_sender, pending_sender);
+        let context = ShardContext::new(db, environment, registry, objects, moves, command_sender, stop.clone());
 
-        let tasks = TaskTracker::new();
-        let span = Self::span(number);
-        let spawn =
-            |task: BoxFuture<'static, ()>| tasks.spawn(fail_on_panic(context.clone(), task).instrument(span.clone()));
-        spawn(Box::pin(run_acknowledger(context.clone(), db.subscribe(), pending_writes)));
-        spawn(Box::pin(writer.run(commands, hold_requests, stop.clone())));
-        spawn(Box::pin(run_committer(context.clone(), groups, stop.clone())));
-        spawn(Box::pin(run_flusher(context.clone(), stop.clone())));
-        spawn(Box::pin(run_memtable_flusher(context.clone(), memtable_interval, stop.clone())));
-        spawn(Box::pin(run_manifest_refresher(context.clone(), stop.clone())));
-        spawn(Box::pin(run_floor(context.clone(), wal_ids, stop.clone())));
-        spawn(Box::pin(run_sweep(context.clone(), stop.clone())));
-        spawn(Box::pin(run_loans(context.clone(), stop.clone())));
-        spawn(Box::pin(run_checkpoint_cleanup(context.clone(), stop.clone())));
-
-        let stop_token = stop.clone();
-        tasks.spawn(async move {
-            stop_token.cancelled().await;
-            close_database(db, close_timeout).await;
-        });
-        tasks.close();
+        let spawner =
+            TaskSpawner { context: &context, stop: &stop, span: Self::span(number), tasks: TaskTracker::new() };
+        spawner.spawn_write_path(commands, hold_requests);
+        spawner.spawn_maintenance(wal_ids);
+        let tasks = spawner.finish();
 
         Ok(Arc::new(Self {
             number,
@@ -252,6 +233,7 @@ impl Shard {
     ///
     /// A hand-over and the stop of the broker may both call this. Each of them waits, and gets the same result.
     pub async fn stop_writes(&self) -> Result<(), StoreError> {
+        // The first caller creates the future. It is shared, so it runs once however many callers await it.
         let last_writes = self.last_writes.get_or_init(|| store_last_writes(self.context.clone()).boxed().shared());
         last_writes.clone().await
     }
@@ -259,6 +241,7 @@ impl Shard {
     /// Ends the shard at once. The outcome of pending writes is unknown to their callers. The database is closed in the
     /// background.
     pub fn abort(&self) {
+        // This makes all partition handles fail, with this reason.
         self.context.fail("the shard was released");
         self.stop.cancel();
     }
@@ -271,6 +254,8 @@ impl Shard {
                 Ok(result) => result,
                 Err(_) => Err(unknown(format_args!("shard {} was closed before all writes were durable", self.number))),
             };
+            // An orderly end takes the same path as a failure: `fail` cancels `self.stop`, on which the tasks end and the
+            // database is closed.
             self.context.fail("the shard was closed");
             self.tasks.wait().await;
             stop_result
@@ -281,6 +266,77 @@ impl Shard {
 impl Drop for Shard {
     fn drop(&mut self) {
         self.abort();
+    }
+}
+
+/// Starts the tasks of a shard that is being opened.
+struct TaskSpawner<'a> {
+    context: &'a Arc<ShardContext>,
+    stop: &'a CancellationToken,
+    span: tracing::Span,
+    tasks: TaskTracker,
+}
+
+impl TaskSpawner<'_> {
+    /// Spawns the four tasks that a write passes:
+    ///
+    /// 1. The writer collects `commands` into groups.
+    /// 2. The committer gives each group to SlateDB.
+    /// 3. The flusher makes SlateDB store it in the bucket.
+    /// 4. The acknowledger, which learns of pending writes from the writer, tells their callers when they are durable.
+    fn spawn_write_path(
+        &self,
+        commands: mpsc::UnboundedReceiver<WriteCommand>,
+        hold_requests: mpsc::UnboundedReceiver<HoldRequest>,
+    ) {
+        let context = self.context;
+        let (to_acknowledger, pending_writes) = mpsc::unbounded_channel();
+        let (to_committer, groups) = mpsc::unbounded_channel();
+        // All earlier writes are durable by now, so the last durable sequence number is the last one that was used.
+        let last_sequence = context.db.subscribe().borrow().durable_seq;
+        let writer = ShardWriter::new(context.clone(), last_sequence, to_committer, to_acknowledger);
+
+        self.spawn(Box::pin(run_acknowledger(context.clone(), context.db.subscribe(), pending_writes)));
+        self.spawn(Box::pin(writer.run(commands, hold_requests, self.stop.clone())));
+        self.spawn(Box::pin(run_committer(context.clone(), groups, self.stop.clone())));
+        self.spawn(Box::pin(run_flusher(context.clone(), self.stop.clone())));
+    }
+
+    /// Spawns the periodic tasks. `wal_ids` has the id of the last write-ahead log object that this owner has written.
+    fn spawn_maintenance(&self, wal_ids: watch::Receiver<u64>) {
+        let context = self.context;
+        let memtable_interval = context.settings.garbage_interval.min(MAX_MEMTABLE_AGE);
+
+        self.spawn(Box::pin(run_memtable_flusher(context.clone(), memtable_interval, self.stop.clone())));
+        // Notices finished merges while a backlog of files slows the producers.
+        self.spawn(Box::pin(run_manifest_refresher(context.clone(), self.stop.clone())));
+        // Records how far the shard has got, so that a loss of its newest objects can be detected.
+        self.spawn(Box::pin(run_floor(context.clone(), wal_ids, self.stop.clone())));
+        // Deletes unused data objects.
+        self.spawn(Box::pin(run_sweep(context.clone(), self.stop.clone())));
+        // Frees the batches that partitions have left here when they moved to other shards.
+        self.spawn(Box::pin(run_loans(context.clone(), self.stop.clone())));
+        // Removes the checkpoints of deleted restore points.
+        self.spawn(Box::pin(run_checkpoint_cleanup(context.clone(), self.stop.clone())));
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.tasks.spawn(fail_on_panic(self.context.clone(), task).instrument(self.span.clone()));
+    }
+
+    /// Spawns the last task, which closes the database once `stop` is cancelled. Returns the tracker of all tasks.
+    fn finish(self) -> TaskTracker {
+        let db = self.context.db.clone();
+        let close_timeout = self.context.settings.close_timeout;
+        let stop = self.stop.clone();
+        self.tasks.spawn(async move {
+            stop.cancelled().await;
+            close_database(db, close_timeout).await;
+        });
+
+        // This stops no task. It only lets `TaskTracker::wait` return when all have ended.
+        self.tasks.close();
+        self.tasks
     }
 }
 
@@ -296,7 +352,8 @@ async fn load_partitions(
         warm_headers(db).await;
         try_join(read_journal(db, number, journal.as_deref(), settings.open_timeout), ShardHeaders::read(db)).await
     };
-    // The timeout is longer than the wait for journal members, so that the error names them and not the bucket.
+    // `watch` fails if the bucket gives no response for this long. That is longer than the wait for journal members, so
+    // that the error names them and not the bucket.
     let (journal_writes, mut headers) = progress.watch(number, 2 * settings.open_timeout, reading).await??;
 
     // The clock is advanced to the time of the last write, because SlateDB refuses writes with an earlier time.
@@ -309,19 +366,20 @@ async fn load_partitions(
 
 /// Refuses further writes, and waits until the bucket has all earlier ones. The last write deletes the list of journal members,
 /// because the next owner has nothing to recover from them.
-async fn store_last_writes(shard: Arc<ShardContext>) -> Result<(), StoreError> {
-    let partitions = shard.registry.all();
+async fn store_last_writes(context: Arc<ShardContext>) -> Result<(), StoreError> {
+    let partitions = context.registry.all();
     for partition in &partitions {
         partition.log.lock().refuse_appends();
     }
 
     let mut last_ops = Vec::new();
-    if let Some(journal) = shard.journal() {
+    if let Some(journal) = context.journal() {
         journal.close();
         last_ops.push(WriteOp::Delete(keys::journal_members()));
     }
-    let durable_write = shard.write_durably(last_ops, WriteRoute::Journal)?;
-    shard.stop_writes();
+    // The write is queued at once, and has to be: after `stop_writes`, the queue takes no more.
+    let durable_write = context.write_durably(last_ops, WriteRoute::Journal)?;
+    context.stop_writes();
     durable_write.await?;
 
     let reason: Arc<str> = Arc::from("the shard is released");
@@ -332,9 +390,9 @@ async fn store_last_writes(shard: Arc<ShardContext>) -> Result<(), StoreError> {
 }
 
 /// Runs a task, and ends the shard if it panics, so that the shard is opened again with new tasks.
-async fn fail_on_panic(shard: Arc<ShardContext>, task: impl Future<Output = ()>) {
+async fn fail_on_panic(context: Arc<ShardContext>, task: impl Future<Output = ()>) {
     if AssertUnwindSafe(task).catch_unwind().await.is_err() {
-        shard.fail("a task of the shard panicked");
+        context.fail("a task of the shard panicked");
     }
 }
 

@@ -124,6 +124,8 @@ impl Throttle {
     ///
     /// Inline bytes lower the limit, because SlateDB copies them on their way to its write-ahead log. It also writes only one
     /// log object at a time, so a higher limit would only lengthen the queue.
+    ///
+    /// For example, 64 MiB allow 64 MiB of batches for data objects, but only a third of that if all are inline.
     fn memory_limit(&self) -> usize {
         let inline_share = self.pace.lock().inline_share;
         let memory_per_byte = 1.0 + INLINE_COPIES * inline_share;
@@ -139,17 +141,8 @@ impl Throttle {
     /// Writes become durable in order. So within `latency` the bucket has stored not only the group, but all
     /// `bytes_in_flight` that were undurable when the group's flush began.
     pub(super) fn adjust_window(&self, latency: Duration, group_bytes: usize, bytes_in_flight: usize) {
-        // At the measured speed, the bucket stores this many bytes within the target latency.
-        let ideal_window = (bytes_in_flight as f64 * TARGET_LATENCY.div_duration_f64(latency)) as usize;
-
         let window = self.window.load(Ordering::Relaxed);
-        let new_window = if latency > TARGET_LATENCY {
-            window.min(ideal_window)
-        } else {
-            // Each group adds at most its own size, so the window at most doubles with each round trip.
-            let grown_window = ideal_window.min(window + group_bytes);
-            window.max(grown_window)
-        };
+        let new_window = adapted_window(window, latency, group_bytes, bytes_in_flight);
         self.window.store(new_window.max(MIN_WINDOW_BYTES).min(self.max_window), Ordering::Relaxed);
     }
 
@@ -182,6 +175,13 @@ impl Throttle {
 
     /// Bytes per second that may go into SlateDB, or `None` without a limit. `memtable_fill` is the size of the broker's
     /// memtables divided by their limit.
+    ///
+    /// | L0 files | or `memtable_fill` | halvings | rate |
+    /// | --- | --- | --- | --- |
+    /// | up to 20 | up to 1 | 0 | unlimited |
+    /// | 24 | 1.0625 | 1 | 64 MiB/s |
+    /// | 36 | 1.25 | 4 | 8 MiB/s |
+    /// | from 56 | from 1.5625 | 9 | 256 KiB/s |
     fn rate(&self, memtable_fill: f64) -> Option<f64> {
         let excess_l0_files = self.l0_files.load(Ordering::Relaxed).saturating_sub(FREE_L0_FILES);
         let l0_halvings = excess_l0_files as f64 / L0_FILES_PER_HALVING;
@@ -189,11 +189,18 @@ impl Throttle {
 
         // The worse of the two backlogs decides.
         let halvings = l0_halvings.max(memtable_halvings);
-        if halvings > 0.0 { Some(FIRST_RATE / halvings.min(MAX_HALVINGS).exp2()) } else { None }
+        if halvings > 0.0 {
+            let slowdown = halvings.min(MAX_HALVINGS).exp2();
+            Some(FIRST_RATE / slowdown)
+        } else {
+            None
+        }
     }
 
     /// Lets a request pass, and delays the next one by the time that this request's inline bytes take at `rate`.
     /// If the request is too early, the error is the time at which it may try again.
+    ///
+    /// For example, at 8 MiB/s and with an inline share of 0.5, a request of 4 MiB costs 250 ms.
     fn try_charge(&self, bytes: usize, rate: Option<f64>, now: Instant) -> Result<(), Instant> {
         let Some(rate) = rate else { return Ok(()) };
         let mut pace = self.pace.lock();
@@ -207,6 +214,21 @@ impl Throttle {
         pace.next = pace.next.max(credit_start) + cost;
         Ok(())
     }
+}
+
+/// Moves the window towards the bytes that the bucket stores within [`TARGET_LATENCY`]. It shrinks at once, and grows in steps.
+///
+/// For example, take a window of 8 MiB that was all in flight, and a group of 4 MiB. A latency of 2 s shrinks the window to
+/// 4 MiB. One of 0.25 s would allow 32 MiB, and the window grows to 12 MiB.
+fn adapted_window(window: usize, latency: Duration, group_bytes: usize, bytes_in_flight: usize) -> usize {
+    let ideal_window = (bytes_in_flight as f64 * TARGET_LATENCY.div_duration_f64(latency)) as usize;
+    if latency > TARGET_LATENCY {
+        return window.min(ideal_window);
+    }
+
+    // Each group adds at most its own size, so the window at most doubles with each round trip.
+    let grown_window = ideal_window.min(window + group_bytes);
+    window.max(grown_window)
 }
 
 impl ShardContext {
@@ -226,11 +248,9 @@ impl ShardContext {
 
     /// Returns `None` if a request with this many bytes may append now, or else a future that the request has to await first.
     pub(super) fn throttle_request(self: &Arc<Self>, bytes: usize) -> Option<BoxFuture<'static, ()>> {
-        if !self.throttle.has_waiting_requests() && self.has_room() {
-            let charge_result = self.try_charge(bytes);
-            if charge_result.is_ok() {
-                return None;
-            }
+        // The charge comes last, because it is not only a test: if it succeeds, it delays the next request.
+        if !self.throttle.has_waiting_requests() && self.has_room() && self.try_charge(bytes).is_ok() {
+            return None;
         }
 
         self.throttle.waiting.fetch_add(1, Ordering::AcqRel);
@@ -268,6 +288,7 @@ impl ShardContext {
         self.throttle.has_waiting_requests() && !self.has_room()
     }
 
+    /// Whether the undurable bytes leave room, both in this shard's window and in the broker's memory.
     fn has_room(&self) -> bool {
         self.memory.has_room(self.throttle.window(), self.throttle.memory_limit())
     }
@@ -289,6 +310,7 @@ async fn refresh_manifest_while_throttled(shard: &ShardContext) {
         shard.throttle.too_many_l0_files.notified().await;
         while shard.throttle.l0_files.load(Ordering::Relaxed) > FREE_L0_FILES {
             tokio::time::sleep(MANIFEST_REFRESH_INTERVAL.min(shard.settings.manifest_poll)).await;
+            // The acknowledger task sees a changed manifest, and updates `l0_files`.
             if let Err(error) = shard.db.refresh_manifest().await {
                 tracing::debug!(%error, "manifest not read");
             }

@@ -13,6 +13,15 @@
 //! A command is *readable* when SlateDB has it, and *durable* when it would survive a crash. [`super::acknowledger`] reports
 //! durability: for a journaled batch when the journal's *members* (other brokers) have it, and otherwise when the bucket has it.
 //! A *withheld* write gets a sequence number, but is not sent to the members.
+//!
+//! For example, in a shard with a journal and data objects, whose last write had the number 7:
+//!
+//! | event | members get | group |
+//! | --- | --- | --- |
+//! | A and B arrive together, with the route `Journal` | write 8: A, B | A, B |
+//! | C arrives, with the route `Bucket` | nothing | A, B, C |
+//! | D arrives, with the route `Journal` | write 9: D | A, B, C, D |
+//! | the flush is due | write 10, empty, in place of C | goes to SlateDB as number 10 |
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -89,6 +98,17 @@ pub(super) enum WriteCallback {
     /// Tell the journal that this write stores the list of its members in the shard.
     MembersNamed,
     None,
+}
+
+impl WriteCallback {
+    /// Whether someone waits until the bucket has the command, so that the journal is no reason to delay the flush.
+    fn waits_for_bucket(&self, is_journaled: bool) -> bool {
+        match self {
+            Self::Appended(_) => !is_journaled,
+            Self::Durable(_) | Self::MembersNamed => true,
+            Self::Readable(_) | Self::None => false,
+        }
+    }
 }
 
 /// Changes that become readable and durable together.
@@ -248,13 +268,15 @@ impl ShardWriter {
             return Some(unflushed_since);
         }
 
-        let earliest = unflushed_since + settings.linger;
-        let due = match self.last_flush {
-            Some(last_flush) => earliest.max(last_flush + settings.flush_interval),
-            None => earliest,
-        };
-        let may_wait = !self.awaits_bucket && self.shard.may_flush_late();
-        Some(if may_wait { due.max(unflushed_since + settings.journal_flush_interval) } else { due })
+        let mut due = unflushed_since + settings.linger;
+        if let Some(last_flush) = self.last_flush {
+            due = due.max(last_flush + settings.flush_interval);
+        }
+        let journal_acknowledges_all = !self.awaits_bucket && self.shard.may_flush_late();
+        if journal_acknowledges_all {
+            due = due.max(unflushed_since + settings.journal_flush_interval);
+        }
+        Some(due)
     }
 
     /// The size at which a group is flushed. It is at most half of the window, so that producers can fill the next group
@@ -307,12 +329,8 @@ impl ShardWriter {
             self.write.bytes += bytes;
         }
 
-        let needs_bucket = match &callback {
-            WriteCallback::Appended(_) => !is_journaled,
-            WriteCallback::Durable(_) | WriteCallback::MembersNamed => true,
-            WriteCallback::Readable(_) | WriteCallback::None => false,
-        };
-        if needs_bucket && self.unflushed_since.is_some() {
+        let has_unflushed_changes = self.unflushed_since.is_some();
+        if has_unflushed_changes && callback.waits_for_bucket(is_journaled) {
             self.awaits_bucket = true;
         }
 
@@ -345,6 +363,7 @@ impl ShardWriter {
         }
 
         let JournalWrite { ops, bytes, batches, names_members } = std::mem::take(&mut self.write);
+        // The backlog is what the journal has got and the bucket still lacks, this write included.
         let backlog_bytes = self.shard.memory.add_journaled(batches.iter().map(|batch| batch.bytes).sum());
         let exceeds_limit =
             bytes > MAX_JOURNALED_BYTES || backlog_bytes > self.shard.settings.max_journal_backlog_bytes;
@@ -375,6 +394,16 @@ impl ShardWriter {
         }
     }
 
+    /// Gives the group's changes that bypassed the journal a sequence number.
+    ///
+    /// Members get an empty write for it, so that they see no gap. A shard without data objects may be opened by an earlier
+    /// release, which cannot recover an empty write. In such a shard, the write is withheld instead.
+    fn number_left_out_changes(&mut self, has_data_objects: bool) {
+        let content = if has_data_objects { MemberContent::Changes(&[]) } else { MemberContent::Withheld };
+        self.number_write(content, /* names_members */ false);
+    }
+
+    /// Ends the group, and has it stored in the bucket together with earlier groups that were only made readable.
     fn flush(&mut self) {
         self.shard.flush_starts();
         self.end_group(GroupFlush::Now);
@@ -388,16 +417,13 @@ impl ShardWriter {
         self.end_write();
         let has_data_objects = self.shard.objects.are_enabled();
         if self.group.has_left_out {
-            // The changes that bypassed the journal need a sequence number too. Members get an empty write for it, so that they
-            // see no gap. A shard without data objects may be opened by an earlier release, which cannot recover an empty write.
-            // In such a shard, the write is withheld instead.
-            let content = if has_data_objects { MemberContent::Changes(&[]) } else { MemberContent::Withheld };
-            self.number_write(content, /* names_members */ false);
+            self.number_left_out_changes(has_data_objects);
         }
 
         let Group { mut ops, candidates, batches, batch_bytes, readable, durable, .. } =
             std::mem::take(&mut self.group);
         let objects = if has_data_objects && batch_bytes >= MIN_OBJECT_BYTES {
+            // In `ops`, pointers take the place of the batches that move.
             move_into_objects(&mut ops, &candidates, &mut self.last_object)
         } else {
             Vec::new()
@@ -406,6 +432,7 @@ impl ShardWriter {
         let inline_bytes = batch_bytes - object_bytes;
         self.shard.count_written(inline_bytes, object_bytes);
 
+        // The acknowledger notifies the callers once the group is durable.
         let flush = group_flush == GroupFlush::Now;
         let group_end = GroupEnd {
             flushed: flush.then(Instant::now),
@@ -418,6 +445,7 @@ impl ShardWriter {
         _ = self.pending.send(PendingWrite::group(self.last_sequence, unflushed_since, batches, group_end));
         self.shard.acknowledger_due.notify_one();
 
+        // The committer gives the changes to SlateDB.
         let uploads = objects.into_iter().map(|object| Upload::start(self.shard.clone(), object)).collect();
         _ = self.groups.send(EndedGroup {
             sequence: self.last_sequence,

@@ -7,6 +7,9 @@
 //! Everything here blocks, and runs under the partition's `structure` lock. A [`LocalPartition`] is the *handle* of one
 //! opening of a partition. All handles of a partition share that lock, so an old handle cannot change files while a new
 //! one is opened.
+//!
+//! Each update of the `state` file goes through [`LocalPartition::update_state_locked`], and also moves the checkpoint
+//! to the *synced end*: the position up to which the segment files are synced.
 
 use std::io;
 use std::path::Path;
@@ -46,15 +49,12 @@ pub(super) fn read_state(fs: &dyn FileSystem, folder: &Path) -> Result<Partition
 impl LocalPartition {
     /// Writes missing index files, and moves the stored checkpoint to the synced end of the log.
     pub(super) fn advance_checkpoint(&self) -> Result<(), StoreError> {
-        let _structure = self.entry.structure.lock();
-        self.advance_checkpoint_locked()
+        self.update_state(|_| {})
     }
 
     /// Like [`Self::advance_checkpoint`], for a caller that holds the `structure` lock.
     pub(super) fn advance_checkpoint_locked(&self) -> Result<(), StoreError> {
-        self.check_usable()?;
-        let state = read_state(&*self.shared.fs, self.folder())?;
-        self.write_with_new_checkpoint(state).map_err(|error| self.change_error("writing the checkpoint", &error))
+        self.update_state_locked(|_| {})
     }
 
     /// Writes the `state` file with the latest checkpoint and the changes by `change`.
@@ -70,23 +70,12 @@ impl LocalPartition {
         self.write_state(state, change).map_err(|error| self.change_error("writing the checkpoint", &error))
     }
 
-    /// Advances the checkpoint in `state`, and stores it.
-    fn write_with_new_checkpoint(&self, mut state: PartitionState) -> io::Result<()> {
-        let old_bytes = state.encode();
-        state.checkpoint = self.checkpoint_mark()?;
-        self.store_if_changed(&state, &old_bytes)
-    }
-
-    /// Advances the checkpoint in `state`, applies `change`, and stores the result.
+    /// Advances the checkpoint in `state`, and applies `change`. Then writes missing index files, and the `state` file
+    /// unless it durably has this content already.
     fn write_state(&self, mut state: PartitionState, change: impl FnOnce(&mut PartitionState)) -> io::Result<()> {
         let old_bytes = state.encode();
         state.checkpoint = self.checkpoint_mark()?;
         change(&mut state);
-        self.store_if_changed(&state, &old_bytes)
-    }
-
-    /// Writes missing index files, and then the `state` file, unless its content `old_bytes` is the same and durable.
-    fn store_if_changed(&self, state: &PartitionState, old_bytes: &[u8]) -> io::Result<()> {
         self.write_indexes(state.checkpoint.offset)?;
 
         // The file counts as not durable until the write has succeeded, so that a failed one is repeated.
@@ -119,19 +108,24 @@ impl LocalPartition {
 
     /// The position for a new checkpoint: the synced end of the log. If another segment starts at that offset, the
     /// checkpoint moves to the start of that segment, after the segment's file name has been made durable.
+    ///
+    /// For example, segment 0 has 4,096 bytes and ends at offset 100. Once segment 100 exists, "offset 100, at byte 4,096
+    /// of segment 0" becomes "offset 100, at byte 0 of segment 100". Segment 0 can then be deleted or replaced.
     fn checkpoint_mark(&self) -> io::Result<LogPosition> {
         let synced_end = *self.synced.borrow();
-        let starts_next_segment = {
-            let view = self.view.read();
-            let mut bases = view.closed.iter().map(|segment| segment.base).chain([view.active.base]);
-            bases.any(|base| base == synced_end.offset && base != synced_end.base)
-        };
-        if !starts_next_segment {
+        let is_in_earlier_segment = synced_end.base != synced_end.offset;
+        let moves_to_next_segment = self.has_segment_at(synced_end.offset) && is_in_earlier_segment;
+        if !moves_to_next_segment {
             return Ok(synced_end);
         }
 
         self.sync_folder()?;
         Ok(LogPosition { offset: synced_end.offset, base: synced_end.offset, position: 0 })
+    }
+
+    fn has_segment_at(&self, base: Offset) -> bool {
+        let view = self.view.read();
+        view.active.base == base || view.closed.iter().any(|segment| segment.base == base)
     }
 
     /// Writes missing index files of closed segments before `checkpoint`. They have to be durable before the checkpoint
@@ -162,7 +156,8 @@ impl LocalPartition {
     /// Stores the state entries, which reflect the records below `end`, with a new checkpoint. Entries without a value
     /// are dropped.
     pub(super) fn checkpoint_blocking(&self, end: Offset, mut entries: Vec<StateEntry>) -> Result<(), StoreError> {
-        // Checkpoints happen regularly, so they also refill the ballast file, which a full volume may have shortened.
+        // The ballast is a file that is shortened to free space on a full volume. Checkpoints happen regularly, so they
+        // also refill it.
         self.shared.ballast.fill();
 
         entries.retain(|entry| !entry.value.is_empty());

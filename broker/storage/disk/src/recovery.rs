@@ -4,6 +4,15 @@
 //! The *checkpoint* is a stored position up to which the log is known to be durable. A segment is named by its *base*,
 //! the offset at which it starts. Bytes that are cut off the log are kept in `.cut` files for investigation.
 //!
+//! How much is done depends on the [`FileTrust`]:
+//!
+//! | trust | last MiB before the checkpoint | invalid bytes after it | scanned files |
+//! | --- | --- | --- | --- |
+//! | `Clean` | is not verified | are an error | are only read |
+//! | `Synced` | is verified | are cut | are synced if they were cut |
+//! | `Unsynced` | is verified | are cut | are synced |
+//! | `Nothing` | is verified | are cut | get their batches written again, and are synced |
+//!
 //! Invariant: the recovered log is durable before it is returned.
 
 use std::io;
@@ -146,9 +155,24 @@ impl PartitionRecovery<'_> {
             closed_segments.push(Arc::new(LocalSegment::load(self.fs, self.folder, base, end)?));
         }
 
-        // Later segments are kept for as long as each continues the one before it.
-        let mut last_segment = self.scan_from_checkpoint()?;
-        let mut later_bases = bases[checkpoint_segment + 1..].iter().peekable();
+        let last_segment = self.scan_from_checkpoint()?;
+        let last_segment =
+            self.scan_later_segments(last_segment, &bases[checkpoint_segment + 1..], &mut closed_segments)?;
+        self.finish(closed_segments, last_segment)
+    }
+
+    /// Scans the segments after `last_segment` for as long as each begins where the one before it ends. Returns the last
+    /// segment of the log, and adds those before it to `closed_segments`.
+    ///
+    /// For example, with the later bases 100 and 200: if a crash has left segment 100 only its offsets below 180, it is
+    /// the last one, and segment 200 is set aside.
+    fn scan_later_segments(
+        &mut self,
+        mut last_segment: ScannedSegment,
+        later_bases: &[Offset],
+        closed_segments: &mut Vec<Arc<LocalSegment>>,
+    ) -> io::Result<ScannedSegment> {
+        let mut later_bases = later_bases.iter().peekable();
         while let Some(&base) = later_bases.next_if(|base| **base == last_segment.end) {
             let start = LogPosition { offset: base, base, position: 0 };
             let next_segment = self.scan(start, SegmentIndex::new(base))?;
@@ -162,7 +186,7 @@ impl PartitionRecovery<'_> {
         for base in later_bases {
             self.set_segment_aside(*base)?;
         }
-        self.finish(closed_segments, last_segment)
+        Ok(last_segment)
     }
 
     /// The base offsets of the segments among these file names, oldest first.
@@ -229,13 +253,7 @@ impl PartitionRecovery<'_> {
             )));
         }
 
-        // Start with the stored index, if there is one, and index the remaining batches up to the checkpoint.
-        let PartialIndex { mut index, indexed_bytes } = self
-            .active_index(checkpoint.base, checkpoint.position)
-            .unwrap_or_else(|| PartialIndex { index: SegmentIndex::new(checkpoint.base), indexed_bytes: 0 });
-        self.indexed = IndexedPart { base: checkpoint.base, bytes: indexed_bytes };
-        extend_index(&mut index, &*file, indexed_bytes, checkpoint.position)?;
-
+        let index = self.index_up_to(checkpoint, &*file)?;
         if self.trust == FileTrust::Clean && len == checkpoint.position {
             return Ok(ScannedSegment { index, end: checkpoint.offset, len, file });
         }
@@ -243,6 +261,16 @@ impl PartitionRecovery<'_> {
             self.check_below(checkpoint, &*file, &index)?;
         }
         self.scan(checkpoint, index)
+    }
+
+    /// Indexes the checkpoint's segment up to the checkpoint. It starts with the stored index, if there is one.
+    fn index_up_to(&mut self, checkpoint: LogPosition, file: &dyn DataFile) -> io::Result<SegmentIndex> {
+        let PartialIndex { mut index, indexed_bytes } = self
+            .active_index(checkpoint.base, checkpoint.position)
+            .unwrap_or_else(|| PartialIndex { index: SegmentIndex::new(checkpoint.base), indexed_bytes: 0 });
+        self.indexed = IndexedPart { base: checkpoint.base, bytes: indexed_bytes };
+        extend_index(&mut index, file, indexed_bytes, checkpoint.position)?;
+        Ok(index)
     }
 
     /// Verifies the last batches before the checkpoint, starting at an index entry.

@@ -283,7 +283,28 @@ fn header_at(scanner: &mut HeaderScanner<'_>, position: u64) -> io::Result<Store
     scanner.header(position)?.ok_or_else(|| damage_error(format_args!("expected a batch at byte {position}")))
 }
 
+/// Skips the batches that end before `from`. Returns the position and the header of the next one, if there is one.
+fn find_first_batch(
+    scanner: &mut HeaderScanner<'_>,
+    span: &SearchSpan<'_>,
+    from: Offset,
+) -> io::Result<Option<(u64, StoredBatchHeader)>> {
+    let mut position = span.start;
+    while position < span.len {
+        let header = header_at(scanner, position)?;
+        if header.last_offset >= from {
+            return Ok(Some((position, header)));
+        }
+        position += header.size;
+    }
+    Ok(None)
+}
+
 /// Finds the byte range of the whole batches that a read gets from this segment, from the offset `from` on.
+///
+/// Only the headers near both ends of the range are read. For example, all batches have 1,000 bytes, `from` is in the one
+/// at byte 7,000, and the read may have 20,000 bytes. With `start` at 5,000 and `hint` at 25,000, the headers at 5,000 to
+/// 7,000 and at 25,000 to 27,000 are read, and the range is `7_000..27_000`.
 pub(super) fn locate(
     span: &SearchSpan<'_>,
     read: &ReadRange,
@@ -291,38 +312,29 @@ pub(super) fn locate(
     mode: ReadMode,
 ) -> io::Result<SearchResult> {
     let mut scanner = HeaderScanner::new(span.file, span.len, mode);
-
-    // Skip the batches that end before `from`.
-    let mut position = span.start;
-    let first_batch = loop {
-        if position >= span.len {
-            return Ok(SearchResult::Past);
-        }
-        let header = header_at(&mut scanner, position)?;
-        if header.last_offset >= from {
-            break header;
-        }
-        position += header.size;
+    let Some((start_position, first_batch)) = find_first_batch(&mut scanner, span, from)? else {
+        return Ok(SearchResult::Past);
     };
 
-    let max_end_position = position.saturating_add(read.max_bytes as u64);
-    let is_too_large = position + first_batch.size > max_end_position && !read.at_least_one;
+    let first_batch_end = start_position + first_batch.size;
+    let max_end_position = start_position.saturating_add(read.max_bytes as u64);
+    let is_too_large = first_batch_end > max_end_position && !read.at_least_one;
     if first_batch.last_offset >= read.until || is_too_large {
         return Ok(SearchResult::Nothing);
     }
 
     // If the whole rest of the segment fits, no more headers have to be read.
     if read.until >= span.end && span.len <= max_end_position {
-        return Ok(SearchResult::batches(position, span.len, span.end));
+        return Ok(SearchResult::batches(start_position, span.len, span.end));
     }
 
     // Jump ahead to the hint, and from there add batches until one exceeds the read's size or range.
-    let mut end_position = (position + first_batch.size).max(span.hint);
+    let mut end_position = first_batch_end.max(span.hint);
     let mut next_offset = first_batch.last_offset + 1;
     while end_position < span.len {
         let header = header_at(&mut scanner, end_position)?;
         if end_position + header.size > max_end_position || header.last_offset >= read.until {
-            return Ok(SearchResult::batches(position, end_position, header.base_offset));
+            return Ok(SearchResult::batches(start_position, end_position, header.base_offset));
         }
         end_position += header.size;
         next_offset = header.last_offset + 1;
@@ -333,5 +345,5 @@ pub(super) fn locate(
     if end_position == span.len {
         next_offset = next_offset.max(span.end);
     }
-    Ok(SearchResult::batches(position, end_position, next_offset))
+    Ok(SearchResult::batches(start_position, end_position, next_offset))
 }

@@ -62,11 +62,13 @@ impl Partition {
         let (fetched, cold) = self.fetch_with(read, isolation, ColdBatches::Notify(loaded)).await?;
         let FetchDataInfo { slice, bounds, mut aborted } = fetched;
         let fetched_bytes = slice.len();
+        // This is the high watermark, or with `ReadCommitted` the last stable offset.
         let visible_end = bounds.visible_end(isolation);
         let mut list = BatchList { next_offset: slice.next_offset, cold, pieces: slice.pieces, batches: Vec::new() };
 
-        // Stores return no batch that ends after the range, so the batch with the last offsets may need a read of its
-        // own. That read is left out if the first one has stopped at cold batches.
+        // Stores return no batch that ends after the range. For the offsets `0..15` and the batches `0..10` and `10..20`,
+        // the read above returns only the first batch, so the second needs a read of its own. That read is left out if
+        // the first one has stopped at cold batches.
         let ends_early = list.next_offset < offsets.end.min(visible_end);
         if ends_early && cold.is_none() {
             let (extra_fetch, extra_cold) =
@@ -117,18 +119,26 @@ impl BatchList {
         let first_batch = &self.batches[start_index];
         let last_batch = &self.batches[end_index - 1];
 
-        // Byte positions count through all pieces. Take from each piece the part that overlaps these batches.
+        BatchSlice {
+            pieces: self.pieces_in(first_batch.bytes.start..last_batch.bytes.end),
+            next_offset: last_batch.last + 1,
+        }
+    }
+
+    /// Cuts out a range of bytes, which count through all pieces. With two pieces of 100 bytes, `80..130` gives the last 20
+    /// bytes of the first and the first 30 of the second.
+    fn pieces_in(&self, bytes: Range<usize>) -> Vec<ByteSource> {
         let mut pieces = Vec::new();
         let mut piece_start = 0;
         for piece in &self.pieces {
-            let start = first_batch.bytes.start.max(piece_start);
-            let end = last_batch.bytes.end.min(piece_start + piece.len());
+            let start = bytes.start.max(piece_start);
+            let end = bytes.end.min(piece_start + piece.len());
             if start < end {
                 pieces.push(part_of(piece, start - piece_start..end - piece_start));
             }
             piece_start += piece.len();
         }
-        BatchSlice { pieces, next_offset: last_batch.last + 1 }
+        pieces
     }
 }
 
@@ -144,14 +154,15 @@ pub(super) fn part_of(piece: &ByteSource, part: Range<usize>) -> ByteSource {
 
 /// Adds a piece, and joins adjacent ranges of a file, so that they are sent with one system call.
 fn push_joined(pieces: &mut Vec<ByteSource>, piece: ByteSource) {
-    match (pieces.last_mut(), piece) {
-        (Some(ByteSource::File(last)), ByteSource::File(next))
-            if Arc::ptr_eq(&last.file, &next.file) && last.position + last.len as u64 == next.position =>
-        {
-            last.len += next.len;
-        }
-        (_, piece) => pieces.push(piece),
+    if let Some(ByteSource::File(last)) = pieces.last_mut()
+        && let ByteSource::File(next) = &piece
+        && Arc::ptr_eq(&last.file, &next.file)
+        && last.position + last.len as u64 == next.position
+    {
+        last.len += next.len;
+        return;
     }
+    pieces.push(piece);
 }
 
 /// Builds the list entry for each header. `aborted_transactions` has the producer id and first offset of each aborted
@@ -220,9 +231,7 @@ fn scan(
             let bytes = match piece {
                 ByteSource::Memory(bytes) => &bytes[position..],
                 ByteSource::File(range) => {
-                    let expects_small_batches = headers.last().is_some_and(|last| last.total_len() < SMALL_BATCH_BYTES);
-                    let read_len = if expects_small_batches { HEADER_BUFFER_BYTES } else { HEADER_LEN };
-                    buffer.resize((range.len - position).min(read_len), 0);
+                    buffer.resize((range.len - position).min(header_read_len(headers.last())), 0);
                     read_file(range, range.position + position as u64, &mut buffer).map_err(|error| {
                         StoreError::Rejected(format!("cannot read a batch header from a segment: {error}").into())
                     })?;
@@ -237,6 +246,12 @@ fn scan(
         }
     }
     Ok(headers)
+}
+
+/// How many bytes to read from a file after the batch `previous`: many after a small batch, and else only one header.
+fn header_read_len(previous: Option<&BatchHeader>) -> usize {
+    let expects_small_batches = previous.is_some_and(|header| header.total_len() < SMALL_BATCH_BYTES);
+    if expects_small_batches { HEADER_BUFFER_BYTES } else { HEADER_LEN }
 }
 
 /// Adds all complete headers in `bytes` to `headers`, and fails if there is not even one.

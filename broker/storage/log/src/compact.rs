@@ -11,6 +11,9 @@
 //! - A transaction marker gets a delete horizon once its transaction has no batches left.
 //! - A batch that loses all records is deleted, with two exceptions that stay as empty headers. A producer's last batch
 //!   stays to preserve its sequence number. The last batch of the pass stays so that consumers can reach the log end.
+//!
+//! For example, a key has a value at offset 5 and a tombstone at offset 9, and `delete.retention.ms` is a day. A pass on Monday
+//! at noon removes offset 5, and gives the tombstone's batch the horizon Tuesday at noon. The first pass after that removes it.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
@@ -89,16 +92,7 @@ impl OffsetMap {
         transaction_metadata: &mut CleanedTransactionMetadata,
         buffer: &mut Vec<u8>,
     ) -> Result<(), RecordError> {
-        let has_live_records = if header.attributes.control() {
-            // A marker has no keys, but it ends its transaction in the metadata.
-            transaction_metadata.on_control_batch_read(header, batch);
-            false
-        } else {
-            let is_aborted = transaction_metadata.on_batch_read(header);
-            !is_aborted
-        };
-
-        if has_live_records {
+        if let BatchKind::Records = BatchKind::observe(header, batch, transaction_metadata) {
             let plain = records::plain(header, batch, buffer)?;
             for record in records::views(plain, header.count) {
                 let record = record?;
@@ -147,6 +141,17 @@ enum BatchKind {
     Records,
 }
 
+impl BatchKind {
+    /// Classifies the next batch of the log, and notes it in `transaction_metadata`, which follows where transactions begin and end.
+    fn observe(header: &BatchHeader, batch: &[u8], transaction_metadata: &mut CleanedTransactionMetadata) -> Self {
+        if header.attributes.control() {
+            return Self::Marker(transaction_metadata.on_control_batch_read(header, batch));
+        }
+        let is_aborted = transaction_metadata.on_batch_read(header);
+        if is_aborted { Self::AbortedRecords } else { Self::Records }
+    }
+}
+
 impl CompactionRules {
     /// Decides on a batch, and notes it in `transaction_metadata`. `buffer` is reused memory for decompressed records.
     pub(super) fn apply(
@@ -157,12 +162,7 @@ impl CompactionRules {
         buffer: &mut Vec<u8>,
     ) -> Result<BatchRetention, RecordError> {
         // The transaction metadata has to see every batch, also those that this pass leaves alone.
-        let kind = if header.attributes.control() {
-            BatchKind::Marker(transaction_metadata.on_control_batch_read(header, batch))
-        } else {
-            let is_aborted = transaction_metadata.on_batch_read(header);
-            if is_aborted { BatchKind::AbortedRecords } else { BatchKind::Records }
-        };
+        let kind = BatchKind::observe(header, batch, transaction_metadata);
 
         // The offset map does not cover this batch: the next pass will.
         if header.last_offset() >= self.offset_map.end {
@@ -199,7 +199,7 @@ impl CompactionRules {
             return Ok(BatchRetention::Retain);
         }
 
-        let horizon = needs_horizon.then(|| self.now_ms.saturating_add(self.delete_retention_ms));
+        let horizon = needs_horizon.then(|| self.new_delete_horizon());
         rebuild(header, plain, retained_count, horizon, |record| self.retains_record(header, record))
             .map(BatchRetention::Replace)
     }
@@ -211,17 +211,25 @@ impl CompactionRules {
         batch: &[u8],
         marker_use: MarkerUse,
     ) -> Result<BatchRetention, RecordError> {
-        if marker_use == MarkerUse::Batches {
-            return Ok(BatchRetention::Retain);
+        let has_horizon = header.attributes.delete_horizon();
+        match marker_use {
+            // Its transaction still has batches in the log.
+            MarkerUse::Batches => Ok(BatchRetention::Retain),
+            // This is the first pass that finds the batches gone, so the marker's time begins to run.
+            MarkerUse::Index | MarkerUse::Unused if !has_horizon => {
+                let records = batch.get(HEADER_LEN..).unwrap_or_default();
+                rebuild(header, records, header.count, Some(self.new_delete_horizon()), |_| true)
+                    .map(BatchRetention::Replace)
+            }
+            // Consumers still get the transaction from the index of aborted ones, and need the marker to see its end.
+            MarkerUse::Index => Ok(BatchRetention::Retain),
+            MarkerUse::Unused if self.is_past_delete_horizon(header) => Ok(self.remove_records(header)),
+            MarkerUse::Unused => Ok(BatchRetention::Retain),
         }
-        if header.attributes.delete_horizon() {
-            let is_removable = marker_use == MarkerUse::Unused && self.is_past_delete_horizon(header);
-            return Ok(if is_removable { self.remove_records(header) } else { BatchRetention::Retain });
-        }
+    }
 
-        let horizon = self.now_ms.saturating_add(self.delete_retention_ms);
-        let records = batch.get(HEADER_LEN..).unwrap_or_default();
-        rebuild(header, records, header.count, Some(horizon), |_| true).map(BatchRetention::Replace)
+    fn new_delete_horizon(&self) -> i64 {
+        self.now_ms.saturating_add(self.delete_retention_ms)
     }
 
     /// Decides on a batch that loses all its records: it is deleted, or stays as an empty header.
@@ -241,6 +249,7 @@ impl CompactionRules {
     }
 
     fn is_past_delete_horizon(&self, header: &BatchHeader) -> bool {
+        // The attribute says that the field `base_timestamp` holds a delete horizon.
         header.attributes.delete_horizon() && header.base_timestamp <= self.now_ms
     }
 
@@ -252,6 +261,7 @@ impl CompactionRules {
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         match self.last_records.get(&header.producer_id) {
             Some(LastRecord::Batch(last_offset)) => *last_offset == header.last_offset(),
+            // The producer has written nothing in its current epoch, so its last batch is the marker with that epoch.
             Some(LastRecord::Marker(epoch)) => header.attributes.control() && *epoch == header.producer_epoch,
             None => false,
         }
@@ -280,6 +290,7 @@ fn rebuild(
         if retains(&record) {
             let timestamp = header.base_timestamp.saturating_add(record.timestamp_delta);
             max_timestamp = max_timestamp.max(timestamp);
+            // Records store their time relative to the base timestamp, which a new horizon has just replaced.
             let timestamp_delta = timestamp.saturating_sub(rebuilt.base_timestamp);
             records::encode(&mut body, &RecordView { timestamp_delta, ..record });
         }

@@ -6,6 +6,9 @@
 //! 4. Objects that may contain lost records, and that garbage collection would now delete, are copied to `set-aside/<shard>/<epoch>/`.
 //! 5. The next manifest names the new files, and ends the repair.
 //!
+//! A *segment prefix* is a range of keys with files of its own. An *epoch* counts a shard's owners, and the *floor* is an object
+//! that records an epoch and a write-ahead log id that the shard has reached. `checksums` makes checks read all data objects.
+//!
 //! Invariant: nothing is deleted, and the shard's content changes only in the last step. An interrupted repair can be repeated, and
 //! of two concurrent ones the earlier fails.
 
@@ -82,13 +85,7 @@ async fn repair_shard(
         return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));
     }
 
-    let mut report = ShardReport { shard: number, ..ShardReport::default() };
-    let mut start_key = Bytes::new();
-    scan.examine(Some(&damage.prefixes), &mut start_key, &mut report).await?;
-    // The scan reports the lock manifest as an unfinished repair, which is no damage here.
-    report.objects.remove(&shard.numbered("manifest", lock_manifest_id));
-    // The scan no longer sees a damaged manifest or list of compactions, because fencing has written newer ones.
-    report.objects.extend(report_before.objects);
+    let report = find_damage_under_lock(&scan, damage, report_before).await?;
 
     // Steps 3 to 5.
     let orphans = rewrite::rewrite(&scan, &report.prefixes, &mut manifest).await?;
@@ -98,6 +95,24 @@ async fn repair_shard(
 
     let report_after = check_again(bucket, &report, checksums).await?;
     Ok(Some(RepairedShard { report, set_aside, is_complete: !report_after.is_damaged() }))
+}
+
+/// Finds the damage to repair, now that no owner can change the shard. The newest manifest of `scan` is the lock manifest.
+/// `damage` selects the prefixes, and `report_before` is from just before the fencing.
+async fn find_damage_under_lock(
+    scan: &ShardScan,
+    damage: &ShardReport,
+    report_before: ShardReport,
+) -> Result<ShardReport, StoreError> {
+    let mut report = ShardReport { shard: damage.shard, ..ShardReport::default() };
+    let mut start_key = Bytes::new();
+    scan.examine(Some(&damage.prefixes), &mut start_key, &mut report).await?;
+
+    // The scan reports the lock manifest as an unfinished repair, which is no damage here.
+    report.objects.remove(&scan.shard.numbered("manifest", scan.shard.last_manifest));
+    // The scan no longer sees a damaged manifest or list of compactions, because fencing has written newer ones.
+    report.objects.extend(report_before.objects);
+    Ok(report)
 }
 
 /// Checks the shard and the prefixes that an earlier report names.
@@ -147,6 +162,7 @@ async fn copy_endangered(
 async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreError> {
     let mut shard = Snapshot::read(bucket, number).await?;
     let manifest = write_lock_manifest(bucket, &mut shard).await?;
+    // The empty object takes the number that the owner's next write would need.
     create_next(&shard, "wal", shard.last_wal, Bytes::new()).await?;
     create_next(&shard, "compactions", shard.last_compactions, manifest.encode_compactions()).await?;
 
@@ -167,12 +183,9 @@ async fn write_lock_manifest(bucket: &Bucket, shard: &mut Snapshot) -> Result<Ma
     let is_epoch_lost = is_manifest_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
     let epoch_increase = if is_epoch_lost { EPOCH_MARGIN } else { 1 };
 
-    let mut highest_known_epoch = shard.floor.epoch;
-    if is_epoch_lost && shard.number == 0 {
-        // The owner of shard 0 is the controller, so the names in this folder show which epochs it has had.
-        let controllers = list(&*bucket.store, &bucket.path("controller")).await?;
-        highest_known_epoch = controllers.keys().filter_map(stem).fold(highest_known_epoch, u64::max);
-    }
+    // The owner of shard 0 is the controller, so the names in the folder `controller` show which epochs it has had.
+    let controller_epoch = if is_epoch_lost && shard.number == 0 { last_controller_epoch(bucket).await? } else { 0 };
+    let highest_known_epoch = shard.floor.epoch.max(controller_epoch);
 
     loop {
         let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
@@ -194,20 +207,26 @@ async fn write_lock_manifest(bucket: &Bucket, shard: &mut Snapshot) -> Result<Ma
     }
 }
 
+async fn last_controller_epoch(bucket: &Bucket) -> Result<u64, StoreError> {
+    let controllers = list(&*bucket.store, &bucket.path("controller")).await?;
+    Ok(controllers.keys().filter_map(stem::<u64>).max().unwrap_or(0))
+}
+
 /// Creates the next object in a folder of numbered objects. `last` is the highest number that is known to be used.
-async fn create_next(shard: &Snapshot, folder: &str, mut last: u64, content: Bytes) -> Result<(), StoreError> {
+async fn create_next(shard: &Snapshot, folder: &str, last: u64, content: Bytes) -> Result<(), StoreError> {
     let bucket = &shard.bucket;
     // The owner may have written more objects since, and garbage collection may have freed the numbers just after `last`.
     let listing = bucket.store.list_with_offset(Some(&shard.folder(folder)), &shard.numbered(folder, last));
-    let newer_numbers: Vec<_> = listing.map_ok(|meta| stem(&meta.location)).try_collect().await.map_err(unknown)?;
-    last = newer_numbers.into_iter().flatten().fold(last, u64::max);
+    let newer_objects: Vec<_> = listing.try_collect().await.map_err(unknown)?;
+    let newer_numbers = newer_objects.iter().filter_map(|object| stem::<u64>(&object.location));
+    let mut number = newer_numbers.fold(last, u64::max) + 1;
 
     loop {
-        let is_created = create(bucket, &shard.numbered(folder, last + 1), content.clone()).await?;
+        let is_created = create(bucket, &shard.numbered(folder, number), content.clone()).await?;
         if is_created {
             return Ok(());
         }
-        last += 1;
+        number += 1;
     }
 }
 
@@ -226,9 +245,8 @@ async fn create(bucket: &Bucket, path: &Path, content: Bytes) -> Result<bool, St
 
 /// Copies an object to `folder`, under its path relative to the shard. An object outside the shard is skipped.
 async fn copy(shard: &Snapshot, path: Path, folder: Path) -> std::io::Result<()> {
-    let Some(target) = path.prefix_match(&shard.path).map(|parts| parts.fold(folder, Path::join)) else {
-        return Ok(());
-    };
+    let Some(relative_parts) = path.prefix_match(&shard.path) else { return Ok(()) };
+    let target = relative_parts.fold(folder, Path::join);
     let mut pieces = match shard.bucket.store.get(&path).await {
         // A missing object is garbage that the last owner was deleting.
         Err(Error::NotFound { .. }) => return Ok(()),

@@ -6,6 +6,9 @@
 //!
 //! Each key prefix has its own files. Those of the headers and of damaged prefixes are replaced. Intact prefixes only get their
 //! rows from the write-ahead log as additional files.
+//!
+//! Two things are called a run. A *sorted run* is a series of SlateDB's files. An [`ObjectRun`] is the batches of one partition in a
+//! data object, as the object's row lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +25,9 @@ use super::super::rows::{ShardRow, StateRow};
 use super::super::writer::WriteOp;
 use super::files::FileWriter;
 use super::manifest::{Manifest, Tree};
+
+/// The end of each gap, by its partition and start.
+type GapEnds = BTreeMap<(PartitionNumber, Offset), Offset>;
 
 struct Rewrite<'a> {
     scan: &'a ShardScan,
@@ -122,16 +128,13 @@ impl Rewrite<'_> {
     async fn write_records(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
         let mut cursor = Cursor::new(&self.scan.shard, prefix, Bytes::new());
         let mut runs_by_object = BTreeMap::<_, Vec<ObjectRun>>::new();
-        let mut gap_ends = BTreeMap::new();
+        let mut gap_ends = GapEnds::new();
         for (number, segment) in self.scan.segments(prefix) {
-            let SegmentContent { mut rows, gaps } = self.scan.read_segment(&mut cursor, number, segment).await?;
-            let producers_with_aborts =
-                if gaps.is_empty() { BTreeMap::new() } else { aborted_producers(self.state(number)) };
-            for gap in gaps {
+            let content = self.scan.read_segment(&mut cursor, number, segment).await?;
+            for gap in &content.gaps {
                 gap_ends.insert((number, gap.start), gap.end);
-                rows.extend(lost_batches(gap, &producers_with_aborts, segment.row.max_timestamp));
             }
-            rows.sort_by_key(|(last_offset, _)| *last_offset);
+            let rows = self.with_gaps_filled(content, number, segment.row.max_timestamp);
             let segment_bytes = rows.iter().map(|(_, value)| batch_len(value)).sum();
             self.sizes.insert((number, segment.start), segment_bytes);
 
@@ -144,17 +147,44 @@ impl Rewrite<'_> {
             }
         }
 
-        // An object may contain lost batches if its old row is missing, or lists offsets that are now in a gap.
+        self.add_orphans_of_rewritten_prefix(prefix, &gap_ends).await?;
+        for (name, runs) in runs_by_object {
+            self.files.add(WriteOp::Put(keys::object(name), ObjectRow { runs }.encode())).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns a segment's batches by their last offsets, with stand-ins of this `timestamp` for the lost ones. Those are empty,
+    /// except that lost abort markers are rebuilt from the partition's state.
+    fn with_gaps_filled(
+        &self,
+        content: SegmentContent,
+        number: PartitionNumber,
+        timestamp: i64,
+    ) -> Vec<(Offset, Bytes)> {
+        let SegmentContent { mut rows, gaps } = content;
+        if !gaps.is_empty() {
+            let producers_by_abort_marker = aborted_producers(self.state(number));
+            for gap in gaps {
+                rows.extend(lost_batches(gap, &producers_by_abort_marker, timestamp));
+            }
+        }
+        rows.sort_by_key(|(last_offset, _)| *last_offset);
+        rows
+    }
+
+    /// Adds the objects that may contain lost batches: their old row is missing, or lists offsets that are now in a gap.
+    async fn add_orphans_of_rewritten_prefix(
+        &mut self,
+        prefix: SegmentPrefix,
+        gap_ends: &GapEnds,
+    ) -> Result<(), StoreError> {
         let old_object_rows = self.object_rows(prefix).await?;
         self.add_orphans_without_row(prefix, &old_object_rows);
         for (name, row) in old_object_rows {
-            if row.runs.iter().any(|run| has_gap(run, &gap_ends)) {
+            if row.runs.iter().any(|run| has_gap(run, gap_ends)) {
                 self.orphans.insert(name);
             }
-        }
-
-        for (name, runs) in runs_by_object {
-            self.files.add(WriteOp::Put(keys::object(name), ObjectRow { runs }.encode())).await?;
         }
         Ok(())
     }
@@ -178,6 +208,7 @@ impl Rewrite<'_> {
                 if let Some(new_bytes) = self.sizes.get(&(*number, segment.start)) {
                     row.bytes = *new_bytes;
                 }
+                // Only version 2 can name another shard as the place of the batches. `made_by` is 0 unless a move created the row.
                 let has_moved = partition.row.moves.made_by > 0 || row.home.is_some();
                 let encoded = if has_moved { row.encode_version_2() } else { row.encode() };
                 rows.insert(keys::segment(*number, segment.start), encoded);
@@ -198,12 +229,13 @@ fn add_to_runs(runs: &mut Vec<ObjectRun>, partition: PartitionNumber, last_offse
             run.last_offset = last_offset;
             run.bytes += bytes;
         }
+        // A run names both its first and its last batch by the batch's last offset.
         _ => runs.push(ObjectRun { partition, first_offset: last_offset, last_offset, bytes }),
     }
 }
 
-/// Whether a run overlaps a gap. `gap_ends` has the end of each gap, by its partition and start.
-fn has_gap(run: &ObjectRun, gap_ends: &BTreeMap<(PartitionNumber, Offset), Offset>) -> bool {
+/// Whether a run overlaps a gap.
+fn has_gap(run: &ObjectRun, gap_ends: &GapEnds) -> bool {
     // Gaps do not overlap each other, so only the last one that starts before the run's end has to be checked.
     let nearest_gap = gap_ends.range(..=(run.partition, run.last_offset)).next_back();
     let Some((&(gap_partition, _gap_start), &gap_end)) = nearest_gap else { return false };

@@ -3,6 +3,11 @@
 //!
 //! A *drain* removes a prefix's files from the manifest without reading them. SlateDB calls both drains and merges *compactions*.
 //! *Live* records are those that are not deleted. Their sizes, `live_bytes`, are `None` while they are unknown; no prefix is drained then.
+//!
+//! A *segment prefix* is a range of keys with files of its own: *L0 files*, which are flushed memtables, and sorted *runs*, which
+//! merges write. A *slot* is the permission to run one merge of a [`MergeKind`]; all shards of a broker share the slots.
+//!
+//! SlateDB calls `propose` at each poll, and has its *worker* carry out the merges among the returned [`CompactionSpec`]s.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -17,7 +22,7 @@ use slatedb::config::CompactorOptions;
 
 use super::super::keys::SegmentPrefix;
 use super::super::merges::ShardMerges;
-use super::super::merges::plan::{MergePlanner, PrefixFiles, Source, SourceKind, merge_kind};
+use super::super::merges::plan::{Merge, MergePlanner, PrefixFiles, Source, SourceKind, merge_kind};
 use super::super::merges::polls::MergePolls;
 use super::super::merges::slots::{MergeKind, ShardSlots};
 use super::ShardRetention;
@@ -57,7 +62,8 @@ impl CompactionScheduler for RetentionScheduler {
         let live_bytes = self.retention.live_bytes(state.manifest().writer_epoch());
         let prefixes = self.files_by_prefix(state, &active_specs, live_bytes.as_ref());
 
-        // A merge that keeps failing does not count as running, or it would hold a slot that other shards need.
+        // `update` records which merges keep failing, and returns the others. A failing one does not count as running, or it
+        // would hold a slot that other shards need.
         let healthy_compactions = self.retention.registry.failing_merges.update(active_compactions, self.start_time);
         let running_kinds: Vec<_> =
             healthy_compactions.iter().filter_map(|compaction| running_kind(compaction.spec(), &prefixes)).collect();
@@ -65,6 +71,8 @@ impl CompactionScheduler for RetentionScheduler {
         // Prefixes that are about to be drained are not merged.
         let (drainable_prefixes, kept_prefixes): (Vec<_>, Vec<_>) =
             prefixes.into_iter().partition(|files| can_be_drained(files.prefix, live_bytes.as_ref()));
+
+        // The planner names at most one merge of each kind, so a granted kind stands for one merge.
         let mut planner = self.planner.lock();
         let merges = planner.plan(&kept_prefixes);
         let wanted_kinds: Vec<_> = merges.iter().map(|merge| merge.kind).collect();
@@ -79,9 +87,7 @@ impl CompactionScheduler for RetentionScheduler {
         let unused_run_ids = first_unused_run(state, &active_specs)..;
         for (merge, new_run) in granted_merges.zip(unused_run_ids) {
             planner.start(merge);
-            let sources = merge.sources.iter().map(|source| source.id).collect();
-            let run = merge.replaced_run.unwrap_or(new_run);
-            proposed.push(CompactionSpec::for_segment(merge.prefix.to_bytes(), sources, run));
+            proposed.push(merge_spec(merge, new_run));
         }
         // Drains come last, because SlateDB ignores the proposals beyond its limit.
         proposed.extend(drainable_prefixes.iter().filter_map(drain_spec));
@@ -116,6 +122,7 @@ impl RetentionScheduler {
                 l0: segment.l0().iter().map(|file| source(SourceId::SstView(file.id), file.estimate_size())).collect(),
                 runs: runs.map(|run| source(SourceId::SortedRun(run.id), run.estimate_size())).collect(),
                 is_over: self.retention.is_time_span_over(prefix),
+                // The map has no entry for a prefix without live records.
                 live_bytes: live_bytes.map(|live| live.get(&prefix).copied().unwrap_or(0)),
             });
         }
@@ -144,9 +151,18 @@ fn first_unused_run(state: &CompactorStateView, active_specs: &[&CompactionSpec]
     stored_ids.chain(reserved_ids).max().map_or(0, |highest_id| highest_id.saturating_add(1))
 }
 
+/// Describes a merge for SlateDB. A merge of runs replaces the oldest of them; one of L0 files creates the run `new_run`.
+fn merge_spec(merge: &Merge, new_run: u32) -> CompactionSpec {
+    let sources = merge.sources.iter().map(|source| source.id).collect();
+    let destination = merge.replaced_run.unwrap_or(new_run);
+    CompactionSpec::for_segment(merge.prefix.to_bytes(), sources, destination)
+}
+
 /// Whether no live record is stored under this prefix.
 fn can_be_drained(prefix: SegmentPrefix, live_bytes: Option<&HashMap<SegmentPrefix, u64>>) -> bool {
-    prefix.class.has_time_spans() && live_bytes.is_some_and(|live| !live.contains_key(&prefix))
+    let Some(live_bytes) = live_bytes else { return false };
+    // The prefixes without time spans, those of metadata and of compacted topics, stay in use for ever.
+    prefix.class.has_time_spans() && !live_bytes.contains_key(&prefix)
 }
 
 /// The drain of a prefix's present files; files that are flushed later stay. Returns `None` if it has no files, or busy ones.

@@ -12,6 +12,15 @@
 //! background thread provides the space. It allocates segments, and flushes partitions so that their entries can be
 //! overwritten.
 //!
+//! For example, with the partitions A and B:
+//!
+//! | event | entries that A needs | that B needs |
+//! | --- | --- | --- |
+//! | segment 0 gets entry 0 with A, and entry 1 with A and B | 0 to 1 | 1 |
+//! | it is full: a background flush is requested, and entry 2 with B goes to segment 1 | 0 to 1 | 1 to 2 |
+//! | A's file is flushed, and A calls [`WriteAheadLog::release`] | none | 1 to 2 |
+//! | B does the same, so segment 0 can be overwritten | none | none |
+//!
 //! ```text
 //! <data>/wal/<log id>-<number>.log   a segment of the log
 //! <data>/wal/<number>.free           a preallocated file without content, for the next log
@@ -159,25 +168,34 @@ struct WalState {
     active: usize,
     /// Where the next entry starts in the active segment.
     position: u64,
-    /// Bytes that were logged since the last background flush of partitions was requested.
-    unflushed_bytes: u64,
-    /// Whether a background flush is requested or running.
-    is_flushing: bool,
     next_sequence: u64,
     /// Partitions that need the log after a crash.
     logged: HashMap<PartitionId, LoggedPartition>,
-    /// Another segment is needed.
-    wants_segment: bool,
-    /// Partitions with entries up to this one have to be flushed in the background.
+
+    /// Bytes that were logged since the last background flush of partitions was requested.
+    unflushed_bytes: u64,
+    /// A request to flush the partitions with entries up to this one. The background thread takes it when it begins.
     flush_up_to: Option<u64>,
-    /// There will be no more segments until the next start.
+    /// Whether a background flush is requested or running. Unlike `flush_up_to`, it stays set until the flush has ended.
+    is_flushing: bool,
+
+    /// A request to the background thread for another segment.
+    wants_segment: bool,
+    /// There will be no more segments until the next start. The existing ones stay in use.
     allocation_failed: bool,
     /// The log takes no more entries, because a write failed or the first segment could not be allocated.
     disabled: bool,
+    /// The store is being closed, which ends the background thread.
     stopped: bool,
 }
 
 impl WalState {
+    /// Whether enough bytes were logged for the next background flush of partitions.
+    fn is_background_flush_due(&self) -> bool {
+        let threshold = FLUSH_BYTES.max(self.logged.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION);
+        self.unflushed_bytes >= threshold
+    }
+
     /// Whether a partition still needs an entry of this segment.
     fn needs(&self, segment: &WalSegment) -> bool {
         let Some(entries) = segment.entries else { return false };
@@ -285,12 +303,9 @@ impl WriteAheadLog {
     pub(super) fn write(&self, flushes: Vec<PartitionFlush>) -> Vec<PartitionFlush> {
         let mut plan = RoundPlan::new(flushes);
         let new_bytes: usize = extent_lens(&plan.wal_flushes).sum();
-
-        // The log is used only after the broker has flushed often enough to need it.
-        let counted_flushes = 1 + new_bytes as u64 / BYTES_PER_COUNTED_FLUSH;
-        let earlier_flushes = self.flushes.fetch_add(counted_flushes, Ordering::Relaxed);
-        let is_busy_enough = earlier_flushes >= self.settings.first_flush;
-        let is_worthwhile = is_busy_enough && new_bytes <= plan.wal_flushes.len() * MAX_BYTES_PER_PARTITION;
+        let is_busy_enough = self.count_round(new_bytes) >= self.settings.first_flush;
+        let are_appends_small = new_bytes <= plan.wal_flushes.len() * MAX_BYTES_PER_PARTITION;
+        let is_worthwhile = is_busy_enough && are_appends_small;
 
         let mut writer = self.writer.lock();
         if !is_worthwhile {
@@ -305,6 +320,13 @@ impl WriteAheadLog {
             Err(error) => self.disable(&plan.wal_flushes, &error),
         }
         plan.file_flushes
+    }
+
+    /// Counts a round towards [`WalSettings::first_flush`], and returns the count before it. A round of 100 bytes counts
+    /// as one flush, and one of 80 KiB as eleven.
+    fn count_round(&self, new_bytes: usize) -> u64 {
+        let counted_flushes = 1 + new_bytes as u64 / BYTES_PER_COUNTED_FLUSH;
+        self.flushes.fetch_add(counted_flushes, Ordering::Relaxed)
     }
 
     /// Disables the log after a failed write, and fails the partitions whose appends were in that write.
@@ -347,8 +369,7 @@ impl WriteAheadLog {
             return false;
         }
 
-        let flush_threshold = FLUSH_BYTES.max(state.logged.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION);
-        if state.unflushed_bytes >= flush_threshold {
+        if state.is_background_flush_due() {
             // If background flushes cannot keep up, writing the data twice would cost more than it saves.
             if state.is_flushing {
                 return false;
@@ -602,6 +623,7 @@ fn flush_remaining(partitions: &[Arc<LocalPartition>], next_index: &AtomicUsize)
     loop {
         let index = next_index.fetch_add(1, Ordering::Relaxed);
         let Some(partition) = partitions.get(index) else { return };
+        // This syncs the partition's file, and then calls `WriteAheadLog::release`.
         partition.sync_logged();
     }
 }
@@ -615,7 +637,8 @@ impl PartitionFlush {
         let new_end = work.mark;
 
         // The log can only stand in for bytes that were appended to one existing file.
-        let has_new_file = work.folder || work.rolled || old_end.base != new_end.base;
+        let has_created_segment = work.folder;
+        let has_new_file = has_created_segment || work.rolled || old_end.base != new_end.base;
         let is_file_flush_requested = work.sync;
         if has_new_file || is_file_flush_requested {
             return None;
