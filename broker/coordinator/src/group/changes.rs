@@ -124,7 +124,7 @@ impl GroupCoordinator {
         self.with_group_for(None, entry, change)
     }
 
-    /// Like [`Self::with_group`], and records `requester` as the last user of the group.
+    /// Like [`Self::with_group`]. From now on, the group's memory counts for `requester`, if there is one.
     pub(super) fn with_group_for<R>(
         self: &Arc<Self>,
         requester: Option<&Requester>,
@@ -261,14 +261,8 @@ impl GroupCoordinator {
                     coordinator.finish_change(&entry, change_number);
                     Ok(())
                 }
-                Err(error) => {
-                    let code = coordinator.append_failed(&entry, &error);
-                    if is_already_applied {
-                        // The group in memory may now be ahead of the log, so it has to be loaded again.
-                        coordinator.runtime.schedule_reload(&entry);
-                    }
-                    Err(code)
-                }
+                Err(error) if is_already_applied => Err(coordinator.fail_and_reload(&entry, &error)),
+                Err(error) => Err(coordinator.append_failed(&entry, &error)),
             };
             // The client may have disconnected.
             let _ = sender.send(result);
@@ -307,21 +301,24 @@ impl GroupCoordinator {
                 BatchEncoding::Plain => self.runtime.log.append(entry.partition, &batch),
                 BatchEncoding::Compressed => self.runtime.log.append_compressed(entry.partition, &batch),
             };
+            let is_partly_written = last_append.is_some();
             match append_result {
                 Ok(append) => last_append = Some(append),
-                Err(error) => {
-                    let code = self.append_failed(entry, &error);
-                    if last_append.is_some() {
-                        // A part of the change is in the log, so the partition has to be loaded from it.
-                        self.runtime.schedule_reload(entry);
-                    }
-                    return Err(code);
-                }
+                Err(error) if is_partly_written => return Err(self.fail_and_reload(entry, &error)),
+                Err(error) => return Err(self.append_failed(entry, &error)),
             }
         }
 
         // Without records, there is nothing to wait for.
         Ok(last_append.unwrap_or_else(|| Box::pin(async { Ok(()) })))
+    }
+
+    /// Like [`Self::append_failed`], but always reloads the partition. This is for failures after which the group in
+    /// memory may differ from the log.
+    fn fail_and_reload(&self, entry: &GroupEntry, error: &LogError) -> ResponseError {
+        let code = self.append_failed(entry, error);
+        self.runtime.schedule_reload(entry);
+        code
     }
 
     /// Logs a failed append, reloads the partition if the error requires that, and returns the code for the client.

@@ -39,9 +39,15 @@ pub(super) enum MetadataWrite {
 /// Deadline of the join phase.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JoinTimer {
-    /// The first members of an empty group wait for more members until `at`. New members extend this *initial delay*,
-    /// in total by at most `remaining`.
-    Initial { at: Instant, remaining: Duration },
+    /// The first members of an empty group wait for more members. This *initial delay* has one or more periods.
+    Initial {
+        /// The end of the current period.
+        at: Instant,
+        /// The time that is left for further periods.
+        remaining: Duration,
+        /// Whether a member has joined in the current period. Only then does another one follow.
+        new_member_added: bool,
+    },
     /// The members of a group that was not empty have to join again by `at`.
     Rebalance { at: Instant },
 }
@@ -67,8 +73,6 @@ pub(super) struct ClassicGroup {
     /// The members that have not sent a SyncGroup in this generation yet.
     pub(super) pending_sync: HashSet<Arc<str>>,
     pub(super) join_timer: Option<JoinTimer>,
-    /// Whether a member has joined since the initial delay was last extended.
-    pub(super) new_member_added: bool,
     /// The time at which the members in `pending_sync` are removed.
     pub(super) sync_deadline: Option<Instant>,
     /// The writes that the current request needs. The coordinator appends them before it releases the group's lock.
@@ -94,7 +98,6 @@ impl ClassicGroup {
             pending_sync: HashSet::new(),
             new_causes: Vec::new(),
             join_timer: None,
-            new_member_added: false,
             sync_deadline: None,
             metadata_writes: Vec::new(),
         }
@@ -279,8 +282,8 @@ impl ClassicGroup {
     /// Refuses waiting requests, and cancels the metadata writes and timers of a rebalance.
     pub(super) fn cancel_pending(&mut self, code: ResponseError) {
         for member in self.members.values_mut() {
-            let id = Arc::clone(&member.id);
-            member.refuse(code, id);
+            let id_for_next_join = Arc::clone(&member.id);
+            member.refuse(code, id_for_next_join);
         }
         self.metadata_writes.clear();
         self.join_timer = None;

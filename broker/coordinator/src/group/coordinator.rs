@@ -3,6 +3,9 @@
 //!
 //! Groups are stored in the partitions of the offsets topic. JoinGroup, SyncGroup, Heartbeat and LeaveGroup belong to
 //! the *classic* protocol, but a *consumer* group (KIP-848) accepts them too, from members that have not migrated yet.
+//!
+//! Most requests run inside `with_group_for`. It locks the group, calls a closure with it and the current time, and then
+//! appends changed metadata and schedules the group's timer. `memory.room` tells how much memory a requester may add.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -119,11 +122,12 @@ impl GroupCoordinator {
         }
 
         let member = Arc::clone(&join.member);
-        let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
+        let join_result = self.with_group_for(Some(requester), &entry, |group, now| {
+            // A streams group without members becomes a classic one.
             self.replace_empty_streams_group(&entry, group, now)?;
             Ok(group.join(join, self.memory.room(Some(requester)), now))
         });
-        let receiver = receiver.map_err(|code| JoinError { code, member: Arc::clone(&member) })?;
+        let receiver = join_result.map_err(|code| JoinError { code, member: Arc::clone(&member) })?;
 
         // The sender is dropped if the member joins again on another connection.
         receiver.await.unwrap_or(Err(JoinError { code: ResponseError::NotCoordinator, member }))
@@ -319,6 +323,7 @@ impl GroupCoordinator {
             return Ok(entry);
         }
 
+        // This checks the limits for the number of groups, and counts the new one.
         let holder = self.runtime.admit(group, requester)?;
         let now = self.now();
         let entry = partition.get_or_insert(group, || {
@@ -330,6 +335,8 @@ impl GroupCoordinator {
             }
             Ok(AppendLock::new(new_group))
         })?;
+
+        // This appends a record that names the holder, if `admit` has decided that the group needs one.
         self.runtime.store_holder(&entry, entry.lock().holder.as_ref(), now.wall_ms);
         Ok(entry)
     }

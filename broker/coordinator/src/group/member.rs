@@ -176,14 +176,13 @@ impl ClassicMember {
         }
     }
 
-    /// Updates the member from another JoinGroup. `reply` replaces the channel of an earlier one that is still waiting.
-    pub(super) fn update(&mut self, join: JoinRequest, reply: Option<oneshot::Sender<JoinResult>>) {
+    /// Updates the member from another JoinGroup.
+    pub(super) fn update(&mut self, join: JoinRequest) {
         self.client_id = join.client_id;
         self.client_host = join.client_host;
         self.session_timeout = join.session_timeout;
         self.rebalance_timeout = join.rebalance_timeout;
         self.protocols = join.protocols;
-        self.joining = reply;
     }
 
     /// Returns the member's metadata for a protocol, or empty bytes if it does not support the protocol.

@@ -158,7 +158,16 @@ impl OffsetCommitValue {
         if is_cluster {
             return image.deleted_topics.contains(&id);
         }
-        image.stored_topic(id).is_none() && !self.is_current(image, topic)
+        let is_live_or_restorable = image.stored_topic(id).is_some();
+        !is_live_or_restorable && !self.is_current(image, topic)
+    }
+
+    /// A cluster that was restored to an earlier point in time lacks all commits since that point, so its offsets look
+    /// older than they are. They are therefore kept for the retention time after the restore.
+    fn is_kept_after_restore(&self, image: &CatalogImage, retention_ms: i64, now: CurrentTime) -> bool {
+        let Some(restored) = &image.restored else { return false };
+        let is_restore_recent = now.wall_ms.saturating_sub(restored.at_ms) < retention_ms;
+        is_restore_recent && self.commit_timestamp < restored.at_ms
     }
 
     /// Whether the retention time since `since_ms` has passed. An expiry time from the client takes precedence.
@@ -267,6 +276,7 @@ impl Group {
     pub(super) fn removable_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
         let mut offsets = self.offsets_of_deleted_topics(image);
         let expired = self.expired_offsets(image, now).into_iter();
+        // For a mirrored topic, the retention time begins only when the mirroring ends.
         offsets.extend(expired.filter(|partition| !self.is_kept_for_mirror(image, partition, now)));
         offsets.sort();
         offsets.dedup();
@@ -281,20 +291,16 @@ impl Group {
 
     /// Returns the retention time of offsets. Brokers may have different settings, and the longest one applies.
     fn longest_retention_ms(&self, image: &CatalogImage) -> i64 {
-        let reported_ms = image.broker_settings.longest(Retention::Offsets, 0).saturating_mul(MS_PER_MINUTE);
+        let reported_minutes = image.broker_settings.longest(Retention::Offsets, /* own_value */ 0);
+        let reported_ms = reported_minutes.saturating_mul(MS_PER_MINUTE);
         self.settings.offsets_retention_ms.max(i64::try_from(reported_ms).unwrap_or(i64::MAX))
     }
 
     /// Returns the partitions whose offsets are past their retention time, except in subscribed topics.
     pub(super) fn expired_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
         let retention_ms = self.longest_retention_ms(image);
-        // If the cluster was restored to an earlier point in time, it lacks all commits since that point, so its
-        // offsets look older than they are. Their retention time therefore starts again at the restore.
-        let recent_restore =
-            image.restored.as_ref().filter(|restored| now.wall_ms.saturating_sub(restored.at_ms) < retention_ms);
-
         let expired = self.offsets.partitions_where(|_, value| {
-            if recent_restore.is_some_and(|restored| value.commit_timestamp < restored.at_ms) {
+            if value.is_kept_after_restore(image, retention_ms, now) {
                 return false;
             }
             self.retention_since(value).is_some_and(|since_ms| value.is_expired(since_ms, retention_ms, now))

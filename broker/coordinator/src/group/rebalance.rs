@@ -6,15 +6,6 @@
 //!
 //! A group that was empty always waits for an *initial delay* in step 2, so that members which start together need only
 //! one rebalance. A *static* member has an instance id, and keeps its place when it restarts. All others are *dynamic*.
-//!
-//! [`ClassicGroup::join`] passes each request on by the ids in it:
-//!
-//! | Member id | Handled by | Which continues with |
-//! |---|---|---|
-//! | none, but a known instance id | `join_replacing_static` | a rebalance, unless the group can stay stable |
-//! | none | `join_without_id` | handing out an id, or `join_new` |
-//! | handed out, and not used yet | `join_existing` | `join_new` |
-//! | that of a member | `join_existing` | `rejoin`, or an answer at once |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +23,18 @@ use super::state::{CurrentTime, GroupState};
 const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 type JoinSender = oneshot::Sender<JoinResult>;
+
+/// The sender of a JoinGroup, as told by the ids in the request.
+enum Joiner {
+    /// A new client, which has no member id yet.
+    WithoutId,
+    /// A new client that returns with the member id which it was given.
+    WithUnusedId,
+    /// A client without a member id, whose instance id belongs to the member `old_id`.
+    RestartedStatic { old_id: Arc<str> },
+    /// A client with any other member id, which has yet to be checked.
+    Existing,
+}
 
 impl ClassicGroup {
     /// Handles a JoinGroup. The response is sent when the next generation begins, or at once.
@@ -52,18 +55,28 @@ impl ClassicGroup {
             return receiver;
         }
 
-        if !join.member.is_empty() {
-            self.join_existing(join, reply, now);
-        } else if let Some(instance) = &join.instance
-            && let Some(old) = self.static_members.get(instance)
-        {
-            self.join_replacing_static(Arc::clone(old), join, reply, now);
-        } else {
-            self.join_without_id(join, reply, now);
+        match self.identify_joiner(&join) {
+            Joiner::WithoutId => self.join_without_id(join, reply, now),
+            Joiner::WithUnusedId => self.join_with_unused_id(join, reply, now),
+            Joiner::RestartedStatic { old_id } => self.join_replacing_static(old_id, join, reply, now),
+            Joiner::Existing => self.join_existing(join, reply, now),
         }
 
         self.complete_if_all_joined(now);
         receiver
+    }
+
+    fn identify_joiner(&self, join: &JoinRequest) -> Joiner {
+        if join.member.is_empty() {
+            match join.instance.as_ref().and_then(|instance| self.static_members.get(instance)) {
+                Some(old_id) => Joiner::RestartedStatic { old_id: Arc::clone(old_id) },
+                None => Joiner::WithoutId,
+            }
+        } else if self.pending_join.contains_key(&join.member) {
+            Joiner::WithUnusedId
+        } else {
+            Joiner::Existing
+        }
     }
 
     /// Checks the limits of the group, and that all members have a common protocol.
@@ -127,17 +140,19 @@ impl ClassicGroup {
         }
     }
 
-    /// Handles a JoinGroup with a member id: that of a member, or one that [`Self::join_without_id`] has handed out.
+    /// Handles the second JoinGroup of a new member, with the id that [`Self::join_without_id`] has handed out.
+    fn join_with_unused_id(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
+        let id = Arc::clone(&join.member);
+        // Only dynamic members get their ids in advance.
+        if join.instance.is_some() {
+            return refuse(reply, ResponseError::UnknownMemberId, &id);
+        }
+        self.join_new(id, join, reply, now);
+    }
+
+    /// Handles the JoinGroup of a client that claims to be a member already.
     fn join_existing(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = Arc::clone(&join.member);
-        if self.pending_join.contains_key(&id) {
-            // Only dynamic members get their ids in advance.
-            if join.instance.is_some() {
-                return refuse(reply, ResponseError::UnknownMemberId, &id);
-            }
-            return self.join_new(id, join, reply, now);
-        }
-
         if let Err(code) = self.check_member(&id, join.instance.as_ref()) {
             return refuse(reply, code, &id);
         }
@@ -161,15 +176,23 @@ impl ClassicGroup {
 
     /// Answers a JoinGroup at once, without a rebalance.
     fn answer_with_current_generation(&self, id: &Arc<str>, reply: JoinSender) {
-        let response = self.join_response(id, self.is_leader(id));
+        let response = self.response_for(id);
         // The client may have disconnected.
         let _ = reply.send(Ok(response));
     }
 
+    /// Returns a member's response for the current generation. Only that of the leader lists the members.
+    fn response_for(&self, id: &Arc<str>) -> JoinResponse {
+        let with_members = self.is_leader(id);
+        self.join_response(id, with_members)
+    }
+
     /// Adds a member, whose response waits for the next generation.
     fn join_new(&mut self, id: Arc<str>, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
-        if self.is_in_initial_delay() {
-            self.new_member_added = true;
+        if self.state == GroupState::PreparingRebalance
+            && let Some(JoinTimer::Initial { new_member_added, .. }) = &mut self.join_timer
+        {
+            *new_member_added = true;
         }
 
         let protocol_type = Arc::clone(&join.protocol_type);
@@ -186,7 +209,9 @@ impl ClassicGroup {
     fn rejoin(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = Arc::clone(&join.member);
         if let Some(member) = self.members.get_mut(&id) {
-            member.update(join, Some(reply));
+            member.update(join);
+            // This drops the channel of an earlier JoinGroup that is still waiting.
+            member.joining = Some(reply);
         }
         self.rebalance(now);
     }
@@ -202,7 +227,7 @@ impl ClassicGroup {
         }
 
         let Some(member) = self.members.get_mut(&id) else { return };
-        member.update(join, /* reply */ None);
+        member.update(join);
         member.restart_session(now.at);
 
         // A stable group needs no rebalance if its protocol stays the same.
@@ -220,7 +245,7 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&id) {
             member.joining = Some(reply);
         }
-        self.note_cause(&id, "restarted", "");
+        self.note_cause(&id, "restarted", /* reason */ "");
         // Even a rebalance that is completing starts again, because the leader may be assigning to the old member id.
         self.rebalance(now);
     }
@@ -228,8 +253,7 @@ impl ClassicGroup {
     /// Returns the response for a restarted static member of a stable group. If it is the leader, it gets the list of
     /// members as usual, but is told not to compute new assignments.
     fn response_that_skips_assignment(&self, id: &Arc<str>) -> JoinResponse {
-        let is_leader = self.is_leader(id);
-        JoinResponse { skip_assignment: is_leader, ..self.join_response(id, is_leader) }
+        JoinResponse { skip_assignment: self.is_leader(id), ..self.response_for(id) }
     }
 
     /// Like [`Self::response_that_skips_assignment`], for an older client, which always computes assignments if it is
@@ -279,7 +303,7 @@ impl ClassicGroup {
     /// Begins the join phase, and sets its deadline.
     fn prepare_rebalance(&mut self, now: CurrentTime) {
         if self.state == GroupState::CompletingRebalance {
-            self.answer_pending_syncs(Err(ResponseError::RebalanceInProgress), now);
+            self.discard_assignments_and_refuse_syncs(ResponseError::RebalanceInProgress, now);
         }
         self.sync_deadline = None;
 
@@ -298,8 +322,8 @@ impl ClassicGroup {
     ///
     /// With a delay of 3 s and a rebalance timeout of 10 s, the periods end after 3, 6, 9 and 10 s.
     fn wait_for_more_members(&mut self, delay: Duration, time_left: Duration, now: CurrentTime) {
-        self.new_member_added = false;
-        self.join_timer = Some(JoinTimer::Initial { at: now.at + delay, remaining: time_left.saturating_sub(delay) });
+        let remaining = time_left.saturating_sub(delay);
+        self.join_timer = Some(JoinTimer::Initial { at: now.at + delay, remaining, new_member_added: false });
     }
 
     /// Completes the join phase if all members have joined, but not before the end of the initial delay.
@@ -313,8 +337,8 @@ impl ClassicGroup {
     /// Extends the initial delay, or completes the join phase, if its deadline has passed.
     pub(super) fn check_join_timer(&mut self, now: CurrentTime) {
         match self.join_timer {
-            Some(JoinTimer::Initial { at, remaining }) if at <= now.at => {
-                if self.new_member_added && !remaining.is_zero() {
+            Some(JoinTimer::Initial { at, remaining, new_member_added }) if at <= now.at => {
+                if new_member_added && !remaining.is_zero() {
                     let delay = self.settings.initial_rebalance_delay.min(remaining);
                     self.wait_for_more_members(delay, remaining, now);
                 } else {
@@ -392,7 +416,7 @@ impl ClassicGroup {
     }
 
     fn answer_pending_joins(&mut self, now: CurrentTime) {
-        let responses: Vec<_> = self.members.keys().map(|id| self.join_response(id, self.is_leader(id))).collect();
+        let responses: Vec<_> = self.members.keys().map(|id| self.response_for(id)).collect();
         for (member, response) in self.members.values_mut().zip(responses) {
             member.answer_join(Ok(response));
             member.restart_session(now.at);
@@ -404,7 +428,8 @@ impl ClassicGroup {
     /// Removes a member and starts a rebalance.
     pub(super) fn remove_and_rebalance(&mut self, id: &str, now: CurrentTime) {
         if let Some(mut member) = self.remove(id) {
-            member.refuse(ResponseError::UnknownMemberId, Arc::default());
+            let no_member_id = Arc::default();
+            member.refuse(ResponseError::UnknownMemberId, no_member_id);
             self.rebalance(now);
         }
     }

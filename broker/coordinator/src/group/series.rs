@@ -77,38 +77,78 @@ impl CommittedOffset {
     }
 }
 
+/// What is left of the limits during one scrape.
+struct SeriesBudget {
+    series_left: usize,
+    sums_left: usize,
+    /// Partitions without a commit have a limit of their own, so that they displace no group.
+    uncommitted_left: usize,
+}
+
+/// How much of a group the metrics show.
+enum Detail {
+    Partitions,
+    OnlySums,
+    Omitted { series: usize },
+}
+
+impl SeriesBudget {
+    fn new(max_series: usize) -> Self {
+        Self {
+            series_left: max_series,
+            sums_left: max_series.saturating_mul(SUMS_PER_SERIES),
+            uncommitted_left: max_series,
+        }
+    }
+
+    /// Spends the budget for a group and its committed offsets, in the finest detail that still fits.
+    fn spend_on_group(&mut self, group: &GroupSeries) -> Detail {
+        let series_needed = SERIES_PER_GROUP + group.offsets.len();
+        // The offsets of one topic are next to each other.
+        let topic_count = group.offsets.chunk_by(|a, b| a.topic == b.topic).count();
+        let sums_needed = SERIES_PER_GROUP + topic_count;
+
+        if series_needed <= self.series_left {
+            self.series_left -= series_needed;
+            Detail::Partitions
+        } else if sums_needed <= self.sums_left {
+            self.sums_left -= sums_needed;
+            Detail::OnlySums
+        } else {
+            Detail::Omitted { series: series_needed }
+        }
+    }
+
+    /// Spends the budget for up to `count` partitions without a commit. Returns how many of them fit.
+    fn spend_on_uncommitted(&mut self, count: usize) -> usize {
+        let shown_count = count.min(self.uncommitted_left);
+        self.uncommitted_left -= shown_count;
+        shown_count
+    }
+}
+
 impl GroupCoordinator {
     /// Returns the groups for the metrics, and the number of omitted series. Groups get all their series while
     /// `max_series` lasts, and only sums after that. Their order is fixed, so that each scrape has the same groups.
     pub fn series(&self, image: &CatalogImage, max_series: usize) -> (Vec<GroupSeries>, usize) {
         let mut groups = Vec::new();
-        let mut series_left = max_series;
-        // Partitions without a commit have a limit of their own, so that they displace no group.
-        let mut uncommitted_left = max_series;
-        let mut sums_left = max_series.saturating_mul(SUMS_PER_SERIES);
+        let mut budget = SeriesBudget::new(max_series);
         let mut omitted_series = 0;
 
         for entry in self.groups_in_series_order() {
             let mut group = group_series(&entry.lock(), image);
-            let series_needed = SERIES_PER_GROUP + group.offsets.len();
-            // The offsets of one topic are next to each other.
-            let topic_count = group.offsets.chunk_by(|a, b| a.topic == b.topic).count();
-            let sums_needed = SERIES_PER_GROUP + topic_count;
-            if series_needed <= series_left {
-                series_left -= series_needed;
-            } else if sums_needed <= sums_left {
-                sums_left -= sums_needed;
-                group.has_only_sums = true;
-            } else {
-                omitted_series += series_needed;
-                continue;
+            match budget.spend_on_group(&group) {
+                Detail::Partitions => {}
+                Detail::OnlySums => group.has_only_sums = true,
+                Detail::Omitted { series } => {
+                    omitted_series += series;
+                    continue;
+                }
             }
 
-            if group.uncommitted.len() > uncommitted_left {
-                omitted_series += group.uncommitted.len() - uncommitted_left;
-                group.uncommitted.truncate(uncommitted_left);
-            }
-            uncommitted_left -= group.uncommitted.len();
+            let shown_count = budget.spend_on_uncommitted(group.uncommitted.len());
+            omitted_series += group.uncommitted.len() - shown_count;
+            group.uncommitted.truncate(shown_count);
             groups.push(group);
         }
         (groups, omitted_series)
@@ -135,8 +175,9 @@ impl GroupCoordinator {
 
         with_members.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         empty.sort_unstable_by(|a, b| a.id.cmp(&b.id));
-        with_members.extend(empty);
-        with_members
+        let mut groups = with_members;
+        groups.extend(empty);
+        groups
     }
 }
 

@@ -43,6 +43,7 @@ impl ClassicGroup {
             return receiver;
         }
 
+        // The group is in `CompletingRebalance`, so the response waits for the assignments.
         member.syncing = Some(reply);
         if self.is_leader(&id) {
             self.accept_assignments(id, sync.assignments, room, now);
@@ -99,10 +100,10 @@ impl ClassicGroup {
         let fits =
             self.bytes() - old_bytes + new_bytes <= MAX_GROUP_BYTES && room.fits(new_bytes.saturating_sub(old_bytes));
         if !fits {
-            let error = Err(ResponseError::UnknownServerError);
-            return self.finish_assignment(self.generation, &leader, assignments, error, now);
+            return self.fail_assignment(&leader, ResponseError::UnknownServerError, now);
         }
 
+        // The coordinator stores this, and passes the result to `finish_assignment`.
         self.metadata_writes.push(MetadataWrite::Assignment { generation: self.generation, leader, assignments });
     }
 
@@ -125,30 +126,40 @@ impl ClassicGroup {
                     member.assignment = assignments.remove(&member.id).unwrap_or_default();
                 }
                 self.transition(GroupState::Stable, now);
-                self.answer_pending_syncs(Ok(()), now);
+                self.answer_pending_syncs(now);
             }
-            Err(code) => {
-                tracing::info!(group = %self.id, leader, generation, %code, "group assignments cannot be stored");
-                self.answer_pending_syncs(Err(code), now);
-                self.rebalance(now);
+            Err(code) => self.fail_assignment(leader, code, now),
+        }
+    }
+
+    /// Starts another rebalance, because the assignments of the current generation cannot be stored.
+    fn fail_assignment(&mut self, leader: &str, code: ResponseError, now: CurrentTime) {
+        let generation = self.generation;
+        tracing::info!(group = %self.id, leader, generation, %code, "group assignments cannot be stored");
+        self.discard_assignments_and_refuse_syncs(code, now);
+        self.rebalance(now);
+    }
+
+    /// Answers each waiting SyncGroup with its member's assignment, and restarts that member's session.
+    fn answer_pending_syncs(&mut self, now: CurrentTime) {
+        for member in self.members.values_mut() {
+            let response = SyncResponse {
+                protocol_type: self.protocol_type.clone(),
+                protocol: self.protocol.clone(),
+                assignment: member.assignment.clone(),
+            };
+            let was_waiting = member.answer_sync(Ok(response));
+            if was_waiting {
+                member.restart_session(now.at);
             }
         }
     }
 
-    /// Answers all waiting SyncGroups and restarts the sessions of their members. An error clears the assignments.
-    pub(super) fn answer_pending_syncs(&mut self, result: Result<(), ResponseError>, now: CurrentTime) {
-        let protocol_type = self.protocol_type.clone();
-        let protocol = self.protocol.clone();
+    /// Clears all assignments. Answers each waiting SyncGroup with `code`, and restarts its member's session.
+    pub(super) fn discard_assignments_and_refuse_syncs(&mut self, code: ResponseError, now: CurrentTime) {
         for member in self.members.values_mut() {
-            if result.is_err() {
-                member.assignment = Bytes::new();
-            }
-            let response = result.map(|()| SyncResponse {
-                protocol_type: protocol_type.clone(),
-                protocol: protocol.clone(),
-                assignment: member.assignment.clone(),
-            });
-            let was_waiting = member.answer_sync(response);
+            member.assignment = Bytes::new();
+            let was_waiting = member.answer_sync(Err(code));
             if was_waiting {
                 member.restart_session(now.at);
             }
@@ -182,13 +193,15 @@ impl ClassicGroup {
             return Err(ResponseError::CoordinatorNotAvailable);
         }
 
-        let id = if member.is_empty() {
-            let current = instance.and_then(|instance| self.static_members.get(instance));
-            Arc::clone(current.ok_or(ResponseError::UnknownMemberId)?)
-        } else if self.pending_join.contains_key(member) {
+        if !member.is_empty() && self.pending_join.contains_key(member) {
             // The client has received a member id, but has not joined with it yet.
             self.pending_join.remove(member);
             return Ok(());
+        }
+
+        let id = if member.is_empty() {
+            let current = instance.and_then(|instance| self.static_members.get(instance));
+            Arc::clone(current.ok_or(ResponseError::UnknownMemberId)?)
         } else {
             self.check_member(member, instance)?;
             Arc::from(member)
@@ -217,34 +230,39 @@ impl ClassicGroup {
 
     /// Handles all deadlines that have passed.
     pub(super) fn expire_deadlines(&mut self, now: CurrentTime) {
-        // Forget the member ids that no client has joined with in time. The join phase may have waited only for them.
+        self.expire_unused_ids(now);
+        self.expire_sessions(now);
+        self.check_join_timer(now);
+        if self.sync_deadline.is_some_and(|deadline| deadline <= now.at) {
+            self.remove_unsynced_members(now);
+        }
+    }
+
+    /// Forgets the member ids that no client has joined with in time. The join phase may have waited only for them.
+    fn expire_unused_ids(&mut self, now: CurrentTime) {
         let pending_count_before = self.pending_join.len();
         self.pending_join.retain(|_, deadline| *deadline > now.at);
         if self.pending_join.len() < pending_count_before {
             self.complete_if_all_joined(now);
         }
+    }
 
-        let is_due = |deadline: Option<tokio::time::Instant>| deadline.is_some_and(|deadline| deadline <= now.at);
+    fn expire_sessions(&mut self, now: CurrentTime) {
         let expired_members: Vec<_> = self
             .members
             .values()
-            .filter(|member| is_due(member.deadline))
+            .filter(|member| member.deadline.is_some_and(|deadline| deadline <= now.at))
             .map(|member| Arc::clone(&member.id))
             .collect();
         for id in expired_members {
             self.check_session(&id, now);
-        }
-
-        self.check_join_timer(now);
-        if is_due(self.sync_deadline) {
-            self.remove_unsynced_members(now);
         }
     }
 
     /// Removes a member if its session has expired.
     fn check_session(&mut self, id: &Arc<str>, now: CurrentTime) {
         let Some(member) = self.members.get_mut(id) else { return };
-        // A rebalance may have restarted the session.
+        // Removing another expired member may have ended the join phase, which restarts all sessions.
         if member.deadline.is_none_or(|deadline| deadline > now.at) {
             return;
         }

@@ -19,7 +19,7 @@ use super::{ConsumerGroup, RequestContext};
 use crate::group::member::{
     JoinError, JoinRequest, JoinResponse, MemberIdentity, SyncRequest, SyncResponse, duration_to_ms, new_member_id,
 };
-use crate::group::modern::{Assignment, GroupError, MemberState, Metadata};
+use crate::group::modern::{Assignment, MemberState, Metadata};
 use crate::group::state::CurrentTime;
 use crate::group::{CONSUMER_PROTOCOL_TYPE, GroupMigrationPolicy};
 
@@ -41,13 +41,22 @@ impl ConsumerGroup {
             return Err(JoinError { code: ResponseError::MemberIdRequired, member: id });
         }
 
-        let Some(protocol) = join.protocols.first() else {
-            return Err(refused(ResponseError::InconsistentGroupProtocol));
-        };
-        let subscription = embedded::decode_subscription(&protocol.metadata)
-            .map_err(|_| refused(ResponseError::InconsistentGroupProtocol))?;
+        self.admit_classic_member(id, join, context, now).map_err(refused)
+    }
 
-        self.join_static_member(join, &id, is_new).map_err(|error| refused(error.code))?;
+    /// Adds or updates the member `id`, moves it one step towards its target assignment, and sets its deadlines.
+    fn admit_classic_member(
+        &mut self,
+        id: Arc<str>,
+        join: &JoinRequest,
+        context: &RequestContext,
+        now: CurrentTime,
+    ) -> Result<JoinResponse, ResponseError> {
+        let protocol = join.protocols.first().ok_or(ResponseError::InconsistentGroupProtocol)?;
+        let subscription =
+            embedded::decode_subscription(&protocol.metadata).map_err(|_| ResponseError::InconsistentGroupProtocol)?;
+
+        self.join_static_member(join, &id)?;
         let metadata = MemberMetadata {
             instance: join.instance.clone(),
             rack: subscription.rack,
@@ -63,11 +72,12 @@ impl ConsumerGroup {
             }),
         };
         let owned_partitions = partitions_by_id(context.image, &subscription.owned);
-        self.update_member(&id, metadata, context, now).map_err(|error| refused(error.code))?;
-        self.reconcile(&id, Some(&owned_partitions)).map_err(|error| refused(error.code))?;
-        let Some(generation) = self.members.get(&id).map(|member| member.current.epoch) else {
-            return Err(refused(ResponseError::UnknownMemberId));
-        };
+
+        // If the subscription has changed, this also raises the group's epoch and computes a new target assignment.
+        self.update_member(&id, metadata, context, now).map_err(|error| error.code)?;
+        self.reconcile(&id, Some(&owned_partitions)).map_err(|error| error.code)?;
+        let member = self.members.get(&id).ok_or(ResponseError::UnknownMemberId)?;
+        let generation = member.current.epoch;
 
         let deadlines = self.deadlines_of(&id);
         deadlines.session = Some(now.at + join.session_timeout);
@@ -117,16 +127,17 @@ impl ConsumerGroup {
     }
 
     /// Checks a static member's ids. A new member takes the place of the member that had its instance id.
-    fn join_static_member(&mut self, join: &JoinRequest, id: &Arc<str>, is_new: bool) -> Result<(), GroupError> {
+    fn join_static_member(&mut self, join: &JoinRequest, id: &Arc<str>) -> Result<(), ResponseError> {
         let Some(instance) = &join.instance else { return Ok(()) };
+        let is_new = join.member.is_empty();
         match self.static_members.get(instance).cloned() {
             Some(owner_id) if is_new => {
                 self.replace(&owner_id, id);
             }
             Some(owner_id) if owner_id == *id => {}
-            Some(_) => return Err(ResponseError::FencedInstanceId.into()),
+            Some(_) => return Err(ResponseError::FencedInstanceId),
             None if is_new => {}
-            None => return Err(ResponseError::UnknownMemberId.into()),
+            None => return Err(ResponseError::UnknownMemberId),
         }
         Ok(())
     }
@@ -152,7 +163,8 @@ impl ConsumerGroup {
 
         // A member that has to revoke partitions gets even an outdated assignment, because it cannot reach the group's
         // epoch before it has revoked them.
-        let is_assignment_outdated = self.epoch.epoch > member.current.epoch;
+        let group_epoch = self.epoch.epoch;
+        let is_assignment_outdated = member.current.epoch < group_epoch;
         if is_assignment_outdated && member.current.state != MemberState::UnrevokedPartitions {
             self.require_rejoin(&id, now);
             return Err(ResponseError::RebalanceInProgress);
@@ -175,12 +187,7 @@ impl ConsumerGroup {
         let id = self.classic_member(identity)?;
         let Some(member) = self.members.get(&id) else { return Err(ResponseError::UnknownMemberId) };
 
-        let current = &member.current;
-        // A classic member learns of a new epoch, of partitions to revoke and of released partitions only by rejoining.
-        let has_to_join = current.epoch < self.epoch.epoch
-            || current.state == MemberState::UnrevokedPartitions
-            || (current.state == MemberState::UnreleasedPartitions && !self.waits_for_unreleased(&id));
-
+        let has_to_join = self.has_step_to_take(&id, member);
         let session_deadline = now.at + member.session_timeout(self.consumer_settings().session_timeout);
         self.deadlines_of(&id).session = Some(session_deadline);
         if has_to_join {
@@ -190,14 +197,28 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Whether other members still own partitions that the member waits for.
-    fn waits_for_unreleased(&self, id: &str) -> bool {
-        let Some(member) = self.members.get(id) else { return false };
+    /// Whether there is a new epoch for the member, or partitions that it has to give up or can now get.
+    fn has_step_to_take(&self, id: &str, member: &ConsumerMember) -> bool {
+        let group_epoch = self.epoch.epoch;
+        if member.current.epoch < group_epoch {
+            return true;
+        }
+
+        match member.current.state {
+            // The member has to give up partitions.
+            MemberState::UnrevokedPartitions => true,
+            // The member lacks partitions that others had to give up first.
+            MemberState::UnreleasedPartitions => !self.waits_for_unreleased(id, member),
+            MemberState::Stable | MemberState::Unknown => false,
+        }
+    }
+
+    /// Whether other members still own partitions of the member's target assignment.
+    fn waits_for_unreleased(&self, id: &str, member: &ConsumerMember) -> bool {
         let Some(target) = self.target_assignments.get(id) else { return false };
-        member.current.state == MemberState::UnreleasedPartitions
-            && target.partitions().any(|(topic, partition)| {
-                !member.current.assigned.contains(topic, partition) && self.owners.contains_key(&(topic, partition))
-            })
+        target.partitions().any(|(topic, partition)| {
+            !member.current.assigned.contains(topic, partition) && self.owners.contains_key(&(topic, partition))
+        })
     }
 
     /// Starts the deadline for the member's next JoinGroup, unless it is already running.

@@ -14,7 +14,7 @@ use super::{ConsumerGroup, RequestContext};
 use crate::group::CONSUMER_PROTOCOL_TYPE;
 use crate::group::classic::ClassicGroup;
 use crate::group::member::{ClassicMember, JoinRequest, duration_to_ms};
-use crate::group::modern::{CurrentAssignment, GroupEpoch, GroupError, MemberState};
+use crate::group::modern::{Assignment, CurrentAssignment, GroupEpoch, GroupError, MemberState};
 use crate::group::offsets::TopicPartition;
 use crate::group::records::GroupMemberValue;
 use crate::group::state::{CurrentTime, GroupState};
@@ -40,30 +40,39 @@ impl ConsumerGroup {
             let UpgradedMember { metadata, owned_partitions } =
                 upgrade_member(member, group.protocol.as_deref()).map_err(|_| malformed_protocol(&group.id))?;
 
-            // A leader can assign a partition to several members. The first one keeps it.
-            let mut assigned = partitions_by_id(context.image, &owned_partitions);
-            let duplicates: Vec<_> =
-                assigned.partitions().filter(|partition| consumer.owners.contains_key(partition)).collect();
-            for (topic, partition) in duplicates {
-                assigned.remove(topic, partition);
-            }
-
-            let current = CurrentAssignment {
-                epoch: group.generation,
-                previous_epoch: group.generation,
-                state: MemberState::Stable,
-                assigned: assigned.clone(),
-                ..Default::default()
-            };
-
-            consumer.put(ConsumerRecord::MemberMetadata(Arc::clone(&member.id), Some(metadata)));
-            consumer.put(ConsumerRecord::TargetAssignment(Arc::clone(&member.id), Some(assigned)));
-            consumer.put(ConsumerRecord::CurrentAssignment(Arc::clone(&member.id), Some(current)));
+            // A leader can assign a partition to several members. The one that is added first keeps it.
+            let assigned = consumer.without_owned_partitions(partitions_by_id(context.image, &owned_partitions));
+            consumer.add_stable_member(&member.id, metadata, assigned, group.generation);
         }
 
+        // The heartbeat that causes the upgrade goes on to compute the hash of the subscribed topics.
         consumer.put(ConsumerRecord::GroupEpoch(Some(GroupEpoch { epoch: group.generation, metadata_hash: 0 })));
         consumer.put(ConsumerRecord::TargetAssignmentEpoch(Some(group.generation)));
         Ok(consumer)
+    }
+
+    /// Returns `partitions` without those that a member of the group owns.
+    fn without_owned_partitions(&self, mut partitions: Assignment) -> Assignment {
+        let owned: Vec<_> = partitions.partitions().filter(|partition| self.owners.contains_key(partition)).collect();
+        for (topic, partition) in owned {
+            partitions.remove(topic, partition);
+        }
+        partitions
+    }
+
+    /// Adds a member that owns `assigned` and is to keep it. Its records are applied, and *pending* until appended.
+    fn add_stable_member(&mut self, id: &Arc<str>, metadata: MemberMetadata, assigned: Assignment, epoch: i32) {
+        let current = CurrentAssignment {
+            epoch,
+            previous_epoch: epoch,
+            state: MemberState::Stable,
+            assigned: assigned.clone(),
+            ..Default::default()
+        };
+
+        self.put(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
+        self.put(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(assigned)));
+        self.put(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(current)));
     }
 
     fn check_upgrade(&self, group: &ClassicGroup) -> Result<(), GroupError> {
@@ -89,10 +98,10 @@ impl ConsumerGroup {
             return false;
         }
 
-        let (leavers, remaining): (Vec<_>, Vec<_>) = self.members.iter().partition(|(id, _)| leaving.contains(id));
-        !remaining.is_empty()
-            && leavers.iter().any(|(_, member)| !member.is_classic())
-            && self.may_downgrade(remaining.len())
+        let loses_consumer_member =
+            self.members.iter().any(|(id, member)| !member.is_classic() && leaving.contains(id));
+        let remaining_count = self.members.keys().filter(|&id| !leaving.contains(id)).count();
+        loses_consumer_member && remaining_count > 0 && self.may_downgrade(remaining_count)
     }
 
     /// Whether the group has to be downgraded after this JoinGroup. A new static member can take the place of the last
@@ -126,7 +135,7 @@ impl ConsumerGroup {
                 assignment: classic_assignment(member, image),
             };
             // A record has room for only one protocol, so the full list is set afterwards.
-            let mut classic_member = ClassicMember::from_record(value, None, now.at);
+            let mut classic_member = ClassicMember::from_record(value, /* protocol */ None, now.at);
             classic_member.protocols = classic.protocols.clone();
             group.add(classic_member, CONSUMER_PROTOCOL_TYPE.into());
         }

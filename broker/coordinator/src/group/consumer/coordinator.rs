@@ -13,6 +13,9 @@
 //!
 //! A request first changes the group in memory, which leaves *pending* records. `append_pending` appends them, or rolls
 //! the group back if that fails. `append_change` appends the records that it is given.
+//!
+//! A request ends with `schedule_timer` for the members' new deadlines, and with `note_use`, which makes the group's
+//! memory count for the requester. Its [`DurabilityWait`] waits for all changes that the group has appended so far.
 
 use std::sync::Arc;
 
@@ -92,14 +95,10 @@ impl GroupCoordinator {
             GroupKind::Classic(classic) => {
                 let mut consumer = Box::new(ConsumerGroup::from_classic(classic, context)?);
                 let tombstone = classic.tombstone();
-                match self.apply_heartbeat(requester, &mut consumer, request, context, now) {
-                    Ok(response) => {
-                        let append_result =
-                            self.finish_upgrade(entry, &mut group, consumer, tombstone, context.image, now);
-                        response_if_appended(response, append_result)
-                    }
-                    Err(error) => Err(error),
-                }
+                self.apply_heartbeat(requester, &mut consumer, request, context, now).and_then(|response| {
+                    self.finish_upgrade(entry, &mut group, consumer, tombstone, context.image, now)?;
+                    Ok(response)
+                })
             }
             // A downgrade. `downgrade` itself removes the member and schedules the timer, so this arm returns early.
             GroupKind::Consumer(consumer)
@@ -111,19 +110,19 @@ impl GroupCoordinator {
                 return Ok(PendingResponse { response, durability: DurabilityWait::new(&group) });
             }
             // The usual case: the group keeps its protocol.
-            GroupKind::Consumer(consumer) => match self.apply_heartbeat(requester, consumer, request, context, now) {
-                Ok(response) => {
-                    let append_result = self.append_pending::<ConsumerProtocol>(entry, &mut group, now);
-                    response_if_appended(response, append_result)
-                }
-                Err(error) => Err(error),
-            },
+            GroupKind::Consumer(consumer) => {
+                self.apply_heartbeat(requester, consumer, request, context, now).and_then(|response| {
+                    self.append_pending::<ConsumerProtocol>(entry, &mut group, now)?;
+                    Ok(response)
+                })
+            }
         };
 
         // Even a refused heartbeat may have set deadlines, so its error is returned only after these steps.
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
-        Ok(PendingResponse { response: result?, durability: DurabilityWait::new(&group) })
+        let response = result?;
+        Ok(PendingResponse { response, durability: DurabilityWait::new(&group) })
     }
 
     /// Applies a heartbeat in memory, and rolls the group back if it is refused or exceeds the memory limit. The caller
@@ -345,14 +344,6 @@ impl GroupCoordinator {
         let member_results = lookups.into_iter().map(|lookup| lookup.map(|_id| ())).collect();
         Some(Ok(member_results))
     }
-}
-
-fn response_if_appended(
-    response: ConsumerHeartbeatResponse,
-    append_result: Result<(), ResponseError>,
-) -> Result<ConsumerHeartbeatResponse, GroupError> {
-    append_result?;
-    Ok(response)
 }
 
 /// Checks the heartbeat of a leaving member and returns its response, but leaves the member in the group.

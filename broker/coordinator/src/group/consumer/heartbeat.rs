@@ -197,12 +197,14 @@ impl ConsumerGroup {
         let owned_partitions = request.owned.as_ref().map(|owned| owned.iter().copied().collect::<Assignment>());
         let id =
             if request.member.is_empty() { Uuid::new_v4().to_string().into() } else { Arc::clone(&request.member) };
+        // This checks the ids and the epoch. A restarted static member takes over its old place, and a new one is `None`.
         let old_member =
             self.find_or_replace_member(&id, request.instance.as_ref(), request.epoch, owned_partitions.as_ref())?;
 
         let old_assignment = old_member.as_ref().map(|member| member.current.assigned.clone());
         let metadata = request.updated_metadata(&old_member.unwrap_or_default().metadata);
         self.update_member(&id, metadata, context, now)?;
+        // Step 4, which also restarts the member's session.
         let current = self.keep_member(&id, owned_partitions.as_ref(), context.image, now)?;
 
         // A member that waits for its first assignment is told to come back as soon as that can be computed.
@@ -213,8 +215,9 @@ impl ConsumerGroup {
         };
 
         let has_new_assignment = old_assignment.as_ref() != Some(&current.assigned);
-        let assignment =
-            if request.is_full_request() || has_new_assignment { Some(named(&current.assigned)) } else { None };
+        let sends_assignment = request.is_full_request() || has_new_assignment;
+        // `named` groups the partitions by topic id.
+        let assignment = if sends_assignment { Some(named(&current.assigned)) } else { None };
         Ok(ConsumerHeartbeatResponse {
             member: id,
             epoch: current.epoch,
@@ -235,7 +238,7 @@ impl ConsumerGroup {
         Ok(ConsumerHeartbeatResponse { member, epoch, heartbeat_interval: None, assignment: None })
     }
 
-    /// Stores a member's metadata, then updates regular expressions, group epoch and target assignment if necessary.
+    /// Steps 1 to 3: stores a member's metadata, then updates the group epoch and the target assignment if necessary.
     pub(super) fn update_member(
         &mut self,
         id: &Arc<str>,
@@ -254,23 +257,47 @@ impl ConsumerGroup {
         if changes.rack {
             self.protocol.zone_changes.note_change(now);
         }
-        // The members vote for the group's assignor, so a changed vote may change the winner.
-        let old_group_assignor = if changes.assignor { Some(self.preferred_assignor()) } else { None };
+        // The members vote for the group's assignor. The votes are counted only if this member changes its own.
+        let assignor_before_vote = if changes.assignor { Some(self.preferred_assignor()) } else { None };
         if old_metadata.as_ref() != Some(&metadata) {
-            self.put(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
-            if self.bytes() > MAX_GROUP_BYTES {
-                return Err(ResponseError::GroupMaxSizeReached.into());
-            }
+            self.put_metadata(id, metadata)?;
         }
 
         let matches_changed = self.refresh_regexes(deferred_regex.as_ref(), context, now);
-        let group_assignor_changed = old_group_assignor.is_some_and(|old| old != self.preferred_assignor());
-        if subscription_changed || matches_changed || group_assignor_changed {
-            self.update_epoch(EpochIncrease::Always, context.image);
+        let group_assignor_changed = assignor_before_vote.is_some_and(|before| before != self.preferred_assignor());
+        let increase = if subscription_changed || matches_changed || group_assignor_changed {
+            EpochIncrease::Always
         } else {
-            self.update_epoch(EpochIncrease::IfTopicsChanged, context.image);
-        }
+            EpochIncrease::IfTopicsChanged
+        };
+        self.update_epoch_and_target(id, increase, context, now);
 
+        if subscription_changed {
+            self.revoke_unsubscribed(id, context.image);
+        }
+        Ok(())
+    }
+
+    /// Applies a member's metadata in memory and queues it for the log. Fails if that has made the group too large.
+    fn put_metadata(&mut self, id: &Arc<str>, metadata: MemberMetadata) -> Result<(), GroupError> {
+        self.put(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
+        if self.bytes() > MAX_GROUP_BYTES {
+            return Err(ResponseError::GroupMaxSizeReached.into());
+        }
+        Ok(())
+    }
+
+    /// Steps 2 and 3, for a request of the member `id`.
+    fn update_epoch_and_target(
+        &mut self,
+        id: &str,
+        increase: EpochIncrease,
+        context: &RequestContext,
+        now: CurrentTime,
+    ) {
+        self.update_epoch(increase, context.image);
+
+        // After a change of zones, a new assignment may give members more partitions in their own zone.
         let zones_need_assignment = self.follow_zones(context, now);
         if zones_need_assignment {
             self.update_epoch(EpochIncrease::Always, context.image);
@@ -281,11 +308,6 @@ impl ConsumerGroup {
         if is_classic_member || !self.is_too_soon_to_assign(now) {
             self.update_target_assignment(context, now);
         }
-
-        if subscription_changed {
-            self.revoke_unsubscribed(id, context.image);
-        }
-        Ok(())
     }
 
     /// Revokes the partitions of topics that a member no longer subscribes to, because clients fail when they are
@@ -293,7 +315,7 @@ impl ConsumerGroup {
     /// for an earlier revocation.
     fn revoke_unsubscribed(&mut self, id: &Arc<str>, image: &CatalogImage) {
         let Some(member) = self.members.get(id) else { return };
-        let Some(target) = self.target_assignments.get(id) else { return };
+        let Some(old_target) = self.target_assignments.get(id) else { return };
         let is_target_current = self.epoch.epoch == self.target_assignment_epoch;
         if is_target_current && member.current.state != MemberState::UnrevokedPartitions {
             return;
@@ -301,7 +323,7 @@ impl ConsumerGroup {
 
         let topics: BTreeSet<_> =
             self.topics_of(&member.metadata).filter_map(|name| image.topic(name)).map(|topic| topic.id).collect();
-        let target = target.partitions().filter(|(topic, _)| topics.contains(topic)).collect();
+        let new_target = old_target.partitions().filter(|(topic, _)| topics.contains(topic)).collect();
 
         let mut current = member.current.clone();
         for (topic, partition) in member.current.assigned.partitions().filter(|(topic, _)| !topics.contains(topic)) {
@@ -310,7 +332,7 @@ impl ConsumerGroup {
             current.state = MemberState::UnrevokedPartitions;
         }
 
-        self.put(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(target)));
+        self.put(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(new_target)));
         self.put(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(current)));
     }
 }

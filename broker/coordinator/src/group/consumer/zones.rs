@@ -27,12 +27,18 @@ pub type ShardZoneSource = Arc<dyn Fn() -> Option<ShardZones> + Send + Sync>;
 
 #[derive(Debug, Default)]
 pub(super) struct ZoneChanges {
-    /// The inputs from which `hash` was computed. The hash is computed again only when they change.
-    hashed: Option<HashInputs>,
-    /// A hash of the zones that the subscribed partitions are in.
-    hash: Option<u64>,
+    /// `None` until the zones are hashed for the first time.
+    hashed: Option<HashedZones>,
     /// The first and the last change that the target assignment may not reflect.
     unchecked: Option<ChangeTimes>,
+}
+
+#[derive(Debug)]
+struct HashedZones {
+    /// A hash of the zones that the subscribed partitions are in.
+    hash: u64,
+    /// The hash is computed again only when these change.
+    inputs: HashInputs,
 }
 
 #[derive(Debug, PartialEq)]
@@ -76,16 +82,25 @@ impl ConsumerGroup {
             return false;
         }
 
+        let needs_assignment = self.can_have_more_local_partitions(context);
+        // A change that needs an assignment stays unchecked, so that the check is repeated if that cannot be appended.
+        if !needs_assignment {
+            self.protocol.zone_changes.unchecked = None;
+        }
+        needs_assignment
+    }
+
+    /// The check: whether a trial assignment has more local partitions than the current target assignment.
+    fn can_have_more_local_partitions(&self, context: &RequestContext) -> bool {
+        // The spec is the input of an assignor: members, topics and their zones.
         let spec = self.spec(context);
         let trial_assignment = super::assignor::assign(self.preferred_assignor(), &spec);
         let before = spec.local_partitions(&self.target_assignments);
         let after = spec.local_partitions(&trial_assignment);
         if after <= before {
-            self.protocol.zone_changes.unchecked = None;
             return false;
         }
 
-        // The change stays unchecked, so that the check is repeated if the new assignment cannot be appended.
         tracing::info!(group = %self.id, before, after, "group can have more partitions in its members' zones");
         true
     }
@@ -93,16 +108,16 @@ impl ConsumerGroup {
     /// Notes a change if the subscribed partitions are in other zones than at the last call.
     fn detect_zone_change(&mut self, context: &RequestContext, shard_zones: &ShardZones, now: CurrentTime) {
         let inputs = HashInputs { image_version: context.image.version, shard_zones: Arc::clone(shard_zones) };
-        if self.protocol.zone_changes.hashed.as_ref() == Some(&inputs) {
+        let previous = self.protocol.zone_changes.hashed.as_ref();
+        if previous.is_some_and(|previous| previous.inputs == inputs) {
             return;
         }
 
         let hash = self.hash_zones(context, shard_zones);
-        let changes = &mut self.protocol.zone_changes;
-        changes.hashed = Some(inputs);
-        if changes.hash != Some(hash) {
-            changes.hash = Some(hash);
-            changes.note_change(now);
+        let has_changed = previous.is_none_or(|previous| previous.hash != hash);
+        self.protocol.zone_changes.hashed = Some(HashedZones { hash, inputs });
+        if has_changed {
+            self.protocol.zone_changes.note_change(now);
         }
     }
 

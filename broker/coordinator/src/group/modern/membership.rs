@@ -21,6 +21,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 
 use super::member::RevocationDeadline;
+use super::reconcile::Reconciled;
 use super::{
     CurrentAssignment, GroupRecord, JOIN_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, Metadata, ModernGroup,
     Partitions, Protocol,
@@ -164,8 +165,9 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::group) fn replace(&mut self, old: &Arc<str>, new: &Arc<str>) -> Option<MemberOf<P>> {
         let mut member = self.members.get(old)?.clone();
         let target = self.target_assignments.get(old).cloned().unwrap_or_default();
-        member.current.epoch = 0;
-        member.current.previous_epoch = 0;
+        member.current.epoch = JOIN_GROUP_EPOCH;
+        member.current.previous_epoch = JOIN_GROUP_EPOCH;
+        // Forget in which epochs the member got its partitions.
         member.current.since.clear();
 
         self.remove(old);
@@ -185,10 +187,7 @@ impl<P: Protocol> ModernGroup<P> {
         image: &CatalogImage,
         now: CurrentTime,
     ) -> Result<CurrentAssignment<P::Key>, GroupError> {
-        let record_count_before = self.pending.len();
-        self.reconcile(id, owned)?;
-        // `reconcile` adds a pending record only if it changes the assignment.
-        let assignment_changed = self.pending.len() > record_count_before;
+        let reconciled = self.reconcile(id, owned)?;
 
         let member = self.members.get(id).ok_or(ResponseError::UnknownMemberId)?;
         let current = member.current.clone();
@@ -202,13 +201,14 @@ impl<P: Protocol> ModernGroup<P> {
         deadlines.sync = None;
 
         // A heartbeat that changes nothing must not extend a running revocation deadline.
-        if assignment_changed || deadlines.revocation.is_none() {
-            deadlines.revocation = if current.revoking.is_empty() {
-                None
-            } else {
-                Some(RevocationDeadline { epoch: current.epoch, at: now.at + rebalance_timeout })
-            };
+        if reconciled == Reconciled::Unchanged && deadlines.revocation.is_some() {
+            return Ok(current);
         }
+        deadlines.revocation = if current.revoking.is_empty() {
+            None
+        } else {
+            Some(RevocationDeadline { epoch: current.epoch, at: now.at + rebalance_timeout })
+        };
         Ok(current)
     }
 
@@ -223,7 +223,7 @@ impl<P: Protocol> ModernGroup<P> {
         if let Some(instance) = instance {
             match self.static_members.get(instance) {
                 None => return Err(unknown_instance(instance)),
-                Some(current) if current != id => return Err(fenced_instance(id, instance, current)),
+                Some(owner_id) if owner_id != id => return Err(fenced_instance(id, instance, owner_id)),
                 Some(_) => {}
             }
         }

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::group_config::GroupTimes;
@@ -164,7 +165,8 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Completes the state after all records are applied. Returns `None` if the group is deleted.
     pub(super) fn finish_load(mut self, settings: &Arc<GroupCoordinatorSettings>) -> Option<Self> {
-        if self.epoch.epoch == 0 && self.members.is_empty() {
+        let is_deleted = self.epoch.epoch == 0 && self.members.is_empty();
+        if is_deleted {
             return None;
         }
 
@@ -332,13 +334,7 @@ impl<P: Protocol> ModernGroup<P> {
             if let GroupRecord::MemberMetadata(id, after) = record
                 && let GroupRecord::MemberMetadata(_, before) = inverse
             {
-                let (metadata, event) = match (before, after) {
-                    (None, Some(after)) => (after, "joined"),
-                    (Some(before), None) => (before, "left or timed out"),
-                    (Some(_), Some(after)) => (after, "changed its subscription"),
-                    (None, None) => return None,
-                };
-                return Some(super::causes::describe(id, metadata.client(), event));
+                return describe_member_change(id, before.as_ref(), after.as_ref());
             }
         }
         Some("its topics have changed".to_owned())
@@ -403,19 +399,14 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// Stores the target assignment of the current group epoch.
-    ///
-    /// A large group then has to wait before its next assignment, as with Kafka's
-    /// `group.consumer.assignment.interval.ms`. So many members that join together cause only a few assignments.
+    /// Stores the target assignment of the current group epoch, and sets the earliest time for the next one.
     pub(super) fn set_target_assignment(
         &mut self,
         targets: impl IntoIterator<Item = (Arc<str>, Partitions<P::Key>)>,
         partition_count: usize,
         now: CurrentTime,
     ) {
-        let items = u32::try_from(self.members.len() + partition_count).unwrap_or(u32::MAX);
-        let interval = ASSIGNMENT_INTERVAL_PER_ITEM.saturating_mul(items).min(MAX_ASSIGNMENT_INTERVAL);
-        self.next_assignment_at = Some(if items <= MAX_IMMEDIATE_ASSIGNMENT { now.at } else { now.at + interval });
+        self.next_assignment_at = Some(now.at + assignment_interval(self.members.len(), partition_count));
 
         for (id, target) in targets {
             if self.target_assignments.get(&id) != Some(&target) {
@@ -428,6 +419,27 @@ impl<P: Protocol> ModernGroup<P> {
         let members = self.members.len();
         tracing::info!(group = %self.id, epoch, members, "group target assignment updated");
     }
+}
+
+/// Returns the minimum time between two target assignments, like Kafka's `group.consumer.assignment.interval.ms`. Only
+/// large groups have to wait, so that many members that join together cause only a few assignments.
+fn assignment_interval(member_count: usize, partition_count: usize) -> Duration {
+    let items = u32::try_from(member_count + partition_count).unwrap_or(u32::MAX);
+    if items <= MAX_IMMEDIATE_ASSIGNMENT {
+        return Duration::ZERO;
+    }
+    ASSIGNMENT_INTERVAL_PER_ITEM.saturating_mul(items).min(MAX_ASSIGNMENT_INTERVAL)
+}
+
+/// Describes a change of a member's metadata as the cause of a rebalance.
+fn describe_member_change<M: Metadata>(id: &str, before: Option<&M>, after: Option<&M>) -> Option<String> {
+    let (metadata, event) = match (before, after) {
+        (None, Some(after)) => (after, "joined"),
+        (Some(before), None) => (before, "left or timed out"),
+        (Some(_), Some(after)) => (after, "changed its subscription"),
+        (None, None) => return None,
+    };
+    Some(super::causes::describe(id, metadata.client(), event))
 }
 
 fn claims_of<P: Protocol>(member: &Member<P::Key, P::Metadata>) -> impl Iterator<Item = P::Claim> {

@@ -27,6 +27,13 @@ use super::{
     Protocol,
 };
 
+/// What [`ModernGroup::reconcile`] has done to a member's current assignment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::group) enum Reconciled {
+    Changed,
+    Unchanged,
+}
+
 /// A member's partitions, divided by [`ModernGroup::split_by_target`].
 struct Split<K> {
     /// The partitions that the member keeps.
@@ -42,17 +49,17 @@ impl<P: Protocol> ModernGroup<P> {
         &mut self,
         id: &Arc<str>,
         owned: Option<&Partitions<P::Key>>,
-    ) -> Result<(), GroupError> {
-        let Some(member) = self.members.get(id) else { return Ok(()) };
+    ) -> Result<Reconciled, GroupError> {
+        let Some(member) = self.members.get(id) else { return Ok(Reconciled::Unchanged) };
         if member.is_reconciled_to(self.target_assignment_epoch) {
-            return Ok(());
+            return Ok(Reconciled::Unchanged);
         }
 
         let current = &member.current;
         let is_still_revoking =
             current.state == MemberState::UnrevokedPartitions && may_still_have(owned, &current.revoking);
         if is_still_revoking {
-            return Ok(());
+            return Ok(Reconciled::Unchanged);
         }
 
         // A member whose state was stored by a newer release has to start over without partitions.
@@ -62,10 +69,12 @@ impl<P: Protocol> ModernGroup<P> {
         }
 
         let next = self.next_assignment(id, member, owned);
-        if next != *current {
-            self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(next)));
+        if next == *current {
+            return Ok(Reconciled::Unchanged);
         }
-        Ok(())
+        // `put` applies the record in memory, and queues it for the log.
+        self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(next)));
+        Ok(Reconciled::Changed)
     }
 
     /// Returns the epoch that a member gets if its next step is to revoke partitions.
@@ -100,57 +109,60 @@ impl<P: Protocol> ModernGroup<P> {
             next.epoch = self.revocation_epoch(current);
             next.state = MemberState::UnrevokedPartitions;
             next.revoking = revoking;
-            self.grant_standbys_of_revoked_tasks(id, &member.metadata, target, &mut next);
+            self.grant_standbys_of_revoked_tasks(id, &member.metadata, target, &next.revoking, &mut next.assigned);
         } else {
+            let withheld_count = self.grant_free_partitions(id, &member.metadata, target, &mut next.assigned);
             next.epoch = self.target_assignment_epoch;
-            next.state = MemberState::Stable;
-            self.grant_free_partitions(id, &member.metadata, target, &mut next);
+            next.state = if withheld_count == 0 { MemberState::Stable } else { MemberState::UnreleasedPartitions };
         }
 
         next.since = Self::epochs_of_kept_partitions(current, &next);
         next
     }
 
-    /// Where the target turns an active task into a standby, adds the standby to the assignment that revokes the task.
+    /// Where the target turns an active task in `revoking` into a standby, adds that standby to `assigned`.
     fn grant_standbys_of_revoked_tasks(
         &self,
         id: &str,
         metadata: &P::Metadata,
         target: &Partitions<P::Key>,
-        next: &mut CurrentAssignment<P::Key>,
+        revoking: &Partitions<P::Key>,
+        assigned: &mut Partitions<P::Key>,
     ) {
-        for (key, partition) in next.revoking.partitions() {
+        for (key, partition) in revoking.partitions() {
             if let Some(standby) = P::standby_of(&key)
                 && target.contains(standby.clone(), partition)
                 && self.is_free_for(id, metadata, &standby, partition)
             {
-                next.assigned.insert(standby, partition);
+                assigned.insert(standby, partition);
             }
         }
     }
 
-    /// Adds the target's partitions that no other member owns to `next`. If any are left, marks `next` as waiting.
+    /// Adds the target's partitions to `assigned`. Withholds those that other members still own, and returns their count.
     fn grant_free_partitions(
         &self,
         id: &str,
         metadata: &P::Metadata,
         target: &Partitions<P::Key>,
-        next: &mut CurrentAssignment<P::Key>,
-    ) {
+        assigned: &mut Partitions<P::Key>,
+    ) -> usize {
+        let mut withheld_count = 0;
         for (key, partition) in target.partitions() {
             let is_available =
-                next.assigned.contains(key.clone(), partition) || self.is_free_for(id, metadata, &key, partition);
+                assigned.contains(key.clone(), partition) || self.is_free_for(id, metadata, &key, partition);
             if !is_available {
-                next.state = MemberState::UnreleasedPartitions;
+                withheld_count += 1;
                 continue;
             }
 
             // An active task replaces the member's standby of it.
             if let Some(standby) = P::standby_of(&key) {
-                next.assigned.remove(standby, partition);
+                assigned.remove(standby, partition);
             }
-            next.assigned.insert(key, partition);
+            assigned.insert(key, partition);
         }
+        withheld_count
     }
 
     /// Returns the epoch in which a member got each partition that it keeps, if that is earlier than its next epoch.

@@ -56,20 +56,23 @@ struct Link {
     class: usize,
 }
 
+/// A number of units for every link.
+type LinkCounts = BTreeMap<Link, usize>;
+
 /// Returns the member for each unit, or `None` if there are more than [`MAX_ZONE_LINKS`] links. `audiences` lists the
 /// subscriptions in each audience.
 pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]) -> Option<Vec<usize>> {
     let classes = Grouping::by(members.iter().map(|member| (member.subscription, member.zone)));
     let kinds = Grouping::by(units.iter().map(|unit| (unit.audience, &unit.zones)));
-    let mut placement = Placement { members, units, classes, kinds, owned: BTreeMap::new() };
+    let placement = Placement { members, units, classes, kinds };
 
-    // Step 1: find the links, and count the units that each carries now.
-    placement.owned = placement.links(audiences)?;
-    placement.count_owned();
+    // Step 1: count the units that each link carries now.
+    let owned = placement.count_owned(audiences)?;
     // Step 2: decide how many units each link should carry.
-    let amounts = placement.amounts();
+    let amounts = placement.amounts(&owned);
     // Step 3: choose the individual units and members.
-    placement.distribute(amounts)
+    let owned_units = placement.owned_units(&owned, &amounts);
+    placement.distribute(owned_units, amounts)
 }
 
 /// Groups the items of a list by equal keys. Items and groups are identified by indexes.
@@ -98,11 +101,21 @@ impl Grouping {
     }
 }
 
-/// A unit whose current owner still subscribes to it.
+/// A unit that has an owner.
 struct OwnedUnit {
     unit: usize,
     owner: usize,
+    /// The unit's kind and the owner's class. The network lacks this link if the owner has unsubscribed.
     link: Link,
+}
+
+/// The claim of a unit to stay with its owner. Strong claims sort first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    /// The owner's class gets at least as many units of this kind as it has.
+    Strong,
+    /// The owner's class has to give up some units of this kind anyway.
+    Weak,
 }
 
 /// How the members of a class share its units. Three members share 8 units as 2 per member, and 2 extras.
@@ -123,7 +136,7 @@ struct LinkEdges {
 /// The result of [`Placement::distribute`] while it is being built.
 struct Distribution {
     /// How many more units each link has to carry.
-    amounts: BTreeMap<Link, usize>,
+    amounts_left: LinkCounts,
     /// The quota of each class.
     quotas: Vec<Quota>,
     /// The new member of each unit, once the unit is placed.
@@ -135,8 +148,8 @@ struct Distribution {
 impl Distribution {
     /// Leaves a unit with its owner, if the link's amount and the owner's quota allow that.
     fn keep_with_owner(&mut self, OwnedUnit { unit, owner, link }: OwnedUnit) {
-        let amount = self.amounts.entry(link).or_default();
-        if *amount == 0 {
+        let amount_left = self.amounts_left.entry(link).or_default();
+        if *amount_left == 0 {
             return;
         }
 
@@ -152,7 +165,7 @@ impl Distribution {
         if takes_extra_unit {
             quota.extras -= 1;
         }
-        *amount -= 1;
+        *amount_left -= 1;
         self.kept_counts[owner] += 1;
         self.member_of_unit[unit] = Some(owner);
     }
@@ -165,8 +178,6 @@ struct Placement<'a> {
     classes: Grouping,
     /// The units, grouped into kinds.
     kinds: Grouping,
-    /// Has an entry for every link: the number of units of the kind that the members of the class own now.
-    owned: BTreeMap<Link, usize>,
 }
 
 impl Placement<'_> {
@@ -183,7 +194,7 @@ impl Placement<'_> {
     }
 
     /// Returns all links, each with a count of 0, or `None` if there are too many.
-    fn links(&self, audiences: &[Vec<usize>]) -> Option<BTreeMap<Link, usize>> {
+    fn links(&self, audiences: &[Vec<usize>]) -> Option<LinkCounts> {
         let mut classes_by_subscription: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for class in 0..self.classes.items.len() {
             classes_by_subscription.entry(self.first_member(class).subscription).or_default().push(class);
@@ -202,26 +213,29 @@ impl Placement<'_> {
         Some(links)
     }
 
-    /// Counts the owned units of each link.
-    fn count_owned(&mut self) {
+    /// Counts for each link the units of its kind that its class owns now. Returns `None` if there are too many links.
+    fn count_owned(&self, audiences: &[Vec<usize>]) -> Option<LinkCounts> {
+        let mut owned = self.links(audiences)?;
         for unit in 0..self.units.len() {
-            if let Some(OwnedUnit { link, .. }) = self.owner_of(unit) {
-                self.owned.entry(link).and_modify(|count| *count += 1);
+            if let Some(OwnedUnit { link, .. }) = self.owner_of(unit)
+                && let Some(count) = owned.get_mut(&link)
+            {
+                *count += 1;
             }
         }
+        Some(owned)
     }
 
-    /// Returns a unit with its owner. Returns `None` if it has no owner, or the owner no longer subscribes to it.
+    /// Returns a unit with its owner, if it has one.
     fn owner_of(&self, unit: usize) -> Option<OwnedUnit> {
         let owner = self.units[unit].owner?;
         let link = Link { kind: self.kinds.group_of[unit], class: self.classes.group_of[owner] };
-        let is_subscribed = self.owned.contains_key(&link);
-        is_subscribed.then_some(OwnedUnit { unit, owner, link })
+        Some(OwnedUnit { unit, owner, link })
     }
 
     /// Decides how many units of each kind go to each class. Units flow from the source to the node of their kind, over
     /// a link to the node of a class, and from there to the sink.
-    fn amounts(&self) -> BTreeMap<Link, usize> {
+    fn amounts(&self, owned: &LinkCounts) -> LinkCounts {
         let mut network = Network::new();
         let mut kind_nodes = Vec::new();
         for units in &self.kinds.items {
@@ -235,9 +249,10 @@ impl Placement<'_> {
             class_nodes.push(self.add_class_node(&mut network, members));
         }
 
-        let mut link_edges = Vec::with_capacity(self.owned.len());
-        for &link in self.owned.keys() {
-            let edges = self.add_link_edges(&mut network, link, kind_nodes[link.kind], class_nodes[link.class]);
+        let mut link_edges = Vec::with_capacity(owned.len());
+        for (&link, &owned_count) in owned {
+            let edges =
+                self.add_link_edges(&mut network, link, owned_count, kind_nodes[link.kind], class_nodes[link.class]);
             link_edges.push((link, edges));
         }
 
@@ -252,8 +267,14 @@ impl Placement<'_> {
     }
 
     /// Adds the edges of a link. In their costs, any imbalance outweighs remote partitions, and those outweigh moves.
-    fn add_link_edges(&self, network: &mut Network, link: Link, kind_node: usize, class_node: usize) -> LinkEdges {
-        let owned_count = self.owned[&link];
+    fn add_link_edges(
+        &self,
+        network: &mut Network,
+        link: Link,
+        owned_count: usize,
+        kind_node: usize,
+        class_node: usize,
+    ) -> LinkEdges {
         let unit_count = self.kinds.items[link.kind].len();
         let keep_cost = Cost { imbalance: 0, remote_partitions: self.remote_partitions(link) as i64, moves: 0 };
         let move_cost = Cost { moves: 1, ..keep_cost };
@@ -293,15 +314,15 @@ impl Placement<'_> {
     }
 
     /// Returns the member for each unit, so that each link carries its amount. Returns `None` if a unit is left over.
-    fn distribute(&self, amounts: BTreeMap<Link, usize>) -> Option<Vec<usize>> {
+    fn distribute(&self, owned_units: Vec<OwnedUnit>, amounts: LinkCounts) -> Option<Vec<usize>> {
         let mut distribution = Distribution {
             quotas: self.quotas(&amounts),
-            amounts,
+            amounts_left: amounts,
             member_of_unit: vec![None; self.units.len()],
             kept_counts: vec![0; self.members.len()],
         };
 
-        for unit in self.owned_units(&distribution.amounts) {
+        for unit in owned_units {
             distribution.keep_with_owner(unit);
         }
         self.place_remaining_units(distribution)
@@ -309,7 +330,7 @@ impl Placement<'_> {
 
     /// Completes a distribution: the units that no owner has kept go to the members that are below their quotas.
     fn place_remaining_units(&self, distribution: Distribution) -> Option<Vec<usize>> {
-        let Distribution { amounts, quotas, mut member_of_unit, kept_counts } = distribution;
+        let Distribution { amounts_left, quotas, mut member_of_unit, kept_counts } = distribution;
         let mut vacancies_by_class = Vec::new();
         for (members, quota) in self.classes.items.iter().zip(quotas) {
             vacancies_by_class.push(list_vacancies(members, quota, &kept_counts).into_iter());
@@ -317,17 +338,21 @@ impl Placement<'_> {
 
         // These iterators keep their positions, so a link continues where the last one of its class or kind stopped.
         let mut units_by_kind: Vec<_> = self.kinds.items.iter().map(|units| units.iter()).collect();
-        for (Link { kind, class }, amount) in amounts {
-            for member in vacancies_by_class[class].by_ref().take(amount) {
-                let unit = *units_by_kind[kind].find(|unit| member_of_unit[**unit].is_none())?;
-                member_of_unit[unit] = Some(member);
+        for (Link { kind, class }, amount) in amounts_left {
+            let vacancies = &mut vacancies_by_class[class];
+            let units = &mut units_by_kind[kind];
+            for member in vacancies.take(amount) {
+                let unplaced_unit = *units.find(|unit| member_of_unit[**unit].is_none())?;
+                member_of_unit[unplaced_unit] = Some(member);
             }
         }
+
+        // This is `None` if any unit is still without a member.
         member_of_unit.into_iter().collect()
     }
 
     /// Returns the quota of each class.
-    fn quotas(&self, amounts: &BTreeMap<Link, usize>) -> Vec<Quota> {
+    fn quotas(&self, amounts: &LinkCounts) -> Vec<Quota> {
         let mut totals = vec![0; self.classes.items.len()];
         for (link, amount) in amounts {
             totals[link.class] += amount;
@@ -340,20 +365,20 @@ impl Placement<'_> {
             .collect()
     }
 
-    /// Returns the owned units, beginning with those that have the best claim to stay with their owner.
-    fn owned_units(&self, amounts: &BTreeMap<Link, usize>) -> Vec<OwnedUnit> {
-        let mut units: Vec<_> = (0..self.units.len()).filter_map(|unit| self.owner_of(unit)).collect();
+    /// Returns the units whose owners still subscribe to them, beginning with those that have the best claim to stay.
+    fn owned_units(&self, owned: &LinkCounts, amounts: &LinkCounts) -> Vec<OwnedUnit> {
+        let is_owner_subscribed = |unit: &OwnedUnit| owned.contains_key(&unit.link);
+        let mut units: Vec<_> =
+            (0..self.units.len()).filter_map(|unit| self.owner_of(unit)).filter(is_owner_subscribed).collect();
         let mut unit_counts = vec![0; self.members.len()];
         for unit in &units {
             unit_counts[unit.owner] += 1;
         }
 
         units.sort_by_cached_key(|unit| {
-            // If the class has to give up some units of this kind anyway, the unit comes after all others.
-            let class_loses_units = amounts[&unit.link] < self.owned[&unit.link];
-            let round = if class_loses_units { 2 } else { 1 };
-            // Within a round, owners with few units come first. The others have more that they can keep instead.
-            (round, unit_counts[unit.owner])
+            let claim = if amounts[&unit.link] < owned[&unit.link] { Claim::Weak } else { Claim::Strong };
+            // Among equal claims, owners with few units come first. The others have more that they can keep instead.
+            (claim, unit_counts[unit.owner])
         });
         units
     }

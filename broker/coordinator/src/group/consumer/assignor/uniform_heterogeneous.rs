@@ -133,14 +133,15 @@ impl<'a> UniformAssignmentBuilder<'a> {
 
         // The number of topics in a row that are known to be balanced.
         let mut balanced_topics = 0;
-        for _ in 0..MAX_ROUNDS {
-            for topic in &topics {
-                let has_moved_partitions = self.balance_topic(*topic);
-                // A move changes the loads, so all other topics have to be checked again.
-                balanced_topics = if has_moved_partitions { 1 } else { balanced_topics + 1 };
-                if balanced_topics == topics.len() {
-                    return;
-                }
+        for &topic in std::iter::repeat_n(&topics, MAX_ROUNDS).flatten() {
+            let has_moved_partitions = self.balance_topic(topic);
+            if has_moved_partitions {
+                // The loads have changed, so all other topics have to be checked again.
+                balanced_topics = 0;
+            }
+            balanced_topics += 1;
+            if balanced_topics == topics.len() {
+                return;
             }
         }
     }
@@ -155,18 +156,18 @@ impl<'a> UniformAssignmentBuilder<'a> {
         // This is a working copy. Taking a partition from it changes nothing until `assign_partition`.
         let mut partitions_by_owner = self.partitions_by_owner(topic);
         let mut has_moved_partitions = false;
-        while !subscribers.is_balanced() {
-            let Some(partition) = subscribers.take_from_most(&self.sizes, &mut partitions_by_owner) else { break };
-            let receiver = subscribers.next_least(&self.sizes);
-            // Both calls update the highest and the lowest load, which may now be too close for a move to help.
-            if subscribers.is_balanced() {
-                break;
-            }
+        while let Some(Move { partition, receiver }) = subscribers.next_move(&self.sizes, &mut partitions_by_owner) {
             self.assign_partition(topic, partition, receiver);
             has_moved_partitions = true;
         }
         has_moved_partitions
     }
+}
+
+/// A partition that should go to the member with the number `receiver`.
+struct Move {
+    partition: i32,
+    receiver: usize,
 }
 
 /// Finds the least and the most loaded subscribers of a topic, without sorting them again after each move.
@@ -253,6 +254,18 @@ impl SubscriberLoads {
     /// Whether the donors have at most one partition more than the receivers, so that a move cannot help.
     fn is_balanced(&self) -> bool {
         self.most_count - self.least_count <= 1
+    }
+
+    /// Chooses a partition of a most loaded subscriber for a least loaded one. Returns `None` if no move can help.
+    fn next_move(&mut self, loads: &[usize], partitions_by_owner: &mut BTreeMap<usize, Vec<i32>>) -> Option<Move> {
+        if self.is_balanced() {
+            return None;
+        }
+
+        let partition = self.take_from_most(loads, partitions_by_owner)?;
+        let receiver = self.next_least(loads);
+        // Either call may have started a new pass, in which the loads of donors and receivers are closer together.
+        if self.is_balanced() { None } else { Some(Move { partition, receiver }) }
     }
 
     /// Advances to the next receiver, and returns its member number.
