@@ -1,8 +1,13 @@
 //! The audit log: changes, logins, denied operations, failed authentications and moves of partitions, under the log
 //! target `lockgate::audit`.
 //!
-//! A client can cause millions of refusals and logins, so these entries are rate limited: for each *source*, which is
-//! one principal on one host, and in total. The next entry that is written says how many were suppressed.
+//! A client can cause millions of entries, so two kinds of them are rate limited, each with limits of its own:
+//!
+//! - *Refusals*: denied operations, failed authentications and failed changes.
+//! - *Routine* entries: logins, and frequent changes such as offset commits to a group of which the client is not a member.
+//!
+//! There is a limit for each *source*, and one for all sources together. A source is one principal on one host; for a
+//! frequent change, it also includes the changed resource. Refusals and logins say how many entries were suppressed.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -21,13 +26,12 @@ use super::token_bucket::{BucketRate, TokenBucket};
 
 /// The limit for the refusals of one source: 20 at once, then one per second.
 const SOURCE_RATE: BucketRate = BucketRate { per_second: 1.0, burst_seconds: 20.0 };
-/// The limit for the *routine* entries of one source: 5 at once, then one in 50 s. These are its logins, and its offset
-/// commits to a group of which it is not a member.
+/// The limit for the routine entries of one source: 5 at once, then one in 50 s.
 const ROUTINE_RATE: BucketRate = BucketRate { per_second: 0.02, burst_seconds: 250.0 };
 /// The limit for the entries of all sources together: 500 at once, then 50 per second.
 /// Without it, a client could fill the disk by claiming a new name for each attempt.
 const TOTAL_RATE: BucketRate = BucketRate { per_second: 50.0, burst_seconds: 10.0 };
-/// Maximum number of pairs of principal and host that have a bucket of their own (32 bytes each).
+/// Maximum number of sources that have a bucket of their own (32 bytes each).
 const MAX_SOURCES: usize = 10_000;
 /// Minimum time between two searches for idle sources, which look at all of them.
 const SWEEP_MS: i64 = 1000;
@@ -37,6 +41,8 @@ const NAME_CHARACTERS: usize = 256;
 /// hold two names, and the command that creates a valid certificate.
 const REASON_CHARACTERS: usize = 1000;
 
+/// The result of a change that was stored.
+const OK: &str = "ok";
 /// The result of a change that may or may not have been stored.
 const UNKNOWN: &str = "unknown";
 
@@ -58,7 +64,7 @@ macro_rules! session_entry {
 struct AuditLimits {
     source_rate: BucketRate,
     total: TokenBucket,
-    /// The bucket of each source, by a keyed hash of principal and host. Sources with the same hash share a bucket.
+    /// The bucket of each source, by a keyed hash of the source. Sources with the same hash share a bucket.
     sources: HashMap<u64, TokenBucket>,
     /// The number of entries that were suppressed since the last written one.
     suppressed: u64,
@@ -139,7 +145,7 @@ impl AuditLog {
 
     /// Logs a change that was made. These entries are never suppressed.
     pub fn log_change(&self, session: &Session, operation: &str, resource: &str) {
-        self.log_made(session, operation, resource, "ok");
+        self.log_made(session, operation, resource, OK);
     }
 
     /// Logs a change that was made or has failed.
@@ -178,7 +184,8 @@ impl AuditLog {
     /// Counts a frequent change of the resource `name` against the limit for routine entries. Returns whether it is within
     /// the limit, so that the caller should log it.
     pub fn is_routine_change_due(&self, session: &Session, name: &str) -> bool {
-        self.admit_entry(&self.routine, (&session.principal, session.host, name)).is_some()
+        let source = (&session.principal, session.host, name);
+        self.admit_entry(&self.routine, source).is_some()
     }
 
     /// Writes the entry of a change that was made, or may have been made.
@@ -221,22 +228,7 @@ impl AuditLog {
     fn admit_entry(&self, limits: &Mutex<AuditLimits>, source: impl Hash) -> Option<u64> {
         let source_hash = self.hasher.hash_one(source);
         let now_ms = self.clock.now_ms();
-        let mut limits = limits.lock();
-        limits.sweep_idle_sources(now_ms);
-
-        let is_within_source_rate = limits.take_source_token(source_hash, now_ms);
-        if !is_within_source_rate {
-            limits.suppressed += 1;
-            return None;
-        }
-
-        match limits.total.take_one(TOTAL_RATE, now_ms) {
-            Ok(()) => Some(std::mem::take(&mut limits.suppressed)),
-            Err(_) => {
-                limits.suppressed += 1;
-                None
-            }
-        }
+        limits.lock().admit(source_hash, now_ms)
     }
 }
 
@@ -244,6 +236,24 @@ impl AuditLimits {
     fn new(source_rate: BucketRate, now_ms: i64) -> Self {
         let total = TokenBucket::full(TOTAL_RATE, now_ms);
         Self { source_rate, total, sources: HashMap::new(), suppressed: 0, swept_ms: now_ms }
+    }
+
+    /// Admits an entry and returns the number of those that were suppressed before it, or suppresses it and returns `None`.
+    fn admit(&mut self, source: u64, now_ms: i64) -> Option<u64> {
+        self.sweep_idle_sources(now_ms);
+
+        // The source's token comes first, so that a source beyond its own limit does not use up the total.
+        if self.take_source_token(source, now_ms) && self.take_total_token(now_ms) {
+            Some(std::mem::take(&mut self.suppressed))
+        } else {
+            self.suppressed += 1;
+            None
+        }
+    }
+
+    /// Takes a token from the bucket of all sources. Returns `false` if the bucket is empty.
+    fn take_total_token(&mut self, now_ms: i64) -> bool {
+        self.total.take_one(TOTAL_RATE, now_ms).is_ok()
     }
 
     /// Makes room if all buckets are in use. A bucket that has refilled belongs to an idle source, and is removed.

@@ -3,16 +3,19 @@
 //! The caller supplies a function that *decides* on the change: it reads an image of the catalog, and returns either the records
 //! to write or a refusal. There are three cases:
 //!
-//! - A single broker commits the records itself.
-//! - So does the controller of a cluster, which is the catalog's *leader*.
-//! - Any other broker is a *follower*. It decides with its own image, and *proposes* the records to the leader. If that image was
-//!   not the newest one, the leader rejects the proposal, and the follower decides again with a newer image.
+//! - A single broker commits the records itself (`change_as_single_broker`).
+//! - So does the controller of a cluster, which is the catalog's *leader* (`change_as_leader`).
+//! - Any other broker is a *follower* (`change_as_follower`). It decides with its own image, and *proposes* the records to the
+//!   leader. If that image was not the newest one, the leader rejects the proposal, and the follower decides again with a newer image.
+//!
+//! While a cluster has no controller, `change_in_cluster` makes further *attempts*, each in the role that the broker has by then.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::batch::CatalogBatch;
 use super::leader::{CatalogLeader, CommitError};
@@ -28,6 +31,17 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an outdated broker waits for a newer image. The feed delivers it within milliseconds unless it is
 /// interrupted.
 const NEWER_IMAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The right to decide on this broker's next proposal. Of two proposals that are based on the same image, the leader rejects
+/// the second, so a follower's changes take turns.
+type Turn<'a> = MutexGuard<'a, ()>;
+
+struct AnsweredProposal<'a> {
+    /// The version that has the change, or why the leader has not confirmed it.
+    answer: Result<u64, ProposeError>,
+    /// `None` if the turn was given up before the answer came.
+    kept_turn: Option<Turn<'a>>,
+}
 
 /// A decision has refused the change. The reason stays in the [`Decider`], because its type is the caller's.
 struct Refusal;
@@ -59,6 +73,12 @@ where
             }
         }
     }
+
+    /// The result for the caller, once the last decision has been stored or has refused the change.
+    fn into_result(self) -> Result<T, ChangeError<E>> {
+        let decision = self.last_decision.expect("a change is decided before it is stored or refused");
+        decision.map_err(ChangeError::Refused)
+    }
 }
 
 impl Catalog {
@@ -75,10 +95,7 @@ impl Catalog {
 
         match outcome {
             Err(ChangeError::Catalog(error)) => Err(ChangeError::Catalog(error)),
-            Ok(()) | Err(ChangeError::Refused(Refusal)) => {
-                let decision = decider.last_decision.expect("a change is decided before it is stored or refused");
-                decision.map_err(ChangeError::Refused)
-            }
+            Ok(()) | Err(ChangeError::Refused(Refusal)) => decider.into_result(),
         }
     }
 
@@ -142,17 +159,17 @@ impl Catalog {
         Ok(())
     }
 
-    /// Proposes the change to the leader.
-    ///
-    /// Of two proposals that are based on the same image, the leader refuses the second. So this broker's changes take turns
-    /// with the lock `proposal_turn`. A change gives up its turn as soon as a newer image arrives, even before it has its answer.
+    /// Decides on the change and proposes it to the leader. Repeats both for as long as other changes come first.
     async fn change_as_follower(
         &self,
         controller: &dyn ControllerClient,
         decide: Decide<'_>,
     ) -> Result<(), AttemptError> {
-        let mut turn_guard = Some(self.proposal_turn.lock().await);
-        while !self.leads() {
+        let mut turn = self.proposal_turn.lock().await;
+        loop {
+            if self.leads() {
+                return Err(AttemptError::NoController("this broker has just become controller".to_owned()));
+            }
             if !self.is_usable() {
                 return Err(AttemptError::NoController("this broker has not read the catalog yet".to_owned()));
             }
@@ -165,17 +182,7 @@ impl Catalog {
             }
 
             let proposal = CatalogProposal { version: image.version, records: batch.into_encoded() };
-            let mut pending_answer = pin!(controller.propose(proposal));
-            let answer = tokio::select! {
-                biased;
-                answer = &mut pending_answer => answer,
-                () = self.wait_until_version(image.version + 1) => {
-                    // A newer image has arrived. Release the lock, so that the next change is decided with that image.
-                    turn_guard = None;
-                    pending_answer.await
-                }
-            };
-
+            let AnsweredProposal { answer, kept_turn } = self.send_proposal(controller, proposal, turn).await;
             match answer {
                 Ok(version) => {
                     self.wait_until_version(version).await;
@@ -183,19 +190,40 @@ impl Catalog {
                 }
                 Err(ProposeError::Outdated(_)) => {
                     // Another change came first. Take the turn again, and wait for the image that has that change.
-                    if turn_guard.is_none() {
-                        turn_guard = Some(self.proposal_turn.lock().await);
-                    }
-                    let deadline = Instant::now() + NEWER_IMAGE_TIMEOUT;
-                    let _ = timeout_at(deadline, self.wait_until_version(image.version + 1)).await;
+                    turn = match kept_turn {
+                        Some(turn) => turn,
+                        None => self.proposal_turn.lock().await,
+                    };
+                    let _ = timeout(NEWER_IMAGE_TIMEOUT, self.wait_until_newer_than(image.version)).await;
                 }
                 Err(ProposeError::NoController(reason)) => return Err(AttemptError::NoController(reason)),
                 Err(ProposeError::Unknown(error)) => return Err(AttemptError::catalog(error)),
             }
         }
+    }
 
-        drop(turn_guard);
-        Err(AttemptError::NoController("this broker has just become controller".to_owned()))
+    /// Sends a proposal and waits for the answer. If a newer image arrives first, it gives up the turn at once, so that this
+    /// broker's next change can be decided with that image.
+    async fn send_proposal<'a>(
+        &self,
+        controller: &dyn ControllerClient,
+        proposal: CatalogProposal,
+        turn: Turn<'a>,
+    ) -> AnsweredProposal<'a> {
+        let base_version = proposal.version;
+        let mut pending_answer = pin!(controller.propose(proposal));
+        tokio::select! {
+            biased;
+            answer = &mut pending_answer => AnsweredProposal { answer, kept_turn: Some(turn) },
+            () = self.wait_until_newer_than(base_version) => {
+                drop(turn);
+                AnsweredProposal { answer: pending_answer.await, kept_turn: None }
+            }
+        }
+    }
+
+    async fn wait_until_newer_than(&self, version: u64) {
+        self.wait_until_version(version + 1).await;
     }
 
     /// Waits until this broker's image has this version or a later one.

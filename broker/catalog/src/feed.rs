@@ -82,6 +82,12 @@ enum NextUpdate {
     Nothing,
 }
 
+/// How the wait of a follower that is up to date has ended.
+enum Wakeup {
+    NewVersion,
+    FeedEnded,
+}
+
 /// A follower's position in the feed.
 struct FeedFollower {
     catalog: Arc<Catalog>,
@@ -105,14 +111,10 @@ impl FeedFollower {
             let update = match self.next_update() {
                 NextUpdate::Change(update) => update,
                 NextUpdate::Snapshot(image) => snapshot_update(&image)?,
-                NextUpdate::Nothing => {
-                    tokio::select! {
-                        biased;
-                        () = self.leader.stop.cancelled() => return None,
-                        changed = self.versions.changed() => changed.ok()?,
-                    }
-                    continue;
-                }
+                NextUpdate::Nothing => match self.wait_for_version().await {
+                    Wakeup::NewVersion => continue,
+                    Wakeup::FeedEnded => return None,
+                },
             };
 
             self.version = Some(update.version);
@@ -120,16 +122,30 @@ impl FeedFollower {
         }
     }
 
+    /// Waits until the leader publishes a version, or stops leading.
+    async fn wait_for_version(&mut self) -> Wakeup {
+        tokio::select! {
+            biased;
+            () = self.leader.stop.cancelled() => Wakeup::FeedEnded,
+            changed = self.versions.changed() => match changed {
+                Ok(()) => Wakeup::NewVersion,
+                Err(_closed) => Wakeup::FeedEnded,
+            },
+        }
+    }
+
+    /// What the follower needs now. It does not wait.
     fn next_update(&self) -> NextUpdate {
         // The leader holds this lock while it publishes an image. So the image that is read here matches the history.
         let history = self.leader.history.lock();
         let image = self.catalog.image();
-        match self.version {
-            Some(version) if version == image.version => NextUpdate::Nothing,
-            Some(version) => match history.update_after(version) {
-                Some(update) => NextUpdate::Change(update.clone()),
-                None => NextUpdate::Snapshot(image),
-            },
+        let Some(version) = self.version else { return NextUpdate::Snapshot(image) };
+        if version == image.version {
+            return NextUpdate::Nothing;
+        }
+
+        match history.update_after(version) {
+            Some(update) => NextUpdate::Change(update.clone()),
             None => NextUpdate::Snapshot(image),
         }
     }
@@ -143,6 +159,18 @@ fn snapshot_update(image: &CatalogImage) -> Option<CatalogUpdate> {
             tracing::error!(%error, "catalog snapshot not sent to another broker");
             None
         }
+    }
+}
+
+/// The image to which the records of an update from `base` to `version` are applied.
+fn starting_image(current: &CatalogImage, base: Option<u64>, version: u64) -> Result<CatalogImage, CatalogError> {
+    let is_snapshot = base.is_none();
+    if is_snapshot && version >= current.version {
+        Ok(CatalogImage::default())
+    } else if base == Some(current.version) {
+        Ok(CatalogImage::clone(current))
+    } else {
+        Err(out_of_order_error(base, version, current.version))
     }
 }
 
@@ -160,7 +188,8 @@ impl Catalog {
     /// snapshot. It ends when this broker stops leading.
     pub fn feed(self: &Arc<Self>, follower_version: u64) -> BoxStream<'static, CatalogUpdate> {
         let Some(leader) = self.leader() else { return stream::empty().boxed() };
-        let version = (follower_version > 0).then_some(follower_version);
+        let follower_has_catalog = follower_version > 0;
+        let version = follower_has_catalog.then_some(follower_version);
         let follower = FeedFollower { catalog: Arc::clone(self), leader, versions: self.watch(), version };
         stream::unfold(follower, |mut follower| async move {
             let update = follower.next().await?;
@@ -169,7 +198,8 @@ impl Catalog {
         .boxed()
     }
 
-    /// Applies an update of the leader's feed, and returns this broker's version. Older updates are ignored.
+    /// Applies an update of the leader's feed, and returns this broker's version. The first update makes the catalog *usable*.
+    /// From then on, updates that bring no newer version are ignored.
     ///
     /// # Errors
     ///
@@ -183,6 +213,7 @@ impl Catalog {
         }
         let batch = CatalogBatch::decode(records)?;
 
+        // While this lock is held, the broker cannot become the leader, and no other task can replace the image.
         let mut role = self.role.lock();
         if role.leader.is_some() {
             return Err(CatalogError::Feed("this broker leads the catalog itself".to_owned()));
@@ -192,13 +223,7 @@ impl Catalog {
             return Ok(current.version);
         }
 
-        let mut image = match base {
-            // An update without a base is a snapshot, which replaces the image.
-            None if version >= current.version => CatalogImage::default(),
-            Some(base) if base == current.version => CatalogImage::clone(&current),
-            _ => return Err(out_of_order_error(base, version, current.version)),
-        };
-
+        let mut image = starting_image(&current, base, version)?;
         batch.apply(&mut image);
         image.version = version;
         role.usable = true;

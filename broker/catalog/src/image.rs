@@ -4,7 +4,7 @@
 //! into records.
 //!
 //! A *shard* is a database that stores many partitions of a cluster. A *mirror* copies topics from another cluster. A *retained*
-//! topic is a deleted one that can still be restored, until it is *purged*.
+//! topic is a deleted one that can still be restored, until it is *purged*. A *format* is a numbered version of the stored data.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -147,7 +147,8 @@ impl CatalogImage {
 
     /// Applies a record. One that deletes an unknown object changes nothing.
     pub fn apply(&mut self, record: &CatalogRecord) {
-        // An ACL, quota or user that the record changes no longer counts as a mirror's copy.
+        // An ACL, quota or user that the record changes is removed from `copied_access`. If a mirror made the change, a record
+        // `AccessCopied` follows and adds it again.
         self.forget_copy(record);
 
         match record {
@@ -204,12 +205,15 @@ impl CatalogImage {
     /// Adds a new topic, replaces a changed one, or restores a retained one.
     fn insert_topic(&mut self, topic: &Topic) {
         Arc::make_mut(&mut self.topic_names).insert(topic.id, topic.name.clone());
+        // The record may name outdated shards for partitions that have moved.
         let topic = Arc::new(self.moves.with_current_shards(topic));
-        let mut previous_topic = Arc::make_mut(&mut self.topics).insert(topic.name.clone(), topic.clone());
-        if previous_topic.is_none() {
-            // The record may restore a deleted topic, whose partitions are counted already.
-            previous_topic = self.take_retained(topic.id);
-        }
+        let replaced_topic = Arc::make_mut(&mut self.topics).insert(topic.name.clone(), topic.clone());
+
+        let previous_topic = match replaced_topic {
+            Some(replaced_topic) => Some(replaced_topic),
+            // The record may restore a retained topic, whose partitions are counted already.
+            None => self.take_retained(topic.id),
+        };
         self.count_partitions(previous_topic.as_deref(), Some(&topic));
     }
 
@@ -225,6 +229,7 @@ impl CatalogImage {
         self.partitions += partitions_after - partitions_before;
     }
 
+    /// Removes a live topic for good, or purges a retained one.
     fn delete_topic(&mut self, id: Uuid) {
         let deleted_topic = self.take_topic(id);
         self.count_partitions(deleted_topic.as_deref(), None);
@@ -262,6 +267,7 @@ impl CatalogImage {
         } else if BrokerSettings::is_stored_in(name) {
             Arc::make_mut(&mut self.broker_settings).apply(name, value);
         } else if let Some(feature) = format::requested_by(name) {
+            // Setting this config requests the feature, and removing it withdraws the request.
             self.requested_features.retain(|other| *other != feature);
             if value.is_some() {
                 self.requested_features.push(feature);
@@ -310,6 +316,18 @@ impl CatalogImage {
     /// The records that rebuild this image.
     pub fn snapshot(&self) -> Vec<CatalogRecord> {
         let mut records = vec![CatalogRecord::SnapshotStart];
+        self.add_cluster_records(&mut records);
+        self.add_topic_records(&mut records);
+        self.add_acl_and_user_records(&mut records);
+        self.add_config_and_quota_records(&mut records);
+        // These have to follow the ACLs, users and quotas, whose records remove their entries from `copied_access`.
+        records.extend(self.copied_access_snapshot());
+        records.extend(self.namespaces.iter().map(|namespace| CatalogRecord::Namespace(Box::new(namespace.clone()))));
+        records.push(CatalogRecord::SnapshotEnd);
+        records
+    }
+
+    fn add_cluster_records(&self, records: &mut Vec<CatalogRecord>) {
         records.extend(self.format_snapshot());
         records.extend(self.broker_settings.snapshot());
         records.push(CatalogRecord::ProducerIds { next: self.next_producer_id });
@@ -322,13 +340,18 @@ impl CatalogImage {
         if let Some(restored) = &self.restored {
             records.push(CatalogRecord::Restored(restored.clone()));
         }
+    }
 
+    fn add_topic_records(&self, records: &mut Vec<CatalogRecord>) {
         records.extend(self.deleted_topics.iter().map(|id| CatalogRecord::TopicDeleted { id: *id }));
         records.extend(self.topics.values().map(|topic| CatalogRecord::Topic(Topic::clone(topic))));
         records.extend(self.retained_snapshot());
+        // Moves have to follow the topics, because a move of an unknown partition is ignored.
         records.extend(self.moves.snapshot());
         records.extend(self.mirror_snapshot());
+    }
 
+    fn add_acl_and_user_records(&self, records: &mut Vec<CatalogRecord>) {
         records.extend(self.acls.iter().map(|binding| CatalogRecord::Acl(AclBinding::clone(binding))));
         for (user, credentials) in self.users.iter() {
             records.extend(credentials.iter().map(|(mechanism, credential)| CatalogRecord::UserCredential {
@@ -337,7 +360,9 @@ impl CatalogImage {
                 credential: credential.clone(),
             }));
         }
+    }
 
+    fn add_config_and_quota_records(&self, records: &mut Vec<CatalogRecord>) {
         for (name, value) in self.broker_configs.iter() {
             records.push(CatalogRecord::BrokerConfig { name: name.clone(), value: Some(value.clone()) });
         }
@@ -355,11 +380,6 @@ impl CatalogImage {
                 value: Some(*value),
             }));
         }
-
-        records.extend(self.copied_access_snapshot());
-        records.extend(self.namespaces.iter().map(|namespace| CatalogRecord::Namespace(Box::new(namespace.clone()))));
-        records.push(CatalogRecord::SnapshotEnd);
-        records
     }
 }
 

@@ -3,13 +3,15 @@
 //!
 //! A *commit* has these steps:
 //!
-//! 1. Lock the log's writer. If the outcome of an earlier append is unknown, read the log again.
+//! 1. Lock the log's writer. Read the log again if the writer is *stale*: the log may have records that the image lacks.
 //! 2. *Decide*: the caller's function reads the newest image, and returns the records of the change or refuses it.
 //! 3. Append the records to the log.
 //! 4. *Publish* the new image, so that this broker's readers and the followers' feed see it.
 //! 5. Wait until the other brokers have applied the change. Meanwhile, replace the log by a snapshot if it has grown long.
 //!
-//! After [`Catalog::stop_leading`] nothing is published any more, even if a write is still in progress.
+//! Each period of leadership is a *term*, and has a [`CatalogLeader`] of its own. The catalog's `role` holds that of the current
+//! term, and is locked while an image is published. So after [`Catalog::stop_leading`] nothing is published any more, even if a
+//! write is still in progress.
 
 use std::sync::Arc;
 
@@ -22,7 +24,7 @@ use super::batch::CatalogBatch;
 use super::feed::UpdateHistory;
 use super::replication::{CatalogProposal, ProposeError, VersionBarrier};
 use super::writer::{CatalogLogWriter, WrittenSnapshot};
-use super::{Catalog, CatalogError, CatalogImage, CatalogLog};
+use super::{Catalog, CatalogError, CatalogImage, CatalogLog, CatalogRole};
 
 /// The state of this broker while it leads the catalog.
 pub(super) struct CatalogLeader {
@@ -72,6 +74,19 @@ impl CatalogLeader {
             () = self.stop.cancelled() => Err(stopped_leading_error()),
             done = work => Ok(done),
         }
+    }
+
+    /// Like [`Self::while_leading`], for work that can fail by itself.
+    async fn try_while_leading<T>(
+        &self,
+        work: impl Future<Output = Result<T, CatalogError>>,
+    ) -> Result<T, CatalogError> {
+        self.while_leading(work).await?
+    }
+
+    /// Fails if this leader's term has ended.
+    fn check_term(&self, role: &CatalogRole) -> Result<(), CatalogError> {
+        if role.is(self) { Ok(()) } else { Err(stopped_leading_error()) }
     }
 }
 
@@ -171,7 +186,7 @@ impl Catalog {
         self.store_batch(leader, writer, &current_image, batch).await.map_err(CommitError::Catalog)
     }
 
-    /// Does the steps 3 to 5 of a commit, and returns the new version.
+    /// Appends the batch, publishes the resulting image, and waits for the other brokers. Returns the new version.
     async fn store_batch(
         &self,
         leader: &CatalogLeader,
@@ -182,9 +197,7 @@ impl Catalog {
         let mut next_image = CatalogImage::clone(current_image);
         batch.apply(&mut next_image);
 
-        let append_result = leader.while_leading(writer.append(batch.encoded().to_vec())).await?;
-        let version = append_result?;
-
+        let version = leader.try_while_leading(writer.append(batch.encoded().to_vec())).await?;
         next_image.version = version;
         self.publish_as_leader(leader, current_image.version, next_image, batch.into_encoded())?;
 
@@ -201,12 +214,11 @@ impl Catalog {
 
     /// Reads the log again after an append with an unknown outcome.
     async fn reread(&self, leader: &CatalogLeader, writer: &mut CatalogLogWriter) -> Result<(), CatalogError> {
-        let image = leader.while_leading(writer.reread()).await??;
+        // A successful read also resets `writer.stale`.
+        let image = leader.try_while_leading(writer.reread()).await?;
 
         let role = self.role.lock();
-        if !role.is(leader) {
-            return Err(stopped_leading_error());
-        }
+        leader.check_term(&role)?;
         if let Err(error) = self.check_version(&image) {
             // The image is not published, so the next change has to read the log again.
             writer.stale = true;
@@ -239,16 +251,19 @@ impl Catalog {
         image: &CatalogImage,
     ) -> Result<(), CatalogError> {
         let append_result = leader.while_leading(writer.snapshot(image)).await?;
-        if append_result.is_err() {
-            // A part of the snapshot may be in the log, beyond the image's version. So the next change has to read the log again.
-            writer.stale = true;
-        }
-        let WrittenSnapshot { start_offset, version } = append_result?;
+        let WrittenSnapshot { start_offset, version } = match append_result {
+            Ok(written) => written,
+            Err(error) => {
+                // The log may have a part of the snapshot, beyond the image's version. So the next change has to read it again.
+                writer.stale = true;
+                return Err(error);
+            }
+        };
 
         // The snapshot advances the version without changing the content, so followers get an update without records.
         let next_image = CatalogImage { version, ..CatalogImage::clone(image) };
         self.publish_as_leader(leader, image.version, next_image, Vec::new())?;
-        leader.while_leading(writer.forget_before(start_offset, version)).await?
+        leader.try_while_leading(writer.forget_before(start_offset, version)).await
     }
 
     /// Publishes a stored change, unless this broker has stopped leading. `records` lead from `base_version` to `image`.
@@ -260,9 +275,7 @@ impl Catalog {
         records: Vec<Bytes>,
     ) -> Result<(), CatalogError> {
         let role = self.role.lock();
-        if !role.is(leader) {
-            return Err(stopped_leading_error());
-        }
+        leader.check_term(&role)?;
 
         let mut history = leader.history.lock();
         history.push(base_version, image.version, records);

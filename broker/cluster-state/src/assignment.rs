@@ -23,6 +23,10 @@
 //! If A fails instead, its lease is not ended early. B may open the shard, but is confirmed only at `free_at`.
 //! A new controller starts at `Unknown`, and goes straight to `Held` when the present owner claims the shard.
 //! The orders are given in [`super::placement`].
+//!
+//! A broker is identified by its [`Incarnation`], the id of its process. It is *reachable* while the controller's answers arrive
+//! there, and *suspected* if it seems to have failed, for example because it refuses connections. Times are [`ActiveTime`],
+//! which hardly advances while the controller's process is paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +46,8 @@ const MAX_PAUSE_MS: u64 = 5_000;
 const MAX_PAUSE_DOUBLINGS: u32 = 8;
 /// An owner that kept the shard for this time resets the count of failures (ms).
 const FAILURE_RESET_MS: u64 = 60_000;
+/// The epoch of a shard that no broker has opened yet.
+const NEVER_OPENED: Epoch = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AssignmentPhase {
@@ -122,7 +128,12 @@ pub(super) struct Assignment {
     settled: Option<Epoch>,
     /// Start of the last move for balance or because of a stalled store.
     pub(super) moved: Option<ActiveTime>,
+    retries: Retries,
+}
 
+/// The failures of a shard's owners, which decide when the next attempt is made, and by which brokers.
+#[derive(Debug)]
+struct Retries {
     /// Number of consecutive owners that failed to open the shard or lost it.
     failures: u32,
     /// The brokers that have failed to open the shard. The set is emptied when the shard gets an owner, and when every
@@ -130,8 +141,46 @@ pub(super) struct Assignment {
     tried: BTreeSet<Incarnation>,
     /// When the claim of the last owner was accepted.
     held_since: Option<ActiveTime>,
-    /// No broker is ordered to open the shard before this time.
+    /// The end of the pause after the last failure. It applies only after more than [`FAILURES_WITHOUT_PAUSE`] failures.
     retry_at: ActiveTime,
+}
+
+impl Retries {
+    fn has_failed_repeatedly(&self) -> bool {
+        self.failures > FAILURES_WITHOUT_PAUSE
+    }
+
+    fn is_pausing(&self, at: &Moment) -> bool {
+        self.has_failed_repeatedly() && at.active_time < self.retry_at
+    }
+
+    /// Notes that the shard has a new owner, which ends the previous ownership.
+    fn change_owner(&mut self, at: &Moment) {
+        self.end_ownership(at);
+        self.held_since = Some(at.active_time);
+        self.tried.clear();
+    }
+
+    /// Notes that the current ownership has ended. If it lasted long enough, the count of failures is reset.
+    fn end_ownership(&mut self, at: &Moment) {
+        let Some(held_since) = self.held_since else { return };
+        self.held_since = None;
+        if at.active_time.since(held_since) >= FAILURE_RESET_MS {
+            self.failures = 0;
+        }
+    }
+
+    /// Counts a failure, and sets the time of the next attempt. The pause is 250 ms after the fourth failure, 500 ms after the
+    /// fifth, and so on up to 5 s.
+    fn record_failure(&mut self, at: &Moment) {
+        self.end_ownership(at);
+        self.failures = self.failures.saturating_add(1);
+
+        let earlier_pauses = self.failures.saturating_sub(FAILURES_WITHOUT_PAUSE + 1);
+        let doublings = earlier_pauses.min(MAX_PAUSE_DOUBLINGS);
+        let pause_ms = (FIRST_PAUSE_MS << doublings).min(MAX_PAUSE_MS);
+        self.retry_at = at.active_time + pause_ms;
+    }
 }
 
 impl Assignment {
@@ -145,10 +194,7 @@ impl Assignment {
             free_at,
             settled: None,
             moved: None,
-            failures: 0,
-            tried: BTreeSet::new(),
-            held_since: None,
-            retry_at: free_at,
+            retries: Retries { failures: 0, tried: BTreeSet::new(), held_since: None, retry_at: free_at },
         }
     }
 
@@ -171,10 +217,10 @@ impl Assignment {
             return;
         }
 
-        if epoch == 0 {
-            // The shard was never opened, so there are no leases.
+        if epoch == NEVER_OPENED {
+            // There are no leases, so the first owner need not settle, just as after a clean stop.
             self.free_at = at.active_time;
-            self.phase = AssignmentPhase::Free { clean: Some(0), avoid: None };
+            self.phase = AssignmentPhase::Free { clean: Some(NEVER_OPENED), avoid: None };
         } else if let Some(predecessor) = predecessor
             && predecessor.epoch == epoch
         {
@@ -192,7 +238,7 @@ impl Assignment {
 
     /// Whether a broker may be ordered to open the shard.
     pub(super) fn may_be_placed(&self, at: &Moment) -> bool {
-        self.failures <= FAILURES_WITHOUT_PAUSE || at.active_time >= self.retry_at
+        !self.retries.is_pausing(at)
     }
 
     /// After repeated failures, removes the candidates that were tried, so that each broker gets its turn. When all have been
@@ -201,33 +247,13 @@ impl Assignment {
     /// Taking turns helps if only one broker is able to open the shard: for example, the only one that can reach the
     /// shard's journal members.
     pub(super) fn narrow_candidates(&mut self, candidates: &mut Vec<PlacementCandidate>) {
-        if candidates.iter().all(|candidate| self.tried.contains(&candidate.incarnation)) {
-            self.tried.clear();
+        let retries = &mut self.retries;
+        if candidates.iter().all(|candidate| retries.tried.contains(&candidate.incarnation)) {
+            retries.tried.clear();
         }
-        if self.failures > FAILURES_WITHOUT_PAUSE {
-            candidates.retain(|candidate| !self.tried.contains(&candidate.incarnation));
+        if retries.has_failed_repeatedly() {
+            candidates.retain(|candidate| !retries.tried.contains(&candidate.incarnation));
         }
-    }
-
-    /// Notes that the current ownership has ended. If it lasted long enough, the count of failures is reset.
-    fn end_ownership(&mut self, at: &Moment) {
-        let Some(held_since) = self.held_since else { return };
-        self.held_since = None;
-        if at.active_time.since(held_since) >= FAILURE_RESET_MS {
-            self.failures = 0;
-        }
-    }
-
-    /// Counts a failure, and sets the time of the next attempt. The pause is 250 ms after the fourth failure, 500 ms after the
-    /// fifth, and so on up to 5 s. For the first three failures, [`Self::may_be_placed`] ignores it.
-    fn record_failure(&mut self, at: &Moment) {
-        self.end_ownership(at);
-        self.failures = self.failures.saturating_add(1);
-
-        let earlier_pauses = self.failures.saturating_sub(FAILURES_WITHOUT_PAUSE + 1);
-        let doublings = earlier_pauses.min(MAX_PAUSE_DOUBLINGS);
-        let pause_ms = (FIRST_PAUSE_MS << doublings).min(MAX_PAUSE_MS);
-        self.retry_at = at.active_time + pause_ms;
     }
 
     /// Updates the phase from the brokers' heartbeats.
@@ -264,6 +290,7 @@ impl Assignment {
 
     /// Frees the shard if no broker has claimed it, or if its broker is suspected, gone or too slow.
     fn free_if_abandoned(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
+        // A release gets the failover time, extended by the present duration of a few requests to the bucket.
         let release_timeout_ms = at.extended(timing.failover_ms);
         let is_suspected = |broker| registry.get(broker).is_some_and(BrokerRegistration::is_suspected);
 
@@ -304,8 +331,8 @@ impl Assignment {
 
     /// Frees the shard after `broker` has failed to open it.
     fn give_up_order(&mut self, at: &Moment, broker: Incarnation, clean_epoch: Option<Epoch>) {
-        self.record_failure(at);
-        self.tried.insert(broker);
+        self.retries.record_failure(at);
+        self.retries.tried.insert(broker);
 
         // The failed opening may have raised the epoch, so it has to be read again.
         self.epoch = None;
@@ -323,9 +350,7 @@ impl Assignment {
         if self.is_from_new_owner(&claim, known_epoch) {
             self.epoch = Some(claim.epoch.max(known_epoch));
             self.phase = AssignmentPhase::Held { by: claim.by, epoch: claim.epoch };
-            self.end_ownership(at);
-            self.held_since = Some(at.active_time);
-            self.tried.clear();
+            self.retries.change_owner(at);
         }
     }
 
@@ -365,14 +390,16 @@ impl Assignment {
             self.end_lease_early(at);
         }
 
-        if let AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } = self.phase
-            && has_released(registry, by, shard, epoch)
-        {
-            if matches!(self.phase, AssignmentPhase::Held { .. }) {
-                // The owner stopped without an order, so the broker or the shard has a problem.
-                self.record_failure(at);
+        match self.phase {
+            AssignmentPhase::Releasing { by, epoch, .. } if has_released(registry, by, shard, epoch) => {
+                self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: Some(by) };
             }
-            self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: Some(by) };
+            AssignmentPhase::Held { by, epoch } if has_released(registry, by, shard, epoch) => {
+                // The owner stopped without an order, so the broker or the shard has a problem.
+                self.retries.record_failure(at);
+                self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: Some(by) };
+            }
+            _ => {}
         }
     }
 
@@ -453,12 +480,9 @@ fn newest_claim(registry: &BrokerRegistry, shard: ShardId) -> Option<BrokerClaim
 
 /// Whether a broker is registered, and its newest heartbeat does not claim the shard in this epoch.
 fn has_released(registry: &BrokerRegistry, broker: Incarnation, shard: ShardId, epoch: Epoch) -> bool {
-    registry.get(broker).is_some_and(|registration| !claims(registration, shard, epoch))
-}
-
-/// Whether the broker's newest heartbeat claims the shard in this epoch.
-fn claims(registration: &BrokerRegistration, shard: ShardId, epoch: Epoch) -> bool {
-    registration.claims().iter().any(|claim| claim.shard == shard && claim.epoch == epoch)
+    let Some(registration) = registry.get(broker) else { return false };
+    let still_claims_shard = registration.claims().iter().any(|claim| claim.shard == shard && claim.epoch == epoch);
+    !still_claims_shard
 }
 
 pub(super) type Assignments = BTreeMap<ShardId, Assignment>;
@@ -476,15 +500,15 @@ mod tests {
     fn assignment_after_failures_waits_longer() {
         let mut shard = Assignment::new(ActiveTime::default());
         let pause = |shard: &mut Assignment, ms: u64| {
-            shard.record_failure(&at(ms));
+            shard.retries.record_failure(&at(ms));
             (ms..).step_by(50).find(|later| shard.may_be_placed(&at(*later))).map(|later| later - ms)
         };
         let pauses: Vec<_> = (0..10).filter_map(|_| pause(&mut shard, 1_000)).collect();
         assert_eq!(pauses, [0, 0, 0, 250, 500, 1_000, 2_000, 4_000, 5_000, 5_000]);
 
         // An owner that kept the shard for a while resets the failures, even if the shard was moved afterwards.
-        shard.held_since = Some(at(10_000).active_time);
-        shard.end_ownership(&at(10_000 + FAILURE_RESET_MS));
+        shard.retries.held_since = Some(at(10_000).active_time);
+        shard.retries.end_ownership(&at(10_000 + FAILURE_RESET_MS));
         assert_eq!(pause(&mut shard, 100_000), Some(0));
     }
 }

@@ -1,5 +1,7 @@
 //! ACL checks of requests about groups, their members and offsets. A check either refuses the whole request, or removes the
 //! denied items from it and returns them as `Denied`, so that the handler answers each with an error.
+//!
+//! Heartbeats that name topics are an exception: nothing is removed, and `Denied` only says whether any topic is denied.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -22,8 +24,10 @@ const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 const SHARE_KEY: i8 = 2;
 
+/// Refuses the whole request unless the session may do the operation on the group.
 pub(super) fn require_on_group(access: &Access, operation: Operation, group: &str) -> Result<(), AuthorizationError> {
-    super::require(access.allows(operation, ResourceType::Group, group), ResponseError::GroupAuthorizationFailed)
+    let is_allowed = access.allows(operation, ResourceType::Group, group);
+    super::require(is_allowed, ResponseError::GroupAuthorizationFailed)
 }
 
 impl AuthorizeRequest for FindCoordinatorRequest {
@@ -150,28 +154,43 @@ impl AuthorizeRequest for OffsetFetchRequest {
             require_on_group(access, Operation::Describe, &self.group_id)?;
         }
 
-        let mut denied = DeniedOffsets::default();
-        if let Some(topics) = &mut self.topics {
-            denied.topics = topics
-                .extract_if(.., |topic| !access.allows(Operation::Describe, ResourceType::Topic, &topic.name))
-                .collect();
-        }
-
-        let denied_groups =
-            self.groups.extract_if(.., |group| require_on_group(access, Operation::Describe, &group.group_id).is_err());
-        denied.groups = denied_groups.map(|group| group.group_id).collect();
-
-        for group in &mut self.groups {
-            let Some(topics) = &mut group.topics else { continue };
-            let denied_topics: Vec<_> = topics
-                .extract_if(.., |topic| is_topic_denied(access, Operation::Describe, topic.topic_id, &mut topic.name))
-                .collect();
-            if !denied_topics.is_empty() {
-                denied.group_topics.push((group.group_id.clone(), denied_topics));
-            }
-        }
-        Ok(denied)
+        let topics = remove_denied_topics(self, access);
+        let groups = remove_denied_groups(self, access);
+        let group_topics = remove_denied_group_topics(self, access);
+        Ok(DeniedOffsets { topics, groups, group_topics })
     }
+}
+
+/// Removes and returns the denied topics of a request for a single group.
+fn remove_denied_topics(request: &mut OffsetFetchRequest, access: &Access) -> Vec<OffsetFetchRequestTopic> {
+    let Some(topics) = &mut request.topics else { return Vec::new() };
+    topics.extract_if(.., |topic| !access.allows(Operation::Describe, ResourceType::Topic, &topic.name)).collect()
+}
+
+/// Removes and returns the denied groups of a batch.
+fn remove_denied_groups(request: &mut OffsetFetchRequest, access: &Access) -> Vec<GroupId> {
+    let denied_groups = request
+        .groups
+        .extract_if(.., |group| !access.allows(Operation::Describe, ResourceType::Group, &group.group_id));
+    denied_groups.map(|group| group.group_id).collect()
+}
+
+/// Removes and returns the denied topics of each group of a batch. Topics that are given by id also get their names.
+fn remove_denied_group_topics(
+    request: &mut OffsetFetchRequest,
+    access: &Access,
+) -> Vec<(GroupId, Vec<OffsetFetchRequestTopics>)> {
+    let mut denied = Vec::new();
+    for group in &mut request.groups {
+        let Some(topics) = &mut group.topics else { continue };
+        let denied_topics: Vec<_> = topics
+            .extract_if(.., |topic| is_topic_denied(access, Operation::Describe, topic.topic_id, &mut topic.name))
+            .collect();
+        if !denied_topics.is_empty() {
+            denied.push((group.group_id.clone(), denied_topics));
+        }
+    }
+    denied
 }
 
 impl AuthorizeRequest for OffsetDeleteRequest {

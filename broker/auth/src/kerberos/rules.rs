@@ -7,6 +7,8 @@
 //! 2. The *filter* `(.*@REALM)` has to match that text.
 //! 3. The *substitution* `s/@.*//` edits it: `kafka`.
 //! 4. `L` converts it to lower case.
+//!
+//! Patterns and replacements have Java's syntax. The helpers from [`crate::mapping`] convert it to that of the regex crate.
 
 use lockgate_kerberos::Name;
 use regex::Regex;
@@ -36,23 +38,37 @@ enum Rule {
 
 #[derive(Debug)]
 struct CustomRule {
-    /// The rule applies only to names with this number of components.
-    components: usize,
-    /// The text before the first parameter.
-    prefix: String,
-    parameters: Vec<FormatParameter>,
+    format: Format,
     /// The rule applies only if the formatted name matches this pattern.
     filter: Option<Regex>,
     substitution: Option<Substitution>,
     case: CaseConversion,
 }
 
+/// The part `[n:format]` of a rule.
+#[derive(Debug)]
+struct Format {
+    /// The rule applies only to names with this number of components.
+    components: usize,
+    /// The text before the first parameter.
+    prefix: String,
+    parameters: Vec<FormatParameter>,
+}
+
 /// A `$number` in a rule's format, with the literal text up to the next one.
 #[derive(Debug)]
 struct FormatParameter {
-    /// 0 is the realm, 1 the first component.
-    number: usize,
+    part: NamePart,
     text_after: String,
+}
+
+/// The part of a Kerberos name that a parameter stands for.
+#[derive(Debug)]
+enum NamePart {
+    /// `$0`.
+    Realm,
+    /// `$1` has the index 0, `$2` the index 1, and so on.
+    Component { index: usize },
 }
 
 #[derive(Debug)]
@@ -67,6 +83,7 @@ struct Substitution {
 pub struct NameRules(Vec<Rule>);
 
 impl NameRules {
+    /// Parses the entries of the setting. An entry that does not parse as one rule is split into a list of rules.
     pub fn parse<S: AsRef<str>>(rules: &[S]) -> Result<Self, InvalidNameRule> {
         parse_rules(rules, Rule::parse).map(Self)
     }
@@ -110,44 +127,52 @@ impl CustomRule {
     /// Parses `RULE:[n:format](pattern)s/pattern/replacement/g/L`. All parts after the brackets are optional.
     fn parse(text: &str) -> Result<Self, InvalidNameRule> {
         let mut parser = RuleParser { rule: text, rest: text };
-        let Format { components, prefix, parameters } = parser.take_format()?;
+        let format = parser.take_format()?;
         let filter = parser.take_filter()?;
         let substitution = parser.take_substitution()?;
         let case = parser.finish_with_case()?;
-        Ok(Self { components, prefix, parameters, filter, substitution, case })
+        Ok(Self { format, filter, substitution, case })
     }
 
+    fn apply(&self, client: &Name) -> Option<String> {
+        let mut name = self.format.apply(client)?;
+        if self.filter.as_ref().is_some_and(|filter| !filter.is_match(&name)) {
+            return None;
+        }
+        if let Some(substitution) = &self.substitution {
+            name = substitution.apply(&name);
+        }
+        Some(self.case.apply(name))
+    }
+}
+
+impl Format {
+    /// The formatted name, or `None` if the client's name has another number of components.
     fn apply(&self, client: &Name) -> Option<String> {
         if client.components.len() != self.components {
             return None;
         }
 
         let mut name = self.prefix.clone();
-        for FormatParameter { number, text_after } in &self.parameters {
-            name.push_str(if *number == 0 { &client.realm } else { &client.components[number - 1] });
-            name.push_str(text_after);
+        for parameter in &self.parameters {
+            match parameter.part {
+                NamePart::Realm => name.push_str(&client.realm),
+                NamePart::Component { index } => name.push_str(&client.components[index]),
+            }
+            name.push_str(&parameter.text_after);
         }
-
-        if self.filter.as_ref().is_some_and(|filter| !filter.is_match(&name)) {
-            return None;
-        }
-        if let Some(Substitution { pattern, replacement, is_global }) = &self.substitution {
-            let replaced_name = if *is_global {
-                pattern.replace_all(&name, replacement.as_str())
-            } else {
-                pattern.replace(&name, replacement.as_str())
-            };
-            name = replaced_name.into_owned();
-        }
-        Some(self.case.apply(name))
+        Some(name)
     }
 }
 
-/// The part `[n:format]` of a rule. The fields are those of [`CustomRule`].
-struct Format {
-    components: usize,
-    prefix: String,
-    parameters: Vec<FormatParameter>,
+impl Substitution {
+    fn apply(&self, name: &str) -> String {
+        if self.is_global {
+            self.pattern.replace_all(name, self.replacement.as_str()).into_owned()
+        } else {
+            self.pattern.replace(name, self.replacement.as_str()).into_owned()
+        }
+    }
 }
 
 /// Reads the parts of a custom rule from left to right.
@@ -186,7 +211,7 @@ impl RuleParser<'_> {
         let pattern_end = filter_end(after_parenthesis).ok_or_else(|| self.form_error())?;
         let pattern_text = &after_parenthesis[..pattern_end];
 
-        // If the filter seems to contain another rule, the text is a list of rules. The error makes `parse_rules` split it.
+        // If the filter seems to contain another rule, the text is a list of rules. The error makes `NameRules::parse` split it.
         if pattern_text.contains("RULE:[") {
             return Err(self.form_error());
         }
@@ -243,7 +268,11 @@ fn parse_parameter(piece: &str, components: usize) -> Option<FormatParameter> {
     if number > components {
         return None;
     }
-    Some(FormatParameter { number, text_after: text_after.to_owned() })
+    let part = match number {
+        0 => NamePart::Realm,
+        _ => NamePart::Component { index: number - 1 },
+    };
+    Some(FormatParameter { part, text_after: text_after.to_owned() })
 }
 
 #[cfg(test)]

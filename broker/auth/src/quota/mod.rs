@@ -122,10 +122,10 @@ impl ClientQuotas {
                 applied_quotas = Some(Arc::clone(&image.quotas));
             }
 
-            let Some(watch_result) = stop.run_until_cancelled(changes.changed()).await else { return };
-            let is_catalog_closed = watch_result.is_err();
-            if is_catalog_closed {
-                return;
+            match stop.run_until_cancelled(changes.changed()).await {
+                Some(Ok(())) => {}
+                // The catalog is gone, or `stop` was cancelled.
+                Some(Err(_)) | None => return,
             }
         }
     }
@@ -142,7 +142,8 @@ impl ClientQuotas {
         }
         let rules = self.rules.load();
         let (owner, rate) = rules.find(key, client.user, client.client_id)?;
-        Some(rate * self.shares.fraction(owner.quota_id(key), self.clock.now_ms()))
+        let share = self.shares.fraction(owner.quota_id(key), self.clock.now_ms());
+        Some(rate * share)
     }
 
     /// Sets the number of brokers that share the rates.
@@ -176,8 +177,8 @@ impl ClientQuotas {
         self.charge(key, client, 0.0)
     }
 
-    /// The first half of [`Self::charge`]: takes `amount` from the client's bucket, but throttles nobody. A negative amount puts
-    /// tokens back. Returns the time (ms) until the bucket is out of debt, without a cap.
+    /// Takes `amount` from the client's bucket, and adds it to the usage that this broker reports. A negative amount puts tokens
+    /// back. Returns the time (ms) until the bucket is out of debt. Unlike [`Self::charge`], it neither caps nor counts that wait.
     fn take(&self, key: QuotaKey, client: QuotaClient<'_>, amount: f64) -> f64 {
         let rules = self.rules.load();
         let Some((owner, configured_rate)) = rules.find(key, client.user, client.client_id) else { return 0.0 };
@@ -198,12 +199,7 @@ impl ClientQuotas {
 
     /// Limits a wait to the longest one that clients accept, adds it to the totals, and returns it in whole milliseconds.
     fn count_throttle(&self, key: QuotaKey, wait_ms: f64) -> i32 {
-        let max_wait_ms = match key {
-            QuotaKey::RequestPercentage => limits::REQUEST_THROTTLE_MS,
-            _ => limits::THROTTLE_MS,
-        };
-        let wait_ms = (wait_ms.ceil() as i64).clamp(0, i64::from(max_wait_ms)) as i32;
-
+        let wait_ms = capped_wait_ms(key, wait_ms);
         if wait_ms > 0 {
             let total = &self.totals[key as usize];
             total.requests.fetch_add(1, Ordering::Relaxed);
@@ -223,11 +219,10 @@ impl ClientQuotas {
 
         let quota = QuotaOwner::Address(address).quota_id(key);
         let now_ms = self.clock.now_ms();
-        let per_second = cluster_rate * self.shares.fraction(quota, now_ms);
-        // The bucket has to hold one whole connection, however low the rate is.
-        let seconds_per_connection = 1.0 / per_second;
-        let local_rate = BucketRate { per_second, burst_seconds: BURST_SECONDS.max(seconds_per_connection) };
+        let share = self.shares.fraction(quota, now_ms);
+        let local_rate = connection_bucket_rate(cluster_rate * share);
         let new_bucket = TokenBucket::full(local_rate, now_ms);
+        // Connections cannot go into debt: without a token, the error is the time until there is one.
         let admission = self.buckets.lock().get_or_insert(quota, new_bucket, now_ms).take_one(local_rate, now_ms);
 
         match admission {
@@ -264,6 +259,22 @@ impl ClientQuotas {
     pub fn bucket_count(&self) -> usize {
         self.buckets.lock().len()
     }
+}
+
+/// Rounds a wait up to whole milliseconds, and limits it to the longest one for the key.
+fn capped_wait_ms(key: QuotaKey, wait_ms: f64) -> i32 {
+    let max_wait_ms = match key {
+        QuotaKey::RequestPercentage => limits::REQUEST_THROTTLE_MS,
+        _ => limits::THROTTLE_MS,
+    };
+    let whole_ms = wait_ms.ceil() as i64;
+    whole_ms.clamp(0, i64::from(max_wait_ms)) as i32
+}
+
+/// The rate of a bucket for connections. It holds at least one whole connection, however low the rate is.
+fn connection_bucket_rate(per_second: f64) -> BucketRate {
+    let seconds_per_connection = 1.0 / per_second;
+    BucketRate { per_second, burst_seconds: BURST_SECONDS.max(seconds_per_connection) }
 }
 
 /// The whole cluster's rate for a configured quota, in the unit in which requests are charged.

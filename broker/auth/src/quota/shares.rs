@@ -42,6 +42,11 @@ struct LocalUsage {
 }
 
 impl LocalUsage {
+    /// The share that the controller assigned. `None` if it has assigned none yet, or if the share has expired.
+    fn valid_share(&self, now_ms: i64) -> Option<f64> {
+        (now_ms < self.share_until_ms).then_some(self.share)
+    }
+
     /// Updates the average with the usage of the period that has ended, and starts a new period.
     fn finish_period(&mut self, period_seconds: f64) {
         let current_fraction = self.used / period_seconds;
@@ -58,6 +63,7 @@ impl LocalUsage {
     }
 }
 
+/// This broker's usages and shares of all quotas.
 pub(super) struct LocalShares {
     broker_count: AtomicU32,
     usages: Mutex<LocalUsages>,
@@ -68,6 +74,37 @@ struct LocalUsages {
     by_quota: HashMap<QuotaId, LocalUsage>,
     /// When the last report was made.
     reported_ms: i64,
+}
+
+impl LocalUsages {
+    /// Ends the period from `since_ms` to `now_ms` for all quotas, and returns the usages that are worth reporting.
+    fn finish_period(&mut self, since_ms: i64, now_ms: i64) -> Vec<QuotaUsage> {
+        let period_ms = now_ms.saturating_sub(since_ms).clamp(MIN_REPORT_PERIOD_MS, MAX_REPORT_PERIOD_MS);
+        let period_seconds = period_ms as f64 / 1_000.0;
+
+        let mut report = Vec::new();
+        for (quota, usage) in &mut self.by_quota {
+            usage.finish_period(period_seconds);
+            if usage.is_worth_reporting(since_ms) {
+                let throttled = usage.was_throttled_after(since_ms);
+                report.push(QuotaUsage { quota: *quota, used: usage.average as f32, throttled });
+            }
+        }
+        report
+    }
+
+    /// Forgets the quotas that were hardly used since `since_ms`, unless they still have a share.
+    fn forget_idle_quotas(&mut self, since_ms: i64, now_ms: i64) {
+        self.by_quota.retain(|_, usage| usage.is_worth_reporting(since_ms) || usage.valid_share(now_ms).is_some());
+    }
+}
+
+/// Cuts a report that is too long down to the usages with the highest *rank*: the used fraction, plus 1 if clients had to wait.
+fn truncate_report(report: &mut Vec<QuotaUsage>) {
+    if report.len() > limits::QUOTA_REPORTED {
+        report.sort_unstable_by(|one, other| other.rank().total_cmp(&one.rank()));
+        report.truncate(limits::QUOTA_REPORTED);
+    }
 }
 
 impl Default for LocalShares {
@@ -89,10 +126,9 @@ impl LocalShares {
         }
 
         let usages = self.usages.lock();
-        match usages.by_quota.get(&quota) {
-            Some(usage) if now_ms < usage.share_until_ms => usage.share,
-            _ => 1.0 / f64::from(brokers),
-        }
+        let assigned_share = usages.by_quota.get(&quota).and_then(|usage| usage.valid_share(now_ms));
+        let equal_share = 1.0 / f64::from(brokers);
+        assigned_share.unwrap_or(equal_share)
     }
 
     /// Adds to the usage for the next report. `used_seconds` is the amount divided by the cluster's rate, and `wait_ms` the
@@ -120,26 +156,10 @@ impl LocalShares {
         let mut local_usages = self.usages.lock();
         let since_ms = local_usages.reported_ms;
         local_usages.reported_ms = now_ms;
-        let period_ms = now_ms.saturating_sub(since_ms).clamp(MIN_REPORT_PERIOD_MS, MAX_REPORT_PERIOD_MS);
-        let period_seconds = period_ms as f64 / 1_000.0;
 
-        let mut report = Vec::new();
-        for (quota, usage) in &mut local_usages.by_quota {
-            usage.finish_period(period_seconds);
-            if usage.is_worth_reporting(since_ms) {
-                let throttled = usage.was_throttled_after(since_ms);
-                report.push(QuotaUsage { quota: *quota, used: usage.average as f32, throttled });
-            }
-        }
-
-        // A quota that is hardly used is forgotten when its share expires.
-        local_usages.by_quota.retain(|_, usage| usage.is_worth_reporting(since_ms) || now_ms < usage.share_until_ms);
-
-        // If the report is too long, keep the usages with the highest rank.
-        if report.len() > limits::QUOTA_REPORTED {
-            report.sort_unstable_by(|one, other| other.rank().total_cmp(&one.rank()));
-            report.truncate(limits::QUOTA_REPORTED);
-        }
+        let mut report = local_usages.finish_period(since_ms, now_ms);
+        local_usages.forget_idle_quotas(since_ms, now_ms);
+        truncate_report(&mut report);
         report
     }
 

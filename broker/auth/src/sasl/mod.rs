@@ -3,6 +3,13 @@
 //! [`SaslSession::handshake`] selects a mechanism. [`SaslSession::authenticate`] then takes one message after the other, until
 //! it returns [`SaslStep::Done`] or [`SaslStep::Failed`].
 //!
+//! Between `Start` and `Finished`, a session passes through these [states](SaslState):
+//!
+//! - PLAIN: `Plain`.
+//! - SCRAM: `Scram`, for two messages.
+//! - OAUTHBEARER: `Bearer`, and then `Rejected` if the token is refused.
+//! - GSSAPI: `Ticket`, and then `Gssapi` if the ticket is accepted.
+//!
 //! Clients get the same error for an unknown user and a wrong password. The audit log has the reason.
 
 mod gssapi;
@@ -177,11 +184,41 @@ impl SaslState {
     }
 }
 
+/// The effect of one message: what the connection has to do, and the session's next state.
+struct Transition {
+    step: SaslStep,
+    next_state: SaslState,
+}
+
+impl Transition {
+    /// Ends the exchange with this step.
+    fn finish(step: SaslStep) -> Self {
+        Self { step, next_state: SaslState::Finished }
+    }
+
+    /// Ends the exchange with the error `IllegalSaslState`.
+    fn illegal_state(reason: &'static str) -> Self {
+        Self::finish(SaslStep::Failed(SaslFailure::out_of_order(reason)))
+    }
+
+    fn from_gssapi(progress: GssapiProgress) -> Self {
+        match progress {
+            GssapiProgress::Continue { reply, exchange } => {
+                Self { step: SaslStep::Continue(reply), next_state: SaslState::Gssapi(exchange) }
+            }
+            GssapiProgress::Finished(step) => Self::finish(step),
+        }
+    }
+}
+
 /// One client's authentication. A reauthentication (KIP-368) uses a new session.
 pub struct SaslSession {
+    /// The broker's authenticator, which checks the messages of all sessions.
     shared: Arc<SaslAuthenticator>,
+    /// The mechanisms that the listener offers.
     mechanisms: Arc<[SaslMechanism]>,
     state: SaslState,
+    /// The mechanism that the client selected; `None` before the handshake.
     selected: Option<SaslMechanism>,
 }
 
@@ -202,6 +239,46 @@ impl SaslAuthenticator {
     /// Starts an authentication with the listener's mechanisms, see [`offered_mechanisms`].
     pub fn session(self: &Arc<Self>, mechanisms: Arc<[SaslMechanism]>) -> SaslSession {
         SaslSession { shared: self.clone(), mechanisms, state: SaslState::Start, selected: None }
+    }
+
+    /// Processes the only message of PLAIN.
+    async fn check_password(&self, message: &[u8]) -> Transition {
+        let step = self.plain.authenticate(&self.catalog.image().users, message).await;
+        Transition::finish(step)
+    }
+
+    /// Processes either message of SCRAM.
+    fn advance_scram(&self, exchange: ScramExchange, message: &[u8]) -> Transition {
+        let users = self.catalog.image().users.clone();
+        let (step, next_exchange) = exchange.advance(&users, &self.secret, message);
+        match next_exchange {
+            Some(exchange) => Transition { step, next_state: SaslState::Scram(Box::new(exchange)) },
+            None => Transition::finish(step),
+        }
+    }
+
+    /// Processes the first message of OAUTHBEARER. If the token is rejected, the client has to acknowledge that next.
+    async fn check_bearer_token(&self, message: &[u8]) -> Transition {
+        let Some(tokens) = &self.tokens else {
+            return Transition::illegal_state("no issuer of tokens is configured");
+        };
+        let step = oauthbearer::authenticate(tokens, message).await;
+        let next_state = match &step {
+            // The caller audits this step, so the failure that follows needs no reason.
+            SaslStep::Rejected { failure, .. } => SaslState::Rejected(SaslFailure { reason: None, ..failure.clone() }),
+            _ => SaslState::Finished,
+        };
+        Transition { step, next_state }
+    }
+
+    /// Processes the first message of GSSAPI. If the ticket is valid, the exchange continues.
+    async fn check_ticket(&self, message: &[u8]) -> Transition {
+        let Some(kerberos) = &self.kerberos else {
+            return Transition::illegal_state("no keytab is configured");
+        };
+        // The future is boxed, because the future of each connection would otherwise have space for it.
+        let progress = Box::pin(GssapiExchange::start(kerberos, message)).await;
+        Transition::from_gssapi(progress)
     }
 }
 
@@ -254,73 +331,31 @@ impl SaslSession {
     /// Processes the client's next message. The first check of a PLAIN password takes milliseconds on a blocking
     /// thread, a token with an unknown key may wait for the issuer, and a ticket for the keytab. Everything else is immediate.
     pub async fn authenticate(&mut self, message: &[u8]) -> SaslStep {
-        // The exchange ends with this message, unless an arm below sets another state.
+        // The session stays finished if the message is too long, or if this future is dropped.
         let state = std::mem::replace(&mut self.state, SaslState::Finished);
-
-        let max_bytes = match self.selected {
-            Some(SaslMechanism::Gssapi) => MAX_GSSAPI_MESSAGE,
-            Some(SaslMechanism::OauthBearer) => TOKEN_BYTES,
-            _ => MAX_MESSAGE,
-        };
-        if message.len() > max_bytes {
+        if message.len() > self.max_message_bytes() {
             return SaslStep::Failed(SaslFailure::out_of_order("the message is longer than any SASL mechanism needs"));
         }
 
-        match state {
-            SaslState::Start => {
-                SaslStep::Failed(SaslFailure::out_of_order("SaslHandshake has to choose a mechanism first"))
-            }
-            SaslState::Finished => SaslStep::Failed(SaslFailure::out_of_order("the authentication is over")),
-            SaslState::Plain => self.shared.plain.authenticate(&self.shared.catalog.image().users, message).await,
-            SaslState::Bearer => self.check_bearer_token(message).await,
-            SaslState::Ticket => self.check_ticket(message).await,
-            SaslState::Gssapi(exchange) => self.apply_gssapi_progress(exchange.advance(message)),
-            SaslState::Rejected(failure) => SaslStep::Failed(failure),
-            SaslState::Scram(exchange) => self.advance_scram(*exchange, message),
-        }
-    }
-
-    /// Processes a message of SCRAM, and keeps the exchange if it continues.
-    fn advance_scram(&mut self, exchange: ScramExchange, message: &[u8]) -> SaslStep {
-        let users = self.shared.catalog.image().users.clone();
-        let (step, next_exchange) = exchange.advance(&users, &self.shared.secret, message);
-        if let Some(next_exchange) = next_exchange {
-            self.state = SaslState::Scram(Box::new(next_exchange));
-        }
+        let Transition { step, next_state } = match state {
+            SaslState::Start => Transition::illegal_state("SaslHandshake has to choose a mechanism first"),
+            SaslState::Plain => self.shared.check_password(message).await,
+            SaslState::Scram(exchange) => self.shared.advance_scram(*exchange, message),
+            SaslState::Bearer => self.shared.check_bearer_token(message).await,
+            SaslState::Rejected(failure) => Transition::finish(SaslStep::Failed(failure)),
+            SaslState::Ticket => self.shared.check_ticket(message).await,
+            SaslState::Gssapi(exchange) => Transition::from_gssapi(exchange.advance(message)),
+            SaslState::Finished => Transition::illegal_state("the authentication is over"),
+        };
+        self.state = next_state;
         step
     }
 
-    /// Processes the first message of OAUTHBEARER. If the token is rejected, the client has to acknowledge that next.
-    async fn check_bearer_token(&mut self, message: &[u8]) -> SaslStep {
-        let Some(tokens) = &self.shared.tokens else {
-            return SaslStep::Failed(SaslFailure::out_of_order("no issuer of tokens is configured"));
-        };
-        let step = oauthbearer::authenticate(tokens, message).await;
-        if let SaslStep::Rejected { failure, .. } = &step {
-            // The caller audits this step, so the failure that follows needs no reason.
-            self.state = SaslState::Rejected(SaslFailure { reason: None, ..failure.clone() });
-        }
-        step
-    }
-
-    /// Processes the first message of GSSAPI. If the ticket is valid, the exchange continues.
-    async fn check_ticket(&mut self, message: &[u8]) -> SaslStep {
-        let Some(kerberos) = &self.shared.kerberos else {
-            return SaslStep::Failed(SaslFailure::out_of_order("no keytab is configured"));
-        };
-        // The future is boxed, because the future of each connection would otherwise have space for it.
-        let progress = Box::pin(GssapiExchange::start(kerberos, message)).await;
-        self.apply_gssapi_progress(progress)
-    }
-
-    /// Keeps the exchange if it continues, and returns the step for the connection.
-    fn apply_gssapi_progress(&mut self, progress: GssapiProgress) -> SaslStep {
-        match progress {
-            GssapiProgress::Continue { reply, exchange } => {
-                self.state = SaslState::Gssapi(exchange);
-                SaslStep::Continue(reply)
-            }
-            GssapiProgress::Finished(step) => step,
+    fn max_message_bytes(&self) -> usize {
+        match self.selected {
+            Some(SaslMechanism::Gssapi) => MAX_GSSAPI_MESSAGE,
+            Some(SaslMechanism::OauthBearer) => TOKEN_BYTES,
+            _ => MAX_MESSAGE,
         }
     }
 }

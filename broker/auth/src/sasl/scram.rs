@@ -4,6 +4,9 @@
 //! 2. The server's *challenge* extends the nonce, and adds the salt and the iterations of the user's credential.
 //! 3. The client's final message has a *proof* that it knows the password.
 //! 4. The server checks the proof, and answers with its own signature.
+//!
+//! The server does not have the password. A *credential* has two keys that were derived from it: the *stored key* checks the
+//! client's proof, and the *server key* makes the server's signature.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -155,6 +158,49 @@ struct ScramChallenge {
     auth_message: String,
 }
 
+impl ScramChallenge {
+    /// Checks that a final message belongs to this challenge.
+    fn check_repeated_fields(&self, client_final: &ClientFinalMessage<'_>) -> Result<(), ScramError> {
+        if client_final.channel_binding != self.gs2_header.as_bytes() {
+            return Err(ScramError::Malformed("the channel binding is not the one of the first message"));
+        }
+        // As in Kafka, the nonce may have extra text before it: librdkafka before 2.6.1 sends its own nonce twice. The
+        // compared suffix includes the server's whole nonce, which prevents replays.
+        if !client_final.nonce.ends_with(self.nonce.as_str()) {
+            return Err(ScramError::Malformed("the nonce is not the one of this exchange"));
+        }
+        Ok(())
+    }
+
+    /// Checks the client's proof, and returns the server's signature.
+    fn check_proof(
+        &self,
+        mechanism: ScramMechanism,
+        client_final: &ClientFinalMessage<'_>,
+    ) -> Result<Vec<u8>, ScramError> {
+        let hash_length = mechanism.octets();
+        if client_final.proof.len() != hash_length {
+            return Err(ScramError::Malformed("the proof has the wrong length"));
+        }
+
+        // The proof is the client's key XOR the client's signature, so another XOR with that signature recovers the key.
+        // The password is right if the hash of that key is the stored key.
+        let auth_message = format!("{}{}", self.auth_message, client_final.without_proof);
+        let client_signature = mechanism.hmac(&self.credential.stored_key, auth_message.as_bytes());
+        let client_key = xor(&client_final.proof, &client_signature);
+        let is_proven = mechanism.hash(&client_key).ct_eq(&self.credential.stored_key);
+        let server_signature = mechanism.hmac(&self.credential.server_key, auth_message.as_bytes());
+        if !bool::from(is_proven) {
+            return Err(self.credentials_error("unknown user or wrong password"));
+        }
+        Ok(server_signature)
+    }
+
+    fn credentials_error(&self, reason: &'static str) -> ScramError {
+        ScramError::Credentials { user: self.user.clone(), reason }
+    }
+}
+
 /// One authentication, with two messages from the client.
 pub(super) struct ScramExchange {
     mechanism: ScramMechanism,
@@ -170,21 +216,23 @@ impl ScramExchange {
     }
 
     /// Processes a message. Returns the exchange if the client has to send another one.
+    /// `secret` is the broker's key for the [`fake_credential`] of an unknown user.
     pub(super) fn advance(
         self,
         users: &BTreeMap<String, Arc<UserCredentials>>,
         secret: &[u8; 32],
         message: &[u8],
     ) -> (SaslStep, Option<Self>) {
-        match &self.challenge {
-            None => match self.challenge(users, secret, message) {
-                Ok((next, reply)) => (SaslStep::Continue(reply), Some(next)),
-                Err(error) => (self.failed_step(error), None),
-            },
-            Some(challenge) => match self.verify_final(challenge, users, message) {
-                Ok(step) => (step, None),
-                Err(error) => (self.failed_step(error), None),
-            },
+        if let Some(sent_challenge) = &self.challenge {
+            let last_step =
+                self.verify_final(sent_challenge, users, message).unwrap_or_else(|error| self.failed_step(error));
+            return (last_step, None);
+        }
+
+        // No challenge was sent yet, so this is the client's first message.
+        match self.challenge(users, secret, message) {
+            Ok((next_exchange, reply)) => (SaslStep::Continue(reply), Some(next_exchange)),
+            Err(error) => (self.failed_step(error), None),
         }
     }
 
@@ -231,43 +279,16 @@ impl ScramExchange {
         message: &[u8],
     ) -> Result<SaslStep, ScramError> {
         let client_final = parse_client_final(message).map_err(ScramError::Malformed)?;
-        if client_final.channel_binding != challenge.gs2_header.as_bytes() {
-            return Err(ScramError::Malformed("the channel binding is not the one of the first message"));
-        }
-        // As in Kafka, the nonce may have extra text before it: librdkafka before 2.6.1 sends its own nonce twice. The
-        // compared suffix includes the server's whole nonce, which prevents replays.
-        if !client_final.nonce.ends_with(challenge.nonce.as_str()) {
-            return Err(ScramError::Malformed("the nonce is not the one of this exchange"));
-        }
-        if client_final.proof.len() != self.mechanism.octets() {
-            return Err(ScramError::Malformed("the proof has the wrong length"));
-        }
-
-        // The proof is the client's key XOR the client's signature, so another XOR with that signature recovers the key.
-        // The password is right if the hash of that key is the stored key.
-        let auth_message = format!("{}{}", challenge.auth_message, client_final.without_proof);
-        let credential = &challenge.credential;
-        let client_signature = self.mechanism.hmac(&credential.stored_key, auth_message.as_bytes());
-        let client_key = xor(&client_final.proof, &client_signature);
-        let is_proven = self.mechanism.hash(&client_key).ct_eq(&credential.stored_key);
-        let server_signature = self.mechanism.hmac(&credential.server_key, auth_message.as_bytes());
-        if !bool::from(is_proven) {
-            return Err(ScramError::Credentials {
-                user: challenge.user.clone(),
-                reason: "unknown user or wrong password",
-            });
-        }
+        challenge.check_repeated_fields(&client_final)?;
+        let server_signature = challenge.check_proof(self.mechanism, &client_final)?;
 
         // The credential may have been replaced or deleted since the first message.
-        let current_credentials =
-            users.get(&challenge.user).filter(|user| user.get(&self.mechanism) == Some(credential));
-        let Some(current_credentials) = current_credentials else {
-            return Err(ScramError::Credentials {
-                user: challenge.user.clone(),
-                reason: "the credential changed during the exchange",
-            });
-        };
+        let current_credentials = users
+            .get(&challenge.user)
+            .filter(|credentials| credentials.get(&self.mechanism) == Some(&challenge.credential))
+            .ok_or_else(|| challenge.credentials_error("the credential changed during the exchange"))?;
 
+        // This `Proof` is not SCRAM's. The principal keeps it, so that a session of the console can end when the password changes.
         let principal = Principal::user(&challenge.user).with_proof(Proof::Password(current_credentials.clone()));
         let bytes = format!("v={}", BASE64_STANDARD.encode(server_signature)).into();
         Ok(SaslStep::Done { principal, bytes, ends_ms: None })

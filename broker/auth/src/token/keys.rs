@@ -1,7 +1,12 @@
 //! The cached keys of a token issuer.
 //!
-//! They are read at the start, at regular intervals, and when a token names an unknown key, but then only every few
-//! seconds. If they cannot be read, the cached ones stay valid for a limited time.
+//! They are read on three occasions:
+//!
+//! - At the start, if they are in a file ([`IssuerKeys::open`]).
+//! - At regular intervals ([`IssuerKeys::run`]).
+//! - When a token names an unknown key ([`IssuerKeys::candidates`]), but then only every few seconds.
+//!
+//! If they cannot be read, the cached ones stay valid for a limited time.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -138,11 +143,7 @@ impl IssuerKeys {
 
         match result {
             Ok(keys) => {
-                let have_keys_changed = self.cached.load().as_ref().is_none_or(|cached| cached.keys != keys);
-                if have_keys_changed {
-                    tracing::info!(source = %self.source, keys = keys.len(), "token keys read");
-                }
-                self.cached.store(Some(Arc::new(CachedKeySet { keys, read_ms: self.clock.now_ms() })));
+                self.store_in_cache(keys);
                 Ok(())
             }
             Err(error) => {
@@ -156,13 +157,30 @@ impl IssuerKeys {
         }
     }
 
+    fn store_in_cache(&self, keys: KeySet) {
+        let have_keys_changed = self.cached.load().as_ref().is_none_or(|cached| cached.keys != keys);
+        if have_keys_changed {
+            tracing::info!(source = %self.source, keys = keys.len(), "token keys read");
+        }
+        self.cached.store(Some(Arc::new(CachedKeySet { keys, read_ms: self.clock.now_ms() })));
+    }
+
+    /// The configured interval between reads. For a file, it is capped at a few seconds.
+    fn regular_interval(&self) -> Duration {
+        if self.source.is_file() { limits::JWKS_FILE_INTERVAL.min(self.refresh) } else { self.refresh }
+    }
+
     /// Reads the keys at regular intervals until cancelled, and sooner after a failure.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let interval = if self.source.is_file() { limits::JWKS_FILE_INTERVAL.min(self.refresh) } else { self.refresh };
+        let regular_interval = self.regular_interval();
+        let retry_interval = limits::JWKS_RETRY.min(regular_interval);
         loop {
-            let Some(read_result) = stop.run_until_cancelled(self.refresh()).await else { return };
+            let pause = match stop.run_until_cancelled(self.refresh()).await {
+                Some(Ok(())) => regular_interval,
+                Some(Err(_)) => retry_interval,
+                None => return,
+            };
 
-            let pause = if read_result.is_ok() { interval } else { limits::JWKS_RETRY.min(interval) };
             let was_cancelled = stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none();
             if was_cancelled {
                 return;

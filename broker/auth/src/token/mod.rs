@@ -167,22 +167,33 @@ impl TokenRules {
     }
 
     fn has_audience(&self, claims: &Map<String, Value>) -> bool {
-        strings(self.claim(claims, &self.audience_claim))
-            .any(|audience| self.audiences.iter().any(|accepted_audience| accepted_audience == audience))
+        // The claim is one string, or a list of strings.
+        let mut token_audiences = strings(self.claim(claims, &self.audience_claim));
+        token_audiences.any(|audience| self.audiences.iter().any(|accepted| accepted == audience))
     }
 
     fn has_scope(&self, claims: &Map<String, Value>, scope: &str) -> bool {
-        strings(self.claim(claims, &self.scope_claim)).any(|text| text.split(' ').any(|granted| granted == scope))
+        // Each string of the claim may have several scopes, separated by spaces.
+        let mut granted_scopes = strings(self.claim(claims, &self.scope_claim)).flat_map(|text| text.split(' '));
+        granted_scopes.any(|granted| granted == scope)
     }
 
     /// Finds a claim. Only issuers of `[[issuers]]` may name it by a JSON pointer; `[oauthbearer]` takes all names literally.
     fn claim<'a>(&self, claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
-        if self.policy.is_some() { claims::find(claims, name) } else { claims.get(name) }
+        let allows_json_pointers = self.policy.is_some();
+        if allows_json_pointers { claims::find(claims, name) } else { claims.get(name) }
     }
 
     /// Checks the claims of a token with a valid signature.
     fn check(&self, claims: &Map<String, Value>, now_ms: i64) -> Result<TokenIdentity, TokenError> {
         let ends_ms = self.check_times(claims, now_ms).map_err(|reason| self.refusal(claims, reason))?;
+        self.check_issuer_and_audience(claims)?;
+        let principal = self.principal(claims)?;
+        self.check_scopes(claims)?;
+        Ok(TokenIdentity { principal, ends_ms })
+    }
+
+    fn check_issuer_and_audience(&self, claims: &Map<String, Value>) -> Result<(), TokenError> {
         if !self.has_issuer(claims) {
             return Err(self.wrong_claim(claims, "the token is from another issuer", "iss", &self.issuer));
         }
@@ -190,22 +201,29 @@ impl TokenRules {
             let reason = "the token is for another audience";
             return Err(self.wrong_claim(claims, reason, &self.audience_claim, &self.audiences));
         }
+        Ok(())
+    }
 
+    /// The principal that the token names, unless that name is refused.
+    fn principal(&self, claims: &Map<String, Value>) -> Result<Principal, TokenError> {
         let Some(name) = self.principal_name(claims) else {
             let reason = "the token does not have the claim that names the principal";
             return Err(self.wrong_claim(claims, reason, &self.principal_claim, &format_args!("a string")));
         };
-        let principal = match &self.policy {
-            Some(policy) => policy.principal(name, claims).map_err(|reason| self.refusal(claims, reason))?,
-            None => Principal::from_external(name).map_err(|reason| self.refusal(claims, reason.into()))?,
-        };
+        match &self.policy {
+            Some(policy) => policy.principal(name, claims).map_err(|reason| self.refusal(claims, reason)),
+            // Even without a policy, unprintable names and special ones such as `*` are refused.
+            None => Principal::from_external(name).map_err(|reason| self.refusal(claims, reason.into())),
+        }
+    }
 
+    fn check_scopes(&self, claims: &Map<String, Value>) -> Result<(), TokenError> {
         if !self.scopes.iter().all(|scope| self.has_scope(claims, scope)) {
             let reason = "the token does not have the scopes that are needed";
             let refusal = self.wrong_claim(claims, reason, &self.scope_claim, &self.scopes);
             return Err(TokenError { needed_scopes: Some(self.scopes.join(" ")), ..refusal });
         }
-        Ok(TokenIdentity { principal, ends_ms })
+        Ok(())
     }
 
     fn principal_name<'a>(&self, claims: &'a Map<String, Value>) -> Option<&'a str> {
@@ -214,6 +232,7 @@ impl TokenRules {
 
     /// The refusal of a token with a valid signature. It names the token's user for the audit log.
     fn refusal(&self, claims: &Map<String, Value>, reason: Cow<'static, str>) -> TokenError {
+        // A policy may put a prefix, such as `aws:`, before the names of its issuer's users.
         let prefix = self.policy.as_ref().map_or("", |policy| &policy.prefix);
         let claimed = self.principal_name(claims).map(|name| format!("{prefix}{name}"));
         TokenError { claimed, reason, needed_scopes: None }

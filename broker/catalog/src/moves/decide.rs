@@ -2,6 +2,9 @@
 //!
 //! In a move, the *source* shard first *seals* the partition against writes, and the *target* shard then *imports* it.
 //! A partition that a person has placed is *pinned*: for some time, balancing leaves it where it is.
+//!
+//! A shard's *writer epoch* rises each time a broker opens the shard. A partition's *placement* has its shard, its pin, and an
+//! *epoch offset*. The leader epoch that clients see is the writer epoch plus that offset, and must not fall in a move.
 
 use lockgate_common::features::Feature;
 use lockgate_log::store::PartitionId;
@@ -50,6 +53,16 @@ pub struct MoveOutcome {
     pub to_broker: Option<i32>,
 }
 
+impl MoveOutcome {
+    /// The epoch offset that puts the leader epoch in the target above all that clients may have seen from the source.
+    fn target_epoch_offset(self, source_epoch_offset: i32) -> i32 {
+        let last_leader_epoch = self.source_epoch.saturating_add(source_epoch_offset);
+        // The margin covers further openings of the source while the move finishes.
+        let min_leader_epoch = last_leader_epoch.saturating_add(limits::EPOCH_MARGIN);
+        (min_leader_epoch - self.target_epoch).max(0)
+    }
+}
+
 /// Collects the records of one catalog change, which may start or finish several moves.
 pub struct MovePlan {
     /// A private copy of the image with `records` applied, so that each step sees the effect of the earlier ones.
@@ -73,23 +86,13 @@ impl MovePlan {
         let MoveRequest { partition: id, to, cause, .. } = *request;
         let placement = self.image.placement(id).ok_or(MoveRefusal::UnknownPartition)?;
         let running_move = self.image.moves.running.get(&id).cloned();
-        if !(1..=self.image.data_shards).contains(&to) {
-            return Err(MoveRefusal::UnknownShard(to));
-        }
-        if placement.epoch_offset > limits::EPOCH_OFFSET {
-            return Err(MoveRefusal::TooManyMoves);
-        }
+        self.check_possible(placement, to)?;
 
-        if cause.pins() {
+        let is_chosen_by_person = cause.pins();
+        if is_chosen_by_person {
             self.pin(id, placement);
         } else {
-            // Balancing must not interfere with a running move or with a person's choice.
-            if running_move.is_some() {
-                return Err(MoveRefusal::InProgress);
-            }
-            if to != placement.shard && self.image.is_pinned(id, self.now_ms) {
-                return Err(MoveRefusal::Pinned);
-            }
+            self.check_balancing_allowed(id, placement, to)?;
         }
 
         let requested_move = NextMove { to, cause, reason: request.reason.clone() };
@@ -98,6 +101,29 @@ impl MovePlan {
             // The partition is in the target already.
             None if to == placement.shard => {}
             None => self.begin(id, placement, requested_move),
+        }
+        Ok(())
+    }
+
+    /// Checks that the target exists, and that the partition's leader epoch has room for another move.
+    fn check_possible(&self, placement: Placement, to: u32) -> Result<(), MoveRefusal> {
+        if !(1..=self.image.data_shards).contains(&to) {
+            return Err(MoveRefusal::UnknownShard(to));
+        }
+        let has_used_up_epochs = placement.epoch_offset > limits::EPOCH_OFFSET;
+        if has_used_up_epochs {
+            return Err(MoveRefusal::TooManyMoves);
+        }
+        Ok(())
+    }
+
+    /// Checks that balancing would interfere neither with a running move nor with a person's choice.
+    fn check_balancing_allowed(&self, id: PartitionId, placement: Placement, to: u32) -> Result<(), MoveRefusal> {
+        if self.image.moves.running.contains_key(&id) {
+            return Err(MoveRefusal::InProgress);
+        }
+        if to != placement.shard && self.image.is_pinned(id, self.now_ms) {
+            return Err(MoveRefusal::Pinned);
         }
         Ok(())
     }
@@ -140,23 +166,20 @@ impl MovePlan {
             "a move starts where the last ended"
         );
 
-        // A partition's leader epoch is its shard's writer epoch plus `epoch_offset`. Choose the new offset so that the leader
-        // epoch in the target is above all that clients may have seen from the source.
-        let last_leader_epoch = outcome.source_epoch.saturating_add(old_placement.epoch_offset);
-        let min_leader_epoch = last_leader_epoch.saturating_add(limits::EPOCH_MARGIN);
-        let epoch_offset = (min_leader_epoch - outcome.target_epoch).max(0);
-
+        let is_chosen_by_person = this_move.cause.pins();
         let new_placement = Placement {
             shard: this_move.to,
             move_number: number,
-            epoch_offset,
+            epoch_offset: outcome.target_epoch_offset(old_placement.epoch_offset),
             moved_ms: self.now_ms,
-            pinned_until_ms: if this_move.cause.pins() { self.pin_end_ms() } else { old_placement.pinned_until_ms },
+            pinned_until_ms: if is_chosen_by_person { self.pin_end_ms() } else { old_placement.pinned_until_ms },
         };
 
         let queued_move = this_move.next.take();
         let MoveOutcome { from_broker, to_broker, .. } = outcome;
         let history_entry = FinishedMove { topic, moved: this_move, from_broker, to_broker, finished_ms: self.now_ms };
+
+        // It is the new placement that ends the move. `MoveFinished` only adds to the history.
         self.push(placed_record(id, new_placement));
         self.push(CatalogRecord::MoveFinished(history_entry.clone()));
         if let Some(queued_move) = queued_move {
@@ -184,7 +207,7 @@ impl MovePlan {
         self.now_ms.saturating_add(limits::PIN_TIME.as_millis() as i64)
     }
 
-    /// Adds a record to the plan. The first record about a move switches the cluster to format 6.
+    /// Adds a record to the plan. The first record about a move switches the cluster's stored data to format 6, which has moves.
     fn push(&mut self, record: CatalogRecord) {
         if !self.image.has_format(Feature::PartitionMoves) {
             self.image.apply(&CatalogRecord::Format6);

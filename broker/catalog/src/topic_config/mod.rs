@@ -3,6 +3,9 @@
 //!
 //! A config's value comes from the first of these sources that has one: the topic, the broker configs that were set through the
 //! API, the broker's config file, and the built-in default in [`TOPIC_CONFIGS`].
+//!
+//! The catalog *remembers* the file's defaults that decide how long records live, so that a line that is lost from the file
+//! deletes no records.
 
 pub mod acknowledge;
 pub mod min_insync;
@@ -122,11 +125,7 @@ impl<'a> TopicDefaults<'a> {
     /// All default values of a config with their sources, in order of precedence.
     pub fn values_of(&self, config: &ConfigDefinition) -> impl Iterator<Item = (ConfigSource, &'a str)> + use<'a> {
         let dynamic_value = if config.broker_name.is_empty() { None } else { self.dynamic.get(config.broker_name) };
-        let file_value = match self.file.get(config.name) {
-            Some(value) => Some(value.as_str()),
-            // If a retention default has vanished from the file, the value that the catalog remembers may stand in for it.
-            None => LifetimeConfig::named(config.name).and_then(|config| config.replacement(self.dynamic)),
-        };
+        let file_value = self.file.get(config.name).map(String::as_str).or_else(|| self.remembered_value(config));
 
         let candidates = [
             dynamic_value.map(|value| (ConfigSource::DynamicDefaultBroker, value.as_str())),
@@ -134,6 +133,13 @@ impl<'a> TopicDefaults<'a> {
             Some((ConfigSource::Default, config.default)),
         ];
         candidates.into_iter().flatten()
+    }
+
+    /// The remembered value that stands in for one that the file lacks. `None` unless the config decides how long records live,
+    /// and its built-in default would delete more of them.
+    fn remembered_value(&self, config: &ConfigDefinition) -> Option<&'a str> {
+        let lifetime_config = LifetimeConfig::named(config.name)?;
+        lifetime_config.replacement(self.dynamic)
     }
 
     /// The default value of a config.
@@ -261,13 +267,12 @@ fn timestamp_limit(configs: &BTreeMap<String, String>, defaults: &TopicDefaults,
     if has_legacy_limit && !has_own_limit { legacy_limit } else { limit }
 }
 
-/// The log settings of a topic's partitions. `journaled` is false; a caller that needs the journal sets it.
-pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, internal: bool) -> LogConfig {
-    let text = |name| text_value(configs, defaults, name);
-    let long = |name| number::<i64>(configs, defaults, name);
-    let size = |name| number::<i64>(configs, defaults, name).max(0) as u64;
-
-    let (compression, compression_level) = match text("compression.type") {
+/// The codec of stored batches, and its level if one applies.
+fn compression_and_level(
+    configs: &BTreeMap<String, String>,
+    defaults: &TopicDefaults,
+) -> (CompressionType, Option<i32>) {
+    match text_value(configs, defaults, "compression.type") {
         "uncompressed" => (CompressionType::Uncompressed, None),
         "gzip" => {
             // The level -1 stands for the codec's default.
@@ -278,8 +283,17 @@ pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, 
         "lz4" => (CompressionType::Lz4, None),
         "zstd" => (CompressionType::Zstd, Some(number(configs, defaults, "compression.zstd.level"))),
         _ => (CompressionType::Producer, None),
-    };
+    }
+}
 
+/// The log settings of a topic's partitions. `internal` is passed on as [`LogConfig::internal`]. [`LogConfig::journaled`] is
+/// false; a caller that needs the journal sets it.
+pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, internal: bool) -> LogConfig {
+    let text = |name| text_value(configs, defaults, name);
+    let long = |name| number::<i64>(configs, defaults, name);
+    let size = |name| number::<i64>(configs, defaults, name).max(0) as u64;
+
+    let (compression, compression_level) = compression_and_level(configs, defaults);
     let policies: Vec<_> = list_items(text("cleanup.policy")).collect();
     LogConfig {
         cleanup: CleanupPolicy { delete: policies.contains(&"delete"), compact: policies.contains(&"compact") },
