@@ -3,6 +3,9 @@
 //! A [`PeerConnector`] opens a connection in four steps: TCP, TLS, the [bucket check](super::bucket_check) and HTTP/2.
 //! The first three yield a [`PeerSocket`], and the last one a [`PeerConnection`]. A [`PeerLink`] keeps one connection
 //! for reuse.
+//!
+//! An *incarnation* identifies one run of a broker's process. [`checked_peer`] reads it from the peer's certificate, if
+//! the peer's release has the bucket check. Errors pass it on as `running`, to show that this process is alive.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -82,9 +85,11 @@ impl PeerConnector {
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
             let while_trusted = trust_ended.run_until_cancelled(connection);
-            let outcome = stop.run_until_cancelled(while_trusted).await.flatten();
-            if let Some(Err(error)) = outcome {
-                tracing::debug!(%address, %error, "peer connection closed");
+            match stop.run_until_cancelled(while_trusted).await {
+                Some(Some(Err(error))) => tracing::debug!(%address, %error, "peer connection closed"),
+                Some(Some(Ok(()))) => {}
+                // The trust has ended, or the broker is stopping.
+                Some(None) | None => {}
             }
             closed.notify_one();
         });
@@ -93,29 +98,35 @@ impl PeerConnector {
 
     /// Connects with TLS, and checks the bucket. `extra_protocol` is an ALPN name to offer in addition to HTTP/2.
     pub(super) async fn open(&self, address: &Address, extra_protocol: Option<&[u8]>) -> Result<PeerSocket, PeerError> {
-        let mut peer_incarnation = None;
-        let reason = match timeout(self.timeout, self.dial(address, extra_protocol, &mut peer_incarnation)).await {
+        let mut stage = DialStage::Connecting;
+        let dial_result = timeout(self.timeout, self.dial(address, extra_protocol, &mut stage)).await;
+
+        let limit_ms = self.timeout.as_millis();
+        let reason = match dial_result {
             Ok(Ok(socket)) => return Ok(socket),
             Ok(Err(DialError::Bucket(BucketCheckError::OtherBucket))) => {
                 return Err(PeerError::OtherBucket { address: address.clone() });
             }
             Ok(Err(error)) => error.to_string(),
-            // The peer is known only after the TLS handshake, so the step that has timed out is the bucket check.
-            Err(_elapsed) if peer_incarnation.is_some() => {
-                format!("bucket check: timed out after {} ms", self.timeout.as_millis())
-            }
-            Err(_elapsed) => format!("timed out after {} ms", self.timeout.as_millis()),
+            Err(_elapsed) => match stage {
+                DialStage::Connecting => format!("timed out after {limit_ms} ms"),
+                DialStage::CheckingBucket { .. } => format!("bucket check: timed out after {limit_ms} ms"),
+            },
         };
-        Err(PeerError::Unreachable { address: address.clone(), reason, running: peer_incarnation })
+        let running = match stage {
+            DialStage::Connecting => None,
+            DialStage::CheckingBucket { peer } => Some(peer),
+        };
+        Err(PeerError::Unreachable { address: address.clone(), reason, running })
     }
 
-    /// Does the work of [`Self::open`], without a time limit. It sets `peer_incarnation` as soon as TLS has shown which
-    /// process is at the address, so that the caller knows the process after a timeout too.
+    /// Does the work of [`Self::open`], without a time limit. It records its progress in `stage`, which the caller can
+    /// read after a timeout too.
     async fn dial(
         &self,
         address: &Address,
         extra_protocol: Option<&[u8]>,
-        peer_incarnation: &mut Option<Incarnation>,
+        stage: &mut DialStage,
     ) -> Result<PeerSocket, DialError> {
         let stream = TcpStream::connect(&**address).await.map_err(DialError::Tcp)?;
         stream.set_nodelay(true).map_err(DialError::Tcp)?;
@@ -130,9 +141,11 @@ impl PeerConnector {
             TlsConnector::from(config).with_alpn(protocols).connect(name, stream).await.map_err(DialError::Tls)?;
 
         let (_, tls_session) = stream.get_ref();
-        *peer_incarnation = checked_peer(tls_session);
-        match *peer_incarnation {
-            Some(peer) => self.tls.bucket_check.exchange(&mut stream, peer, address).await?,
+        match checked_peer(tls_session) {
+            Some(peer) => {
+                *stage = DialStage::CheckingBucket { peer };
+                self.tls.bucket_check.exchange(&mut stream, peer, address).await?;
+            }
             // The peer's release has no bucket check. If this bucket is a copy, the peer may be using the original.
             None if self.tls.bucket_check.is_on_copy() => return Err(BucketCheckError::OtherBucket.into()),
             None => {}
@@ -146,6 +159,15 @@ pub(super) struct PeerSocket {
     pub(super) stream: TlsStream<TcpStream>,
     /// This token is cancelled when a certificate authority is no longer trusted. The connection then has to close.
     pub(super) trusted: CancellationToken,
+}
+
+/// How far [`PeerConnector::dial`] has come.
+#[derive(Clone, Copy)]
+enum DialStage {
+    /// TCP and the TLS handshake.
+    Connecting,
+    /// TLS has shown that the process `peer` is at the address.
+    CheckingBucket { peer: Incarnation },
 }
 
 #[derive(Debug, Error)]

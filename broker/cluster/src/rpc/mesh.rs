@@ -88,6 +88,13 @@ impl DeliveryLimit<'_> {
     }
 }
 
+/// How the wait for a peer's next message has ended.
+enum QueueWait {
+    MessageQueued,
+    /// The peer was unused for a long time, and has been removed from the mesh.
+    PeerRemoved,
+}
+
 /// Sends messages and requests to other brokers. Clones share their connections.
 #[derive(Clone)]
 pub struct PeerMesh {
@@ -259,7 +266,8 @@ impl Shared {
         Some(result)
     }
 
-    /// Starts the task that delivers a peer's messages, and that notices when the peer refuses connections.
+    /// Starts the task that delivers a peer's messages, and that notices when the peer refuses connections. The task ends
+    /// at `stop`, or when [`Self::deliver`] has removed the peer.
     fn spawn_peer_task(self: &Arc<Self>, peer: Arc<RemoteBroker>) {
         let shared = self.clone();
         let stop = self.connector.stop.clone();
@@ -293,17 +301,10 @@ impl Shared {
     /// Delivers the peer's queued messages in order. Returns when it has removed the peer as unused.
     async fn deliver(&self, peer: &RemoteBroker) {
         let mut time_limit = DeliveryLimit { timeouts: &self.timeouts, extended_until: Instant::now() };
+        // Logs when the peer becomes unreachable, and lengthens the pause after each failure.
         let mut outage = PeerOutage::default();
-        loop {
-            let stayed_empty = timeout(self.timeouts.unused, peer.queue.filled()).await.is_err();
-            if stayed_empty {
-                let is_removed = self.forget_if_unused(peer);
-                if is_removed {
-                    return;
-                }
-                continue;
-            }
 
+        while let QueueWait::MessageQueued = self.wait_for_message(peer).await {
             peer.is_sending.store(true, Ordering::Release);
             let started_at = Instant::now();
             let delivery_result = self.deliver_next(peer, time_limit.at(started_at)).await;
@@ -325,9 +326,26 @@ impl Shared {
         }
     }
 
+    /// Waits until the peer's queue has a message, or removes the peer if it stays unused.
+    async fn wait_for_message(&self, peer: &RemoteBroker) -> QueueWait {
+        loop {
+            let has_message = timeout(self.timeouts.unused, peer.queue.filled()).await.is_ok();
+            if has_message {
+                return QueueWait::MessageQueued;
+            }
+
+            // A peer without messages may still be in use for requests.
+            let is_removed = self.forget_if_unused(peer);
+            if is_removed {
+                return QueueWait::PeerRemoved;
+            }
+        }
+    }
+
     /// Delivers the next queued message. Fails only if the broker cannot be reached: a message that has expired, is too
     /// large or is refused is dropped without an error.
     async fn deliver_next(&self, peer: &RemoteBroker, time_limit: Duration) -> Result<(), String> {
+        // Connecting comes first, so that the message stays in the queue if that fails.
         let connection = peer.messages.connection().await.map_err(|error| match error {
             PeerError::Unreachable { reason, .. } => reason,
             error => error.to_string(),

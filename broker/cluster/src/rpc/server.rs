@@ -71,10 +71,10 @@ pub async fn serve(
             }
         };
 
-        let handshake_ended = handshakes.begin(&stop);
+        let handshake_slot = handshakes.begin(&stop);
         tasks.spawn(admit_and_serve(
             stream,
-            handshake_ended,
+            handshake_slot,
             tls.clone(),
             service.clone(),
             connection_permits.clone(),
@@ -90,13 +90,28 @@ pub async fn serve(
 /// connections open.
 #[derive(Default)]
 struct Handshakes {
-    /// One token for each handshake, oldest first. It is cancelled when the handshake has finished, or to abort it.
+    /// The token of each [`HandshakeSlot`], oldest first.
     tokens: VecDeque<CancellationToken>,
 }
 
+/// One connection's place among the [`Handshakes`].
+struct HandshakeSlot {
+    /// Cancelling this token frees the place. A handshake that is still running is then aborted.
+    freed: CancellationToken,
+}
+
+impl HandshakeSlot {
+    /// Runs the handshake, and frees the place. Returns `None` if the handshake has failed or was aborted.
+    async fn accept(&self, stream: TcpStream, config: Arc<ServerConfig>) -> Option<PeerStream> {
+        let handshake_result = self.freed.run_until_cancelled(handshake(stream, config)).await;
+        self.freed.cancel();
+        handshake_result?.ok()
+    }
+}
+
 impl Handshakes {
-    /// Registers a new handshake, and returns its token. At the limit, the oldest handshake is aborted.
-    fn begin(&mut self, stop: &CancellationToken) -> CancellationToken {
+    /// Registers a new handshake. At the limit, the oldest handshake is aborted.
+    fn begin(&mut self, stop: &CancellationToken) -> HandshakeSlot {
         self.tokens.retain(|token| !token.is_cancelled());
         if self.tokens.len() >= limits::PEER_HANDSHAKES {
             self.abort_oldest();
@@ -104,7 +119,7 @@ impl Handshakes {
 
         let token = stop.child_token();
         self.tokens.push_back(token.clone());
-        token
+        HandshakeSlot { freed: token }
     }
 
     fn abort_oldest(&mut self) {
@@ -114,19 +129,17 @@ impl Handshakes {
     }
 }
 
-/// Authenticates a new connection and serves it. `handshake_ended` is the connection's token in [`Handshakes`].
+/// Authenticates a new connection, and serves it until `stop` or until a certificate authority is no longer trusted.
 async fn admit_and_serve(
     stream: TcpStream,
-    handshake_ended: CancellationToken,
+    handshake_slot: HandshakeSlot,
     tls: Arc<PeerTls>,
     mut service: PeerService,
     connection_permits: Arc<Semaphore>,
     stop: CancellationToken,
 ) {
     let ConnectionTls { config, trusted: trust_ended } = tls.server();
-    let handshake_result = handshake_ended.run_until_cancelled(handshake(stream, config)).await;
-    handshake_ended.cancel();
-    let Some(Ok(mut stream)) = handshake_result else { return };
+    let Some(mut stream) = handshake_slot.accept(stream, config).await else { return };
 
     let Ok(permit) = connection_permits.try_acquire_owned() else {
         tracing::warn!("peer connection refused: too many connections");
@@ -134,14 +147,16 @@ async fn admit_and_serve(
     };
 
     let bucket_check = timeout(HANDSHAKE_TIMEOUT, check_bucket(&mut stream, &tls.bucket_check));
-    let verdict = match stop.run_until_cancelled(bucket_check).await {
-        Some(Ok(verdict)) => verdict,
+    let Some(Ok(admission)) = stop.run_until_cancelled(bucket_check).await else {
         // The check has timed out, or the broker is stopping.
-        Some(Err(_)) | None => return,
+        return;
     };
-    let Some(admission) = verdict else { return };
+    service.heartbeats_only = match admission {
+        Admission::Everything => false,
+        Admission::Heartbeats => true,
+        Admission::Nothing => return,
+    };
 
-    service.heartbeats_only = admission == Admission::Heartbeats;
     trust_ended.run_until_cancelled(serve_connection(stream, service, stop, permit)).await;
 }
 
@@ -165,29 +180,37 @@ async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<P
 }
 
 /// The requests that a caller may send.
-#[derive(PartialEq, Eq)]
 enum Admission {
     Everything,
     Heartbeats,
+    /// The caller may be using another bucket, and has to be disconnected.
+    Nothing,
 }
 
-/// Returns which requests the caller may send, or `None` if it may be using another bucket and has to be disconnected.
-async fn check_bucket(stream: &mut PeerStream, check: &Arc<BucketCheck>) -> Option<Admission> {
-    let (socket, connection) = stream.get_ref();
-    let address = socket.get_ref().peer_addr().ok()?.to_string();
-    match checked_peer(connection) {
-        Some(peer) => {
-            if let Err(error) = check.exchange(stream, peer, &address).await {
-                tracing::debug!(address, %error, "peer connection closed");
-                return None;
-            }
-            Some(Admission::Everything)
-        }
-        // In the remaining cases, the caller's release has no bucket check. If this bucket is a copy, the caller may be
-        // using the original.
-        None if check.is_on_copy() => None,
-        None if check.is_required() => Some(Admission::Heartbeats),
-        None => Some(Admission::Everything),
+/// Checks that the caller uses the same bucket, and returns which requests it may send.
+async fn check_bucket(stream: &mut PeerStream, check: &Arc<BucketCheck>) -> Admission {
+    let (socket, tls_session) = stream.get_ref();
+    let Ok(address) = socket.get_ref().peer_addr() else { return Admission::Nothing };
+    let address = address.to_string();
+
+    // The handshake has shown whether the caller takes part in the check, and which process it is.
+    let Some(peer) = checked_peer(tls_session) else { return admission_without_check(check) };
+    if let Err(error) = check.exchange(stream, peer, &address).await {
+        tracing::debug!(address, %error, "peer connection closed");
+        return Admission::Nothing;
+    }
+    Admission::Everything
+}
+
+/// The requests that a caller may send if its release has no bucket check.
+fn admission_without_check(check: &BucketCheck) -> Admission {
+    if check.is_on_copy() {
+        // This broker's bucket is a copy, and the caller may be using the original.
+        Admission::Nothing
+    } else if check.is_required() {
+        Admission::Heartbeats
+    } else {
+        Admission::Everything
     }
 }
 

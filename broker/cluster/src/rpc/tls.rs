@@ -33,6 +33,7 @@ const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECKED_HTTP2: &[u8] = b"lockgate-bucket-check";
 /// The ALPN name for journal frames after a [`BucketCheck`]. A caller offers it only when it connects for journals.
 pub(super) const JOURNAL_FRAMES: &[u8] = b"lockgate-journal";
+/// The ALPN names that both sides offer on every connection, the preferred one first.
 const PROTOCOLS: [&[u8]; 2] = [CHECKED_HTTP2, b"h2"];
 
 #[derive(Debug, Error)]
@@ -81,7 +82,8 @@ impl PeerTls {
         bucket_check: Arc<BucketCheck>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, PeerTlsError> {
-        let current = build(&trust, bucket_check.own, &clock, trust.trusted_authorities().await?)?;
+        let own_incarnation = bucket_check.own;
+        let current = build(&trust, own_incarnation, &clock, trust.trusted_authorities().await?)?;
         Ok(Arc::new(Self { trust, bucket_check, clock, current: ArcSwap::from_pointee(current) }))
     }
 
@@ -138,7 +140,7 @@ impl PeerTls {
             return Ok(false);
         }
 
-        let mut next = build(&self.trust, self.bucket_check.own, &self.clock, authorities)?;
+        let mut next = self.with_new_certificate(authorities)?;
         let keeps_all_authorities = current.authorities.iter().all(|authority| next.authorities.contains(authority));
         if keeps_all_authorities {
             // Open connections stay. Their token is carried over, so that a later removal still closes them.
@@ -152,10 +154,16 @@ impl PeerTls {
         Ok(true)
     }
 
+    /// Builds the next state, which accepts `authorities`. It is not in use yet.
+    fn with_new_certificate(&self, authorities: Vec<CertificateDer<'static>>) -> Result<PeerTlsState, PeerTlsError> {
+        let own_incarnation = self.bucket_check.own;
+        build(&self.trust, own_incarnation, &self.clock, authorities)
+    }
+
     /// Renews the certificate with the current authorities, which also works while the bucket is unavailable.
     fn renew(&self) -> Result<(), PeerTlsError> {
         let current = self.current.load();
-        let next = build(&self.trust, self.bucket_check.own, &self.clock, current.authorities.clone())?;
+        let next = self.with_new_certificate(current.authorities.clone())?;
         self.current.store(Arc::new(PeerTlsState { trusted: current.trusted.clone(), ..next }));
         Ok(())
     }
@@ -173,24 +181,24 @@ impl PeerTls {
     pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
         let mut last_authority_check = Instant::now();
         while stop.run_until_cancelled(sleep_about(RENEWAL_CHECK_INTERVAL)).await.is_some() {
-            let renewal_result = if last_authority_check.elapsed() >= ClusterTrust::authority_check_interval() {
+            let is_authority_check_due = last_authority_check.elapsed() >= ClusterTrust::authority_check_interval();
+            if is_authority_check_due {
                 last_authority_check = Instant::now();
                 let Some(reload_result) = stop.run_until_cancelled(self.reload_if_stale()).await else { return };
-                reload_result
+                log_renewal(reload_result);
             } else {
-                self.renew_if_due()
-            };
-
-            match renewal_result {
-                Ok(is_renewed) => {
-                    if is_renewed {
-                        tracing::info!("peer certificate renewed");
-                    }
-                }
-                Err(error) => {
-                    tracing::error!(%error, "peer certificate renewal failed: the current certificate stays in use");
-                }
+                log_renewal(self.renew_if_due());
             }
+        }
+    }
+}
+
+fn log_renewal(is_renewed: Result<bool, PeerTlsError>) {
+    match is_renewed {
+        Ok(true) => tracing::info!("peer certificate renewed"),
+        Ok(false) => {}
+        Err(error) => {
+            tracing::error!(%error, "peer certificate renewal failed: the current certificate stays in use");
         }
     }
 }

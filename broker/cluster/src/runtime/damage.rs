@@ -105,34 +105,33 @@ impl DamageService {
     /// Checks at intervals whether the bucket was emptied, and raises or ends the alarm. An idle broker would not
     /// notice that otherwise. Never returns.
     async fn watch_bucket(&self) {
-        let emptied_alarm = &self.environment.offline.is_emptied;
-
         // The bucket of a new cluster is empty until it has a controller.
         _ = self.handle.status().wait_for(|status| status.view.controller_id.is_some()).await;
 
         let interval = WATCH_INTERVAL.min(self.environment.settings.garbage_age);
 
         // Remember the restore from which this cluster comes, if any, so that a later restore can be recognized.
-        let restore_at_start = loop {
-            match last_restore(&self.bucket).await {
-                Ok(restore) => break restore,
-                Err(_) => tokio::time::sleep(interval).await,
-            }
-        };
+        let restore_at_start = self.read_last_restore(interval).await;
 
         loop {
             tokio::time::sleep(interval).await;
 
             // A failed request does not show whether the objects exist. It is reported elsewhere, as an outage.
-            let Ok(is_emptied) = is_emptied(&self.bucket).await else { continue };
-            if is_emptied {
+            let Ok(are_objects_gone) = is_emptied(&self.bucket).await else { continue };
+            if are_objects_gone {
                 self.raise_emptied_alarm();
-                continue;
+            } else if self.is_emptied_alarm_raised() && self.has_own_objects_again(&restore_at_start).await {
+                self.end_emptied_alarm();
             }
+        }
+    }
 
-            let is_alarm_raised = emptied_alarm.load(Ordering::Relaxed);
-            if is_alarm_raised && self.has_own_objects_again(&restore_at_start).await {
-                emptied_alarm.store(false, Ordering::Relaxed);
+    /// Reads what identifies the bucket's last restore, if there was one. Failed requests are repeated.
+    async fn read_last_restore(&self, retry_pause: Duration) -> Option<Bytes> {
+        loop {
+            match last_restore(&self.bucket).await {
+                Ok(restore) => return restore,
+                Err(_) => tokio::time::sleep(retry_pause).await,
             }
         }
     }
@@ -162,9 +161,17 @@ impl DamageService {
         }
     }
 
+    fn end_emptied_alarm(&self) {
+        self.environment.offline.is_emptied.store(false, Ordering::Relaxed);
+    }
+
+    fn is_emptied_alarm_raised(&self) -> bool {
+        self.environment.offline.is_emptied.load(Ordering::Relaxed)
+    }
+
     /// Returns a message for the operator if the whole cluster is lost.
     pub(super) fn loss(&self) -> Option<&'static str> {
-        if self.environment.offline.is_emptied.load(Ordering::Relaxed) {
+        if self.is_emptied_alarm_raised() {
             return Some(EMPTIED);
         }
 
@@ -252,6 +259,7 @@ impl DamageService {
         request: DamageRequest,
         audit: RepairAudit,
     ) -> Result<DamageProgress, ControlError> {
+        // The client may name the bucket that it means, by its fingerprint.
         if let Some(expected_fingerprint) = request.bucket
             && expected_fingerprint != bucket_fingerprint(&self.bucket).await.map_err(failed)?
         {
@@ -332,7 +340,11 @@ impl DamageService {
     /// Aborts and removes a job when its client has stopped polling.
     async fn remove_when_abandoned(self: Arc<Self>, id: u64, task: DamageTask, work: AbortHandle) {
         // A repair goes on without its client, because its shard is offline until the end.
-        while !self.is_abandoned(id) || (task.repair && !work.is_finished()) {
+        let is_repairing = || task.repair && !work.is_finished();
+        loop {
+            if self.is_abandoned(id) && !is_repairing() {
+                break;
+            }
             tokio::time::sleep(POLL_TIME).await;
         }
 

@@ -10,8 +10,9 @@
 //! A member is one run of a broker's process, its *incarnation*. A restarted broker is another incarnation, and has the
 //! writes only if its *journal folder*, a copy in files, has survived.
 //!
-//! The work has three levels: `search` covers all members, `await_answer` repeats the attempts for one of them, and `ask`
-//! is a single attempt.
+//! The work has three levels: `search` covers all members, `await_answer` waits for one of them, and `ask` is a single
+//! attempt. A failed attempt ends with [`TailError::Unreachable`] if the member is silent, and with
+//! [`TailError::Interrupted`] if it has shown a sign of life.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,6 +66,14 @@ enum AfterFailure {
     KeepWaiting(MemberState),
 }
 
+/// How the wait for one member has ended.
+enum WaitEnd {
+    /// The member has returned the writes or is known to be lost, or another broker has opened the shard.
+    Settled(Result<TailAnswer<Bytes>, StoreError>),
+    /// The member has been silent for the configured time.
+    Overdue,
+}
+
 impl JournalReader for PeerJournalReader {
     fn read(
         &self,
@@ -81,8 +90,8 @@ impl JournalReader for PeerJournalReader {
                 StoreError::Corrupt(reason.into())
             })?;
 
-            // This broker sorts first (`false` before `true`), because reading its own memory needs no request.
-            row.members.sort_by_key(|member| member.incarnation != self.own);
+            // This broker comes first, because reading its own memory needs no request.
+            row.members.sort_by_key(|member| if member.incarnation == self.own { 0 } else { 1 });
             self.search(shard, epoch, &row, last_durable).await
         }
         .boxed()
@@ -136,25 +145,38 @@ impl PeerJournalReader {
         Ok(Vec::new())
     }
 
-    /// Asks a member for the tail again and again, until the member answers or counts as lost.
+    /// Waits until a member returns the tail or counts as lost.
     async fn await_answer(
         &self,
         member: &JournalMember,
         request: TailRequest,
     ) -> Result<TailAnswer<Bytes>, StoreError> {
+        match self.ask_repeatedly(member, request).await {
+            WaitEnd::Settled(answer) => {
+                self.report_end_of_wait(member, request);
+                answer
+            }
+            // The controller keeps the member as overdue, so another attempt to open the shard need not wait again.
+            WaitEnd::Overdue => Ok(TailAnswer::Lost),
+        }
+    }
+
+    /// Asks a member for the tail again and again. Between the attempts, it reports the member's state to the controller.
+    async fn ask_repeatedly(&self, member: &JournalMember, request: TailRequest) -> WaitEnd {
         let shard = request.shard;
         let mut next_reminder = Instant::now();
 
-        let answer = loop {
+        loop {
             let error = match self.ask(member, request).await {
-                Ok(writes) => break Ok(TailAnswer::Writes(writes)),
+                Ok(writes) => return WaitEnd::Settled(Ok(TailAnswer::Writes(writes))),
                 Err(error) => error,
             };
             let state = match self.after_failure(&error, shard, member) {
                 AfterFailure::GiveUpShard => {
-                    break Err(StoreError::NotOwner(format!("shard {shard} was opened by another broker").into()));
+                    let reason = format!("shard {shard} was opened by another broker");
+                    return WaitEnd::Settled(Err(StoreError::NotOwner(reason.into())));
                 }
-                AfterFailure::CountAsLost => break Ok(TailAnswer::Lost),
+                AfterFailure::CountAsLost => return WaitEnd::Settled(Ok(TailAnswer::Lost)),
                 AfterFailure::KeepWaiting(state) => state,
             };
 
@@ -164,9 +186,7 @@ impl PeerJournalReader {
                 && wait.is_overdue()
             {
                 log_overdue_member(request, member, wait);
-                // This return skips `report_end_of_wait` on purpose. The controller then still has the member as
-                // overdue, so another attempt to open the shard need not wait again.
-                return Ok(TailAnswer::Lost);
+                return WaitEnd::Overdue;
             }
 
             if Instant::now() >= next_reminder {
@@ -174,10 +194,7 @@ impl PeerJournalReader {
                 self.remind(request, member, wait.as_ref(), &error);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
-        };
-
-        self.report_end_of_wait(member, request);
-        answer
+        }
     }
 
     /// Tells the controller that the wait for a member is over, so that the time waited is not counted for a later
@@ -232,8 +249,12 @@ impl PeerJournalReader {
             return local_result;
         }
 
-        let remote_result = self.mesh.read_writes(member, request).await;
-        let is_gone_from_address = matches!(remote_result, Err(TailError::Lost | TailError::Unreachable(_)));
+        let error = match self.mesh.read_writes(member, request).await {
+            Ok(writes) => return Ok(writes),
+            Err(error) => error,
+        };
+
+        let is_gone_from_address = matches!(error, TailError::Lost | TailError::Unreachable(_));
         if self.members_have_folders()
             && is_gone_from_address
             && let Some(writes) = self.ask_other_brokers(member, request).await
@@ -241,9 +262,9 @@ impl PeerJournalReader {
             return Ok(writes);
         }
 
-        match remote_result {
-            Err(TailError::Unreachable(error)) => Err(self.explain_unreachable(member, request.shard, error).await),
-            result => result,
+        match error {
+            TailError::Unreachable(cause) => Err(self.explain_unreachable(member, request.shard, cause).await),
+            error => Err(error),
         }
     }
 

@@ -5,6 +5,8 @@
 //! *inherited*: they are read once, at the start, and are deleted when no new owner can need them. A *tail* is the kept
 //! writes of one membership. A write is *durable* once the bucket has it, and is then dropped.
 //!
+//! The *member* is the process that keeps the writes. It is identified by its *incarnation*, which is new at each start.
+//!
 //! Nothing is synced, so files are valid only until the machine reboots. They therefore record their *origin*: a text
 //! that names the boot, the cluster and the bucket. Files with another origin are discarded.
 
@@ -113,33 +115,47 @@ impl JournalFolder {
 
     /// Creates the files of a new membership. They replace those of this process's previous membership in the shard.
     pub(super) fn join(&mut self, membership: JournalMembership) -> io::Result<()> {
-        let JournalMembership { member, shard, epoch, joined: joining_write } = membership;
+        let shard = membership.shard;
         if self.own.get(&shard).is_some_and(|own| own.membership == membership) {
             return Ok(());
         }
 
-        self.create_again().inspect_err(|error| self.fail(membership, error))?;
+        match self.create_files(membership) {
+            Ok(files) => {
+                self.own.insert(shard, OwnMembership { membership, files: Some(files) });
+                Ok(())
+            }
+            Err(error) => {
+                self.fail(membership, &error);
+                Err(error)
+            }
+        }
+    }
+
+    /// Replaces the membership's subfolder by one without writes.
+    fn create_files(&mut self, membership: JournalMembership) -> io::Result<TailFiles> {
+        let JournalMembership { member, shard, epoch, joined: joining_write } = membership;
+        if !self.is_locked_folder_in_place()? {
+            self.create_again()?;
+        }
         let folder = self.folder_of(shard, member);
         delete(&folder);
 
         // The member keeps only the writes after the one with which it has joined, so its files start empty there.
         let header =
             TailHeader { shard, epoch, member, durable: joining_write, start: 0, end: 0, origin: self.origin.clone() };
-        let files = TailFiles::create(folder, header).inspect_err(|error| self.fail(membership, error))?;
-        self.own.insert(shard, OwnMembership { membership, files: Some(files) });
-        Ok(())
+        TailFiles::create(folder, header)
     }
 
-    /// Creates and locks the folder again if it was deleted or replaced while the broker ran. Otherwise does nothing.
-    fn create_again(&mut self) -> io::Result<()> {
+    /// Whether the path still leads to the folder that this process has locked.
+    fn is_locked_folder_in_place(&self) -> io::Result<bool> {
         let locked_folder = self.lock.metadata()?;
-        if let Ok(folder_at_path) = fs::symlink_metadata(&self.path)
-            && folder_at_path.dev() == locked_folder.dev()
-            && folder_at_path.ino() == locked_folder.ino()
-        {
-            return Ok(());
-        }
+        let Ok(folder_at_path) = fs::symlink_metadata(&self.path) else { return Ok(false) };
+        Ok(folder_at_path.dev() == locked_folder.dev() && folder_at_path.ino() == locked_folder.ino())
+    }
 
+    /// Creates and locks the folder again, after it was deleted or replaced while the broker ran.
+    fn create_again(&mut self) -> io::Result<()> {
         self.lock = create_and_lock(&self.path).map_err(|error| match error {
             JournalFolderError::Unusable(_, cause) => cause,
             error => io::Error::other(error),
@@ -152,21 +168,34 @@ impl JournalFolder {
     /// the last write in the files.
     pub(super) fn keep(&mut self, shard: ShardId, durable: Sequence, writes: &[JournalWrite]) -> io::Result<Sequence> {
         let (membership, files) = self.writable_files(shard)?;
+        let result = files.keep(durable, writes);
+        if let Err(error) = &result {
+            self.fail(membership, error);
+        }
 
-        let result = files.keep(durable, writes).inspect_err(|error| self.fail(membership, error));
+        // This depends only on what the bucket has, so it is done after a failure too.
+        self.delete_replaced_tails(membership, durable);
+        result
+    }
 
-        // Once the write that made this process a member is durable, a new owner no longer needs the inherited files.
-        let replaced_members = self.inherited.forget_replaced(shard, membership.joined, durable);
+    /// Deletes the shard's inherited tails if the write that made this process a member is durable. A new owner then no
+    /// longer needs them.
+    fn delete_replaced_tails(&mut self, membership: JournalMembership, durable: Sequence) {
+        let JournalMembership { shard, joined: joining_write, .. } = membership;
+        let replaced_members = self.inherited.forget_replaced(shard, joining_write, durable);
         for member in replaced_members {
             delete(&self.folder_of(shard, member));
         }
-        result
     }
 
     /// Frees the space of the writes that the bucket has. Fails if the files cannot take further writes.
     pub(super) fn shrink(&mut self, shard: ShardId) -> io::Result<()> {
         let (membership, files) = self.writable_files(shard)?;
-        files.shrink().inspect_err(|error| self.fail(membership, error))
+        let result = files.shrink();
+        if let Err(error) = &result {
+            self.fail(membership, error);
+        }
+        result
     }
 
     /// Returns this process's membership in the shard, and its files. Fails after an earlier error in these files.
@@ -182,6 +211,7 @@ impl JournalFolder {
     pub(super) fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
         self.unrecovered.remove(&shard);
 
+        // Forget the tails in memory, and collect their members, after which the subfolders are named.
         let mut obsolete_members = self.inherited.forget_before(shard, epoch);
         if let Some(own) = self.own.get(&shard)
             && own.membership.epoch < epoch

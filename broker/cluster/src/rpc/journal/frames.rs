@@ -140,7 +140,10 @@ fn frames_of_stream<'a>(
 
 /// Puts a request into a frame, with packed writes if the member can unpack them.
 fn owner_frame(id: u64, mut request: KeepWritesRequest, member_unpacks: &AtomicBool) -> OwnerFrame {
-    let is_packed = if member_unpacks.load(Ordering::Relaxed) { pack(&mut request) } else { false };
+    let mut is_packed = false;
+    if member_unpacks.load(Ordering::Relaxed) {
+        is_packed = pack(&mut request);
+    }
     OwnerFrame { id, request: Some(request), is_packed }
 }
 
@@ -169,7 +172,7 @@ async fn receive_answers(
     member_unpacks: &AtomicBool,
 ) -> io::Result<()> {
     let mut input = FrameReader::new();
-    let mut timer = pin!(sleep(PING_TIMEOUT));
+    let mut timer = pin!(reusable_timer());
     loop {
         in_time(timer.as_mut(), input.read(&mut socket)).await?;
 
@@ -211,7 +214,7 @@ pub(in crate::rpc) async fn run_member(
     put_frame(&mut member.output, &MemberFrame { unpacks: true, ..MemberFrame::default() });
 
     let mut input = FrameReader::new();
-    let mut timer = pin!(sleep(PING_TIMEOUT));
+    let mut timer = pin!(reusable_timer());
     let mut last_shrink = Instant::now();
     loop {
         // Send the answers to the previous frames, and then wait for more.
@@ -236,6 +239,7 @@ pub(in crate::rpc) async fn run_member(
 
 /// The member's end of a connection.
 struct Member {
+    /// Keeps the writes of all this broker's memberships, in memory and in the optional journal folder.
     keeper: Arc<JournalKeeper>,
     /// The open streams, by their ids.
     streams: BTreeMap<u64, OwnerStream>,
@@ -248,7 +252,7 @@ impl Member {
     fn handle_frame(&mut self, frame: OwnerFrame) -> io::Result<()> {
         let OwnerFrame { id, request, is_packed } = frame;
         let Some(mut request) = request else {
-            // The frame is the end of a stream or a ping. Both are answered with `ended`.
+            // The frame is the end of a stream or a ping. Both are answered with `ended`, and a ping has no stream to remove.
             self.end(id, &Status::cancelled(CLOSED));
             return Ok(());
         };
@@ -256,22 +260,27 @@ impl Member {
         if is_packed {
             unpack(&mut request)?;
         }
-        if let Err(refusal) = self.answer(id, request) {
+
+        let result = match self.streams.get(&id) {
+            Some(stream) => self.keeper.keep(&stream.membership, request).map(|held| self.answer(id, held)),
+            None => self.open_stream(id, request),
+        };
+        if let Err(refusal) = result {
             self.end(id, &refusal);
         }
         Ok(())
     }
 
-    /// Keeps and acknowledges the request's writes. If the stream `id` is not open yet, the request opens it instead.
-    fn answer(&mut self, id: u64, request: KeepWritesRequest) -> Result<(), Status> {
-        if let Some(stream) = self.streams.get(&id) {
-            let held = self.keeper.keep(&stream.membership, request)?;
-            put_frame(&mut self.output, &MemberFrame { id, held, ..MemberFrame::default() });
-        } else {
-            let new_stream = self.keeper.clone().accept(request)?;
-            self.streams.insert(id, new_stream);
-        }
+    /// Starts the membership that a stream's first request names.
+    fn open_stream(&mut self, id: u64, first_request: KeepWritesRequest) -> Result<(), Status> {
+        let stream = self.keeper.clone().accept(first_request)?;
+        self.streams.insert(id, stream);
         Ok(())
+    }
+
+    /// Tells the owner that this member has all writes of a stream up to `held`.
+    fn answer(&mut self, id: u64, held: Sequence) {
+        put_frame(&mut self.output, &MemberFrame { id, held, ..MemberFrame::default() });
     }
 
     /// Frees space in the journal folder, and ends the streams whose files have failed.
@@ -338,8 +347,12 @@ async fn send(socket: &mut (impl AsyncWrite + Unpin), output: &mut Vec<u8>) -> i
     socket.flush().await
 }
 
-/// Runs `step`, and fails if it takes so long that a ping or its answer is overdue. The caller keeps the timer, because
-/// resetting a timer costs less than creating one.
+/// Creates a timer for [`in_time`], which replaces its deadline at each use. That costs less than a new timer.
+fn reusable_timer() -> Sleep {
+    sleep(PING_TIMEOUT)
+}
+
+/// Runs `step`, and fails if it takes so long that a ping or its answer is overdue.
 async fn in_time(mut timer: Pin<&mut Sleep>, step: impl Future<Output = io::Result<()>>) -> io::Result<()> {
     timer.as_mut().reset(Instant::now() + PING_INTERVAL + PING_TIMEOUT);
     tokio::select! {

@@ -9,6 +9,9 @@
 //! 3. If the owner fails, the next owner reads the tail. That *seals* it: the member refuses earlier owners from then
 //!    on.
 //! 4. The tail is forgotten when the cluster's view shows a later owner.
+//!
+//! The journal folder outlives the process. The tails that earlier processes have left there are *inherited*, and their
+//! shards are *unrecovered* until they have an owner again.
 
 mod folder;
 mod frames;
@@ -221,8 +224,11 @@ impl JournalKeeper {
         memberships.retain(|_, newest| !newest.is_flushed(view, now));
 
         let tails = self.tails.lock();
-        let mut shards = self.with_folder(|folder| folder.unrecovered.clone()).unwrap_or_default();
-        shards.extend(memberships.keys().filter(|shard| tails.has_writes(**shard)));
+        let unrecovered_shards = self.with_folder(|folder| folder.unrecovered.clone());
+        let shards_with_own_tail = memberships.keys().filter(|shard| tails.has_writes(**shard));
+
+        let mut shards = unrecovered_shards.unwrap_or_default();
+        shards.extend(shards_with_own_tail);
         shards.into_iter().collect()
     }
 
@@ -238,12 +244,18 @@ impl JournalKeeper {
     /// Returns the writes that the process `member` has kept, for a new owner. If `member` is this process, it refuses
     /// earlier owners from now on. The writes of an earlier process come from the journal folder.
     pub fn read(&self, member: Incarnation, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
-        let TailRequest { shard, epoch, owner, after } = request;
-        if member != self.own {
-            let inherited_writes = self.with_folder(|folder| folder.inherited.read(shard, member, owner, after));
-            return inherited_writes.flatten().ok_or(TailError::Lost);
-        }
+        if member == self.own { self.seal_and_read(request) } else { self.read_inherited(member, request) }
+    }
 
+    /// Reads the tail that the earlier process `member` has left in the journal folder.
+    fn read_inherited(&self, member: Incarnation, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
+        let Some(folder) = &self.folder else { return Err(TailError::Lost) };
+        folder.lock().inherited.read(request.shard, member, request.owner, request.after).ok_or(TailError::Lost)
+    }
+
+    /// Seals and reads the tail that this process keeps.
+    fn seal_and_read(&self, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
+        let TailRequest { shard, epoch, owner, after } = request;
         let mut tails = self.tails.lock();
         tails.seal(shard, epoch).map_err(|_| TailError::NewerOwner)?;
         tails.read(shard, owner, after).map_err(|refusal| {
@@ -284,6 +296,8 @@ impl JournalKeeper {
         // Within an epoch, a membership is identified by the sequence number of the write with which the member joined.
         let JournalMembership { shard, epoch, joined: joining_write, .. } = *membership;
         let mut tails = self.tails.lock();
+
+        // Drop the durable writes. This returns the sequence number of the last kept write.
         let mut last_sequence = tails.trim(shard, epoch, joining_write, request.durable).map_err(refusal)?;
 
         // A broker that is about to stop still drops the durable writes, but keeps no new ones.
@@ -304,6 +318,7 @@ impl JournalKeeper {
         self: Arc<Self>,
         mut requests: Streaming<proto::KeepWritesRequest>,
     ) -> Result<BoxStream<'static, Result<proto::KeepWritesResponse, Status>>, Status> {
+        // A stream without requests is refused like one whose first request has no membership.
         let first_request = requests.message().await?.unwrap_or_default();
         let owner = self.accept(first_request)?;
         let mut shrink_ticks = interval_at(Instant::now() + SHRINK_INTERVAL, SHRINK_INTERVAL);

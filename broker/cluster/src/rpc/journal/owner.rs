@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use lockgate_cluster_state::Address;
 use lockgate_cluster_state::journal::{JournalMember, Sequence};
 use lockgate_common::tasks::essential;
 use tokio::sync::{mpsc, oneshot};
@@ -24,21 +25,29 @@ use crate::rpc::wire::{JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
 /// this sender is dropped.
 pub(in crate::rpc) type JournalLink = mpsc::UnboundedSender<NewStream>;
 
+/// How writes travel to a member.
+enum Transport {
+    Frames(JournalLink),
+    /// The member's release has no frames.
+    Grpc,
+}
+
 impl RemoteBroker {
-    /// Returns the connection for journals, and opens it if needed. It is `None` if the broker's release has no frames.
-    async fn journal_link(&self) -> Result<Option<JournalLink>, PeerError> {
+    /// Returns the transport for journals to this broker, and opens the connection for frames if needed.
+    async fn journal_link(&self) -> Result<Transport, PeerError> {
         let mut current = self.journal_frames.lock().await;
         if let Some(link) = current.as_ref()
             && !link.is_closed()
         {
-            return Ok(Some(link.clone()));
+            return Ok(Transport::Frames(link.clone()));
         }
 
+        // `journals` is the link for gRPC. Frames share its address and connector, but not its connection.
         let PeerLink { address, connector, .. } = &self.journals;
         let PeerSocket { stream, trusted: trust_ended } = connector.open(address, Some(JOURNAL_FRAMES)).await?;
         let (_, tls_session) = stream.get_ref();
         if tls_session.alpn_protocol() != Some(JOURNAL_FRAMES) {
-            return Ok(None);
+            return Ok(Transport::Grpc);
         }
 
         let (link, new_streams) = mpsc::unbounded_channel();
@@ -47,7 +56,7 @@ impl RemoteBroker {
         connector.tasks.spawn(essential("journal connection", until_stop));
 
         *current = Some(link.clone());
-        Ok(Some(link))
+        Ok(Transport::Frames(link))
     }
 }
 
@@ -71,9 +80,8 @@ impl PeerMesh {
         let requests = stream::iter([first]).chain(rest);
 
         match peer.journal_link().await {
-            Ok(Some(link)) => keep_with_frames(&link, requests.boxed(), Box::new(on_held)).await,
-            // The member's release has no frames.
-            Ok(None) => match self.keep_with_grpc(&peer.journals, requests, on_held).await {
+            Ok(Transport::Frames(link)) => keep_with_frames(&link, requests.boxed(), Box::new(on_held)).await,
+            Ok(Transport::Grpc) => match self.keep_with_grpc(&peer.journals, requests, on_held).await {
                 Ok(()) => CLOSED.to_owned(),
                 Err(error) => error.to_string(),
             },
@@ -90,9 +98,11 @@ impl PeerMesh {
     ) -> Result<(), PeerError> {
         let address = &link.address;
         let connection = link.connection().await?;
-        let call_result = match timeout(self.timeouts().tell, connection.client().keep_writes(requests)).await {
+        // The start of the stream has the same time limit as a message. The stream itself has none.
+        let start_timeout = self.timeouts().tell;
+        let call_result = match timeout(start_timeout, connection.client().keep_writes(requests)).await {
             Ok(call_result) => call_result.map_err(|status| failed(address, &status)),
-            Err(_elapsed) => Err(PeerError::broken(address, late(address))),
+            Err(_elapsed) => Err(timed_out(address)),
         };
         if call_result.is_err() {
             link.forget(&connection).await;
@@ -115,20 +125,11 @@ impl PeerMesh {
         let incarnation = Bytes::copy_from_slice(from.incarnation.0.as_bytes());
         let request = proto::ReadWritesRequest { version: JOURNAL_PROTOCOL, incarnation, shard, epoch, owner, after };
 
-        let connection = self.connect(&from.address).await.map_err(|error| match error {
-            // Either another process has taken the member's address, or this broker runs on a copy of the member's
-            // bucket. In both cases, this broker will never get the writes.
-            PeerError::OtherBucket { .. } => TailError::Lost,
-            // The member runs, and only its bucket check has failed, as when its credentials have expired. It still has
-            // the writes, so it is not reported as unreachable: an unreachable member counts as lost after some time.
-            PeerError::Unreachable { running: Some(process), .. } if process == from.incarnation => {
-                TailError::Interrupted(error)
-            }
-            error => TailError::Unreachable(error),
-        })?;
+        let connection = self.connect(&from.address).await.map_err(|error| connect_failure(from, error))?;
 
-        let Ok(read_result) = timeout(self.timeouts().ask, collect_writes(&connection, request)).await else {
-            return Err(TailError::Interrupted(PeerError::broken(&from.address, late(&from.address))));
+        let request_timeout = self.timeouts().ask;
+        let Ok(read_result) = timeout(request_timeout, collect_writes(&connection, request)).await else {
+            return Err(TailError::Interrupted(timed_out(&from.address)));
         };
         read_result.map_err(|status| match status.code() {
             Code::Aborted => TailError::NewerOwner,
@@ -136,6 +137,25 @@ impl PeerMesh {
             _ => TailError::Interrupted(failed(&from.address, &status)),
         })
     }
+}
+
+/// Decides what a failure to connect to a member means for the writes that it keeps.
+fn connect_failure(member: &JournalMember, error: PeerError) -> TailError {
+    match error {
+        // Either another process has taken the member's address, or this broker runs on a copy of the member's
+        // bucket. In both cases, this broker will never get the writes.
+        PeerError::OtherBucket { .. } => TailError::Lost,
+        // The member runs, and only its bucket check has failed, as when its credentials have expired. It still has
+        // the writes, so it is not reported as unreachable: an unreachable member counts as lost after some time.
+        PeerError::Unreachable { running: Some(process), .. } if process == member.incarnation => {
+            TailError::Interrupted(error)
+        }
+        error => TailError::Unreachable(error),
+    }
+}
+
+fn timed_out(address: &Address) -> PeerError {
+    PeerError::broken(address, late(address))
 }
 
 /// Sends the requests as a new stream on a connection for frames, and returns the reason why the stream has ended.

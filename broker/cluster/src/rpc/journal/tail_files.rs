@@ -94,6 +94,7 @@ impl TailFiles {
 
         let mut has_appended = false;
         for JournalWrite { sequence, write } in writes {
+            // A repeated write, or one after a gap, is skipped. The result shows the caller how far the files reach.
             let next_sequence = self.last() + 1;
             if *sequence == next_sequence {
                 self.append_record(*sequence, write)?;
@@ -133,8 +134,9 @@ impl TailFiles {
         // The bucket may be ahead of this member. In that case, all kept records are flushed.
         let last_flushed_write = durable.min(self.last());
         let flushed_records = (last_flushed_write - self.header.durable) as usize;
-        for record_end in self.ends.drain(..flushed_records) {
-            self.header.start = record_end;
+        if flushed_records > 0 {
+            self.header.start = self.ends[flushed_records - 1];
+            self.ends.drain(..flushed_records);
         }
         self.header.durable = durable;
         self.write_header()
@@ -159,10 +161,7 @@ impl TailFiles {
         let boundary = self.header.end.next_multiple_of(SEGMENT_BYTES);
         self.header.start = boundary;
         self.header.end = boundary;
-
-        let segments = self.stream.get_mut();
-        segments.current = None;
-        segments.position = boundary;
+        self.stream.get_mut().skip_to(boundary);
         self.write_header()
     }
 
@@ -170,12 +169,23 @@ impl TailFiles {
     /// may have referred to them.
     fn write_header(&mut self) -> io::Result<()> {
         self.header_file.write_all_at(&self.header.encode(), 0)?;
-        self.stream.get_mut().first_needed = self.header.start / SEGMENT_BYTES;
+        self.stream.get_mut().mark_spare_before(self.header.start);
         Ok(())
     }
 }
 
 impl Segments {
+    /// Closes the current file. The next byte is written at `boundary`, which is the start of a segment.
+    fn skip_to(&mut self, boundary: u64) {
+        self.current = None;
+        self.position = boundary;
+    }
+
+    /// Makes the files spare that lie wholly before this position in the stream.
+    fn mark_spare_before(&mut self, position: u64) {
+        self.first_needed = position / SEGMENT_BYTES;
+    }
+
     fn delete_spare_files(&mut self) -> io::Result<()> {
         let spare_segments = self.oldest..self.first_needed;
         self.oldest = self.first_needed;
@@ -206,6 +216,7 @@ impl Write for Segments {
         let starts_segment = offset == 0;
         let file = match self.current.take() {
             Some(file) if !starts_segment => file,
+            // The previous file is full, or none is open.
             _ => self.open_next()?,
         };
 

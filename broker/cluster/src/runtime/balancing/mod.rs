@@ -48,7 +48,8 @@ pub(super) struct Balancing {
     timing: BalancerTiming,
     /// This lock is held from reading the cluster until the catalog has the decision, so that no plan is made twice.
     state: Arc<tokio::sync::Mutex<State>>,
-    /// Wakes the balancer when the next batch of moves may start.
+    /// Wakes the balancer when the next batch of moves may start: after the command, and when
+    /// [`Self::count_finished_moves`] sees that no move is running any more.
     wake: Notify,
     /// When this broker last reported its own traffic.
     last_report: Mutex<Instant>,
@@ -62,6 +63,13 @@ struct State {
     epoch: Option<Epoch>,
     /// How many of the [`POLLS_AFTER_COMMAND`] are left.
     polls_for_command: u32,
+}
+
+impl State {
+    /// Whether polls for the command, or planned moves, are left.
+    fn has_work_left(&self) -> bool {
+        self.polls_for_command > 0 || self.balancer.planned_moves() > 0
+    }
 }
 
 /// Why a round starts.
@@ -155,40 +163,47 @@ impl Balancing {
                 continue;
             }
 
-            let new_loads = match trigger {
+            match trigger {
                 RoundTrigger::Timer => {
                     let previous_poll = last_poll;
                     last_poll = Instant::now();
-                    Some(PolledLoads { elapsed: previous_poll.elapsed(), reports: self.poll().await })
+                    let elapsed = previous_poll.elapsed();
+                    let reports = self.poll().await;
+                    self.decide(Some(PolledLoads { elapsed, reports })).await;
                 }
-                RoundTrigger::Wake => None,
-            };
-            self.decide(new_loads).await;
+                RoundTrigger::Wake => self.decide(/* new_loads */ None).await,
+            }
         }
     }
 
     /// Updates the state for a new round, and decides whether the balancer runs in it.
     async fn begin_round(&self, trigger: RoundTrigger) -> RoundMode {
         let mut state = self.state.lock().await;
-        let is_command_running = state.polls_for_command > 0 || state.balancer.planned_moves() > 0;
-        let is_balancing_wanted = self.is_enabled || is_command_running;
+        let is_balancing_wanted = self.is_enabled || state.has_work_left();
         if trigger == RoundTrigger::Timer {
             state.polls_for_command = state.polls_for_command.saturating_sub(1);
         }
 
-        let active_epoch = match self.controller_epoch() {
-            Some(epoch) if is_balancing_wanted && self.cluster.can_move_partitions().is_ok() => Some(epoch),
-            _ => None,
-        };
+        if let Some(epoch) = self.controller_epoch()
+            && is_balancing_wanted
+            && self.cluster.can_move_partitions().is_ok()
+        {
+            self.set_measuring_epoch(&mut state, Some(epoch));
+            RoundMode::Active
+        } else {
+            self.set_measuring_epoch(&mut state, None);
+            RoundMode::Paused
+        }
+    }
 
-        // A pause or a change of the controller makes the measured loads outdated, so the balancer starts afresh.
-        if state.epoch != active_epoch {
-            state.epoch = active_epoch;
+    /// Sets [`State::epoch`]. A pause or a change of the controller makes the measured loads outdated, so the balancer
+    /// then starts afresh.
+    fn set_measuring_epoch(&self, state: &mut State, epoch: Option<Epoch>) {
+        if state.epoch != epoch {
+            state.epoch = epoch;
             state.balancer = Balancer::new(self.timing);
             self.activity.lock().pause();
         }
-
-        if active_epoch.is_some() { RoundMode::Active } else { RoundMode::Paused }
     }
 
     /// This broker's epoch as the controller, or `None` if it is not the controller.
@@ -228,16 +243,12 @@ impl Balancing {
             }
             state.balancer.decide(cluster, is_automatic)
         });
-        let Some((state, decision)) = make_decision.await else { return };
+        let Some((locked_state, decision)) = make_decision.await else { return };
 
-        let reason_to_wait = match decision {
-            Decision::Wait(reason) => Some(reason),
-            Decision::AddShards(_) | Decision::Move { .. } => None,
-        };
-        let result = match decision {
-            Decision::Wait(_) => Ok(()),
-            Decision::AddShards(count) => self.add_shards(count).await,
-            Decision::Move { moves, by_command } => self.start(&moves, by_command).await,
+        let (reason_to_wait, result) = match decision {
+            Decision::Wait(reason) => (Some(reason), Ok(())),
+            Decision::AddShards(count) => (None, self.add_shards(count).await),
+            Decision::Move { moves, by_command } => (None, self.start(&moves, by_command).await),
         };
         if let Err(error) = result {
             tracing::warn!(%error, "balancing step failed: what stays uneven is planned again");
@@ -245,7 +256,7 @@ impl Balancing {
 
         // The new number of planned moves is published only now that the catalog has the started moves. Otherwise the
         // status would briefly show those moves neither as planned nor as in progress.
-        self.activity.lock().set_state(reason_to_wait, state.balancer.planned_moves());
+        self.activity.lock().set_state(reason_to_wait, locked_state.balancer.planned_moves());
     }
 
     /// Runs `call` with the current cluster, and returns its result with the state still locked. Returns `None` unless
@@ -330,7 +341,7 @@ impl Balancing {
             state.polls_for_command = POLLS_AFTER_COMMAND;
             state.balancer.rebalance(cluster, dry_run)
         });
-        let (state, plan) = make_plan.await.ok_or_else(|| no_controller("it has changed".to_owned()))?;
+        let (locked_state, plan) = make_plan.await.ok_or_else(|| no_controller("it has changed".to_owned()))?;
         let plan = plan.map_err(|reason| ControlError {
             code: ResponseError::LeaderNotAvailable,
             reason: format!("cannot rebalance yet: {reason}"),
@@ -340,7 +351,7 @@ impl Balancing {
             if plan.shards_to_add > 0 {
                 self.add_shards(plan.shards_to_add).await.map_err(control_error)?;
             }
-            self.activity.lock().set_state(/* reason_to_wait */ None, state.balancer.planned_moves());
+            self.activity.lock().set_state(/* reason_to_wait */ None, locked_state.balancer.planned_moves());
             self.wake.notify_one();
         }
         Ok(report::plan_json(&self.cluster.catalog.image(), &plan, dry_run))

@@ -3,6 +3,7 @@
 //!
 //! A *format* is a version of the stored data, which some features raise. Whenever the catalog has a new format, the
 //! controller *marks* shard 0 with it too, so that a release without the feature cannot open that shard.
+//! For data objects, the controller also *switches* the catalog to the new format first.
 
 mod format;
 
@@ -55,6 +56,13 @@ pub(super) struct CatalogLeader {
     pub(super) data_shards: u32,
 }
 
+/// The result of an attempt to open the catalog that needs no retry.
+enum CatalogOpening {
+    Opened,
+    /// The cluster has lost its catalog, and the settings forbid a new one.
+    Lost,
+}
+
 impl CatalogLeader {
     /// Runs the catalog until `stop`, or until the shard fails. `may_create` is the setting `cluster.create`.
     pub(super) async fn run(&self, shard: Arc<Shard>, may_create: bool, stop: CancellationToken) {
@@ -76,9 +84,13 @@ impl CatalogLeader {
 
     /// Opens the catalog, with retries, and then runs the controller's background work.
     async fn lead(&self, shard: &Shard, may_create: bool) {
-        while let Err(error) = self.open_catalog(shard, may_create).await {
-            tracing::warn!(%error, "catalog not opened by the new controller, retrying");
-            tokio::time::sleep(RETRY_PAUSE).await;
+        match self.open_with_retries(shard, may_create).await {
+            CatalogOpening::Opened => {}
+            CatalogOpening::Lost => {
+                tracing::error!("catalog not created: {EMPTY_CATALOG}");
+                // Wait until `run` ends. The broker keeps the shard meanwhile, so that `/readyz` shows the reason.
+                return std::future::pending().await;
+            }
         }
 
         let moves = async {
@@ -93,6 +105,16 @@ impl CatalogLeader {
         );
     }
 
+    async fn open_with_retries(&self, shard: &Shard, may_create: bool) -> CatalogOpening {
+        loop {
+            match self.open_catalog(shard, may_create).await {
+                Ok(opening) => return opening,
+                Err(error) => tracing::warn!(%error, "catalog not opened by the new controller, retrying"),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
     /// Runs [`Self::mark_format`] for each feature whose format is newer than that of partition moves.
     async fn mark_later_formats(&self, shard: &Shard) {
         for feature in Feature::ALL {
@@ -105,7 +127,7 @@ impl CatalogLeader {
     /// Waits until the catalog has the feature's format, and then switches shard 0 to that format too.
     async fn mark_format(&self, shard: &Shard, feature: Feature) {
         // The wait cannot fail, because the channel's sender lives as long as the catalog.
-        _ = self.catalog.watch().wait_for(|_| self.catalog.image().has_format(feature)).await;
+        _ = self.catalog.watch().wait_for(|_version| self.catalog.image().has_format(feature)).await;
         while let Err(error) = shard.enable_format(feature).await {
             tracing::warn!(%error, "format not switched, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -149,16 +171,14 @@ impl CatalogLeader {
     }
 
     /// Opens or creates the catalog's log, makes this broker its writer, and adds the records that a new cluster needs.
-    async fn open_catalog(&self, shard: &Shard, may_create: bool) -> anyhow::Result<()> {
+    async fn open_catalog(&self, shard: &Shard, may_create: bool) -> anyhow::Result<CatalogOpening> {
         // Only an empty shard gets a new catalog.
         let is_new_catalog = shard.partitions().is_empty();
         if is_new_catalog && !may_create {
             // The shard also remembers the result, for `/readyz`.
             let has_lost_catalog = shard.check_for_lost_catalog().await?;
             if has_lost_catalog {
-                tracing::error!("catalog not created: {EMPTY_CATALOG}");
-                // No retry would help. The broker keeps the shard, so that `/readyz` shows the reason.
-                return std::future::pending().await;
+                return Ok(CatalogOpening::Lost);
             }
         }
 
@@ -168,19 +188,20 @@ impl CatalogLeader {
 
         // The state machine grants a broker a lease on the catalog depending on how many of the committed changes that
         // broker has applied. So it has to know the version that earlier controllers have committed.
-        self.handle.send_event(Event::CatalogApplied { version });
-        self.handle.send_event(Event::CatalogCommitted { version });
+        report_committed(&self.handle, version);
         tracing::info!(version, "broker became controller");
 
         // A new cluster hides the real value of `min.insync.replicas` from clients by default.
         mask_in_new_catalog(&self.catalog).await?;
 
-        // Data shards are added last, because brokers accept clients as soon as there are some.
         switch_format(&self.catalog, shard, SwitchScope::NewClusterOnly).await?;
         self.trust.install_users(&self.catalog).await?;
+        // A new catalog gets a random id, which tells its restore points from those of a lost one.
         identify_new_catalog(&self.catalog).await?;
+
+        // Data shards are added last, because brokers accept clients as soon as there are some.
         self.catalog.add_data_shards(self.data_shards).await?;
-        Ok(())
+        Ok(CatalogOpening::Opened)
     }
 
     /// The bootstrap addresses to publish: the configured ones, or else those of all registered brokers.
@@ -202,6 +223,14 @@ impl CatalogLeader {
     }
 }
 
+/// Tells the cluster's state machine that a version of the catalog is committed.
+fn report_committed(handle: &DriverHandle, version: u64) {
+    // `CatalogCommitted` starts the wait for the other brokers. Before that, the state machine has to know that
+    // this broker has applied the version.
+    handle.send_event(Event::CatalogApplied { version });
+    handle.send_event(Event::CatalogCommitted { version });
+}
+
 /// Returns `host:port`, with brackets around an IPv6 address and without a wildcard in front of a name.
 fn bootstrap_address(listener: &ListenerAddress) -> String {
     if listener.host.contains(':') {
@@ -221,10 +250,7 @@ pub(super) struct ReplicationWaiter {
 impl VersionBarrier for ReplicationWaiter {
     fn wait_until_applied(&self, version: u64) -> BoxFuture<'_, ()> {
         async move {
-            // `CatalogCommitted` starts the wait for the other brokers. Before that, the state machine has to know that
-            // this broker has applied the version.
-            self.handle.send_event(Event::CatalogApplied { version });
-            self.handle.send_event(Event::CatalogCommitted { version });
+            report_committed(&self.handle, version);
 
             let mut replicated_version = self.replicated.clone();
             let replication = replicated_version.wait_for(|newest| *newest >= version);

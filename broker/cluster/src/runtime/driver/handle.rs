@@ -47,7 +47,10 @@ const BUCKET_TIMEOUT: Duration = Duration::from_secs(5);
 /// tolerates.
 const MAX_PENDING_MESSAGES: usize = 1_024;
 /// The key of the catalog's lease among the late leases. That lease belongs to no writer epoch, so the key uses 0.
-const CATALOG_LEASE_KEY: (ShardId, Epoch) = (CATALOG_SHARD, 0);
+const CATALOG_LEASE_KEY: LeaseKey = (CATALOG_SHARD, 0);
+
+/// Identifies a late lease: the shard's number, and its writer epoch.
+type LeaseKey = (ShardId, Epoch);
 
 /// Sends events to the driver and reads its state. Cheap to clone.
 #[derive(Clone)]
@@ -64,13 +67,21 @@ struct DriverState {
     /// The leases for reads of this broker's shards.
     leases: ArcSwap<BTreeMap<ShardId, Lease>>,
     catalog_lease: ArcSwapOption<Lease>,
-    /// The newest late lease of each shard, by the shard's number and writer epoch. It is empty while leases are on
-    /// time.
-    late_leases: ArcSwap<BTreeMap<(ShardId, Epoch), LateLease>>,
+    /// The newest late lease of each shard. It is empty while leases are on time.
+    late_leases: ArcSwap<BTreeMap<LeaseKey, LateLease>>,
     late_leases_changed: Notify,
     /// The usual time of a request to the bucket.
     bucket_ms: AtomicU64,
     status: watch::Sender<DriverStatus>,
+}
+
+/// Where a request stands that waits for the late lease of one shard.
+enum Coverage {
+    Covered,
+    /// A later lease may cover the request.
+    Awaited,
+    /// The shard expects no late lease, so it stays unconfirmed.
+    NotExpected,
 }
 
 /// The cluster as this broker knows it.
@@ -148,6 +159,7 @@ impl DriverHandle {
     pub async fn describe(&self, partitions: Arc<BTreeMap<ShardId, i64>>) -> Option<ClusterDescription> {
         let (sender, receiver) = oneshot::channel();
         self.send(DriverInput::Describe { partitions, answer: sender });
+        // The channel fails if the driver has stopped, and then this broker is not the controller either.
         receiver.await.ok().flatten()
     }
 
@@ -213,30 +225,40 @@ impl DriverHandle {
     /// timeout too.
     async fn wait_for_covering_leases(
         &self,
-        mut waiting_shards: Vec<(ShardId, Epoch)>,
+        mut waiting_shards: Vec<LeaseKey>,
         arrived_at: ClockReading,
-        confirmed_shards: &mut Vec<(ShardId, Epoch)>,
+        confirmed_shards: &mut Vec<LeaseKey>,
     ) {
         loop {
             // The subscription comes before the leases are read, so that no change in between is missed.
             let next_change = self.shared.late_leases_changed.notified();
             let late_leases = self.shared.late_leases.load_full();
 
-            // A shard without an entry expects no late lease, so it stays unconfirmed.
-            waiting_shards.retain(|key| late_leases.contains_key(key));
-
-            let covered_shards = waiting_shards.extract_if(.., |key| {
-                let (shard, _epoch) = *key;
-                let late_lease = &late_leases[key];
-                self.has_lease(shard) || late_lease.covers(arrived_at)
+            waiting_shards.retain(|&key| match self.coverage(&late_leases, key, arrived_at) {
+                Coverage::Covered => {
+                    confirmed_shards.push(key);
+                    false
+                }
+                Coverage::Awaited => true,
+                Coverage::NotExpected => false,
             });
-            confirmed_shards.extend(covered_shards);
 
             if waiting_shards.is_empty() {
                 return;
             }
             next_change.await;
         }
+    }
+
+    fn coverage(
+        &self,
+        late_leases: &BTreeMap<LeaseKey, LateLease>,
+        key: LeaseKey,
+        arrived_at: ClockReading,
+    ) -> Coverage {
+        let Some(late_lease) = late_leases.get(&key) else { return Coverage::NotExpected };
+        let (shard, _epoch) = key;
+        if self.has_lease(shard) || late_lease.covers(arrived_at) { Coverage::Covered } else { Coverage::Awaited }
     }
 
     /// Time limit for a short operation, which makes a few requests to the bucket in a row. It grows with the latency.

@@ -147,9 +147,11 @@ struct Driver {
     config: DriverConfig,
     node: ClusterNode,
     clocks: MachineClocks,
+    /// The interface that the rest of the broker uses. The tasks of slow operations send their results through it.
     handle: DriverHandle,
     shards: OpenShards,
     publisher: StatusPublisher,
+    /// Has the reason, if any, why this broker has no contact with a controller that is alive.
     isolation: Isolation,
     /// When the last warning about slow requests to the bucket was logged.
     warned_of_latency: Option<Instant>,
@@ -218,25 +220,29 @@ impl Driver {
             self.handle(Event::BucketLatency { ms: rounded_ms });
         }
 
-        // The delay of ticks shows how long a task waits for the scheduler. If such waits add up to the latency, the
-        // cause is a lack of CPU.
-        let scheduler_wait_per_request = TURNS_PER_REQUEST * self.tick_delay;
         let is_latency_raised = rounded_ms > 0;
-        self.shards.lacks_cpu = is_latency_raised && scheduler_wait_per_request >= Duration::from_millis(latency_ms);
+        let lacks_cpu = is_latency_raised && self.scheduler_wait_per_request() >= Duration::from_millis(latency_ms);
+        // While CPU is short, the shards start no additional proofs of their ownership.
+        self.shards.lacks_cpu = lacks_cpu;
 
         if rounded_ms >= SLOW_BUCKET_MS {
-            self.warn_of_latency(latency_ms);
+            let cause = if lacks_cpu { "broker short of CPU" } else { "bucket slow" };
+            self.warn_of_latency(latency_ms, cause);
         }
     }
 
+    /// Estimates how long a request to the bucket waits for the scheduler in total. The delay of ticks shows one such wait.
+    fn scheduler_wait_per_request(&self) -> Duration {
+        TURNS_PER_REQUEST * self.tick_delay
+    }
+
     /// Warns of slow requests to the bucket, at most once in [`SLOW_WARNING_INTERVAL`].
-    fn warn_of_latency(&mut self, latency_ms: u64) {
+    fn warn_of_latency(&mut self, latency_ms: u64, cause: &str) {
         if self.warned_of_latency.is_some_and(|warned_at| warned_at.elapsed() < SLOW_WARNING_INTERVAL) {
             return;
         }
         self.warned_of_latency = Some(Instant::now());
 
-        let cause = if self.shards.lacks_cpu { "broker short of CPU" } else { "bucket slow" };
         let scheduling_delay_ms = self.tick_delay.as_millis() as u64;
         tracing::warn!(
             latency_ms,
@@ -245,17 +251,19 @@ impl Driver {
         );
     }
 
+    /// The controller's address, if one is known and does not answer.
+    fn silent_controller(&mut self) -> Option<Address> {
+        let now = self.clocks.now();
+        let address = self.node.controller()?.address.clone();
+        self.node.misses_controller(now).then_some(address)
+    }
+
     /// While the controller does not answer, finds out whether messages reach it, and why this broker is isolated.
     fn check_contact(&mut self) {
-        let now = self.clocks.now();
-        let known_controller = self.node.controller().map(|controller| controller.address.clone());
-        let controller = match known_controller {
-            Some(address) if self.node.misses_controller(now) => address,
-            // The controller answers, or none is known. In both cases this broker is not isolated.
-            _ => {
-                self.isolation = Isolation::default();
-                return;
-            }
+        let Some(controller) = self.silent_controller() else {
+            // This broker is not isolated, so any earlier reason is cleared.
+            self.isolation = Isolation::default();
+            return;
         };
 
         let delivery = self.config.peers.last_delivery(&controller);

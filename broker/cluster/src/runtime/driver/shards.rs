@@ -59,6 +59,39 @@ struct OpenShard {
     proof_began: MonotonicTime,
 }
 
+impl OpenShard {
+    /// Returns an event with the age of the unflushed writes, while there are any. When the last write has become durable,
+    /// one more event says so, in which `since` is `None`.
+    fn report_pending_writes(&mut self, shard: ShardId, epoch: Epoch, now: MonotonicTime) -> Option<Event> {
+        let age = self.shard.undurable_age();
+        if age.is_none() && !self.has_pending_writes {
+            return None;
+        }
+
+        self.has_pending_writes = age.is_some();
+        let since = age.map(|age| now.before(age.as_millis() as u64));
+        Some(Event::WritesPending { shard, epoch, since })
+    }
+
+    /// Returns an event if the number of the journal's copies has changed since the last one.
+    fn report_journal_copies(&mut self, shard: ShardId, epoch: Epoch) -> Option<Event> {
+        let copies = self.shard.journal_copies();
+        if copies == self.journal_copies {
+            return None;
+        }
+
+        self.journal_copies = copies;
+        Some(Event::JournalCopies { shard, epoch, copies })
+    }
+}
+
+/// Whether a new request for a proof needs a new task for [`run_proofs`].
+#[derive(PartialEq, Eq)]
+enum ProofTask {
+    Needed,
+    AlreadyStarted,
+}
+
 /// Counts the unanswered requests for a proof of one shard. [`run_proofs`] runs until none is left.
 ///
 /// A proof answers only the requests from before its start. If two more requests arrive during the first proof, the count goes
@@ -67,10 +100,10 @@ struct OpenShard {
 struct ProofRequests(AtomicU64);
 
 impl ProofRequests {
-    /// Adds a request, and returns whether it is the only one.
-    fn add(&self) -> bool {
+    /// Adds a request. The task has to be started if no other request is unanswered.
+    fn add(&self) -> ProofTask {
         let earlier_requests = self.0.fetch_add(1, Ordering::AcqRel);
-        earlier_requests == 0
+        if earlier_requests == 0 { ProofTask::Needed } else { ProofTask::AlreadyStarted }
     }
 
     fn count(&self) -> u64 {
@@ -167,8 +200,8 @@ impl OpenShards {
     pub(super) fn prove(&mut self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
         let Some(entry) = self.open.get_mut(&(shard, epoch)) else { return };
         let now = clocks.now();
-        let is_only_request = entry.requested_proofs.add();
-        if is_only_request {
+        let task = entry.requested_proofs.add();
+        if task == ProofTask::Needed {
             entry.proof_began = now.monotonic;
             tokio::spawn(run_proofs(
                 entry.shard.clone(),
@@ -232,21 +265,9 @@ impl OpenShards {
     /// of its journal's copies. It remembers what it has reported.
     pub(super) fn pending_writes(&mut self, now: MonotonicTime) -> Vec<Event> {
         let mut events = Vec::new();
-        for ((shard, epoch), entry) in &mut self.open {
-            let age = entry.shard.undurable_age();
-            let had_pending_writes = entry.has_pending_writes;
-            entry.has_pending_writes = age.is_some();
-            // When the last write has become durable, one more event says so, in which `since` is `None`.
-            if entry.has_pending_writes || had_pending_writes {
-                let since = age.map(|age| now.before(age.as_millis() as u64));
-                events.push(Event::WritesPending { shard: *shard, epoch: *epoch, since });
-            }
-
-            let copies = entry.shard.journal_copies();
-            if entry.journal_copies != copies {
-                entry.journal_copies = copies;
-                events.push(Event::JournalCopies { shard: *shard, epoch: *epoch, copies });
-            }
+        for (&(shard, epoch), entry) in &mut self.open {
+            events.extend(entry.report_pending_writes(shard, epoch, now));
+            events.extend(entry.report_journal_copies(shard, epoch));
         }
         events
     }
@@ -299,6 +320,7 @@ async fn run_proofs(
             Ok(_) => handle.send_event(Event::OwnershipProved { shard, epoch, began }),
             Err(StoreError::NotOwner(_)) => {
                 handle.send_event(Event::ShardFailed { shard, epoch });
+                // The requests stay counted, so this task is not started again for the failed shard.
                 return;
             }
             // This is no failure of the shard: the controller's lease or the next proof may still keep it in service.
