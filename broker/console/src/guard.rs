@@ -114,6 +114,11 @@ impl<U: Clone + PartialEq> Secrets<U> {
     }
 }
 
+enum CookieChange<'a> {
+    Set(&'a str),
+    Remove,
+}
+
 /// A request from one of the console's own addresses.
 pub struct BrowserRequest {
     pub page: PageRequest,
@@ -145,13 +150,14 @@ impl BrowserRequest {
         !self.cookie(SESSION_COOKIE).is_empty()
     }
 
+    /// The URL path that is derived from the session's secret, or the console's root if there is no session cookie.
     fn session_path(&self) -> SessionPath {
         SessionPath::of(&self.address.root, self.cookie(SESSION_COOKIE))
     }
 
     /// The console's root path, below which the paths of all sessions are.
     pub(super) fn root(&self) -> SessionPath {
-        SessionPath::of(&self.address.root, "")
+        SessionPath::of(&self.address.root, /* secret */ "")
     }
 
     /// The response with a page whose links stay in this request's session.
@@ -169,20 +175,28 @@ impl BrowserRequest {
         self.show(200, &View::new("Log in", &Repost { request: &self.page }))
     }
 
+    /// Makes the response remove a cookie from the browser.
     pub(super) fn without_cookie(&self, response: HttpResponse, purpose: &str, path: &str) -> HttpResponse {
-        self.with_cookie(response, purpose, "", path)
+        self.append_cookie(response, purpose, CookieChange::Remove, path)
     }
 
-    /// Sets a cookie in the response. An empty value removes the cookie.
-    pub(super) fn with_cookie(
+    /// Sets a cookie in the response.
+    pub(super) fn with_cookie(&self, response: HttpResponse, purpose: &str, value: &str, path: &str) -> HttpResponse {
+        self.append_cookie(response, purpose, CookieChange::Set(value), path)
+    }
+
+    fn append_cookie(
         &self,
         mut response: HttpResponse,
         purpose: &str,
-        value: &str,
+        change: CookieChange<'_>,
         path: &str,
     ) -> HttpResponse {
         let secure = if self.address.is_secure { "; Secure" } else { "" };
-        let expiry = if value.is_empty() { "; Max-Age=0" } else { "" };
+        let (value, expiry) = match change {
+            CookieChange::Set(value) => (value, ""),
+            CookieChange::Remove => ("", "; Max-Age=0"),
+        };
         let cookie =
             format!("{}={value}; Path={path}{secure}; HttpOnly; SameSite=Strict{expiry}", self.cookie_name(purpose));
         response.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("names and secrets are ASCII"));
@@ -229,7 +243,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
         request.with_cookie(PageResponse::Redirect(location).into(), SESSION_COOKIE, &secret, path.as_str())
     }
 
-    /// Ends the session, and redirects to the session's own path. There the script learns that the session has ended.
+    /// Ends the session, and redirects to the session's own path. There the page's JavaScript learns that it has ended.
     fn log_out(&self, request: &BrowserRequest) -> HttpResponse {
         self.sessions.revoke(request.cookie(SESSION_COOKIE));
         let overview = request.response(PageResponse::Redirect(ROOT.to_owned()));
@@ -255,29 +269,31 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
 
         let path = session_path::page_of(&address.root, head.uri.path()).to_owned();
         let page = PageRequest { is_post: head.method == Method::POST, path, fields: Default::default() };
-        let request = BrowserRequest { page, address, cluster: self.cluster.clone(), headers: head.headers };
+        let mut request = BrowserRequest { page, address, cluster: self.cluster.clone(), headers: head.headers };
         let session_path = request.session_path();
 
         let answer = match read_form(&request, head.method, head.uri, body).await {
-            Ok(form) => self.route(request, &form, pages).await,
+            Ok(form) => {
+                request.page.fields = url::form_urlencoded::parse(&form).into_owned().collect();
+                self.route(request, pages).await
+            }
             Err(error) => Err(error),
         };
 
+        // `apply` moves the links of an error page below the session's path.
         let frame = Frame { cluster: &self.cluster, ..Frame::default() };
         answer.unwrap_or_else(|error| session_path.apply(frame.error(&error)).into())
     }
 
-    /// Answers with an asset, a login by link, a logout, or else a page. `form` has the request's URL-encoded fields.
+    /// Answers with an asset, a login by link, a logout, or else a page.
     async fn route<F>(
         &self,
-        mut request: BrowserRequest,
-        form: &[u8],
+        request: BrowserRequest,
         pages: impl FnOnce(BrowserRequest, Option<U>) -> F,
     ) -> Result<HttpResponse, PageError>
     where
         F: Future<Output = Result<HttpResponse, PageError>>,
     {
-        request.page.fields = url::form_urlencoded::parse(form).into_owned().collect();
         if let Some((media_type, content)) = assets::find(&request.page.path) {
             return Ok(response(200, media_type, content));
         }
@@ -286,6 +302,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
         match request.page.path.as_str() {
             // A GET only returns a page that repeats it as a POST, so that a link preview does not use up the link.
             "link" if !is_post => Ok(request.repost()),
+            // A link that names the broker with its secret is left to `pages`.
             "link" if request.page.field(LINK_MAKER_FIELD).is_empty() => {
                 let user = self.take_link(request.page.field("secret")).ok_or_else(invalid_link)?;
                 Ok(self.log_in(&request, user, &Destination::default()))

@@ -2,6 +2,9 @@
 //! sign-on (OAuth), or with a one-time link. Failed logins are rate-limited.
 //!
 //! The console must not be an easier way in than the Kafka listeners, so their settings decide which logins it offers.
+//!
+//! The [`BrowserGuard`] checks where a request comes from, and keeps a [`Login`] for each session cookie. The *peer* is
+//! the browser before its user is known: an anonymous [`Session`] with its address.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -90,6 +93,12 @@ pub struct ConsoleListener {
     attempts: Mutex<VecDeque<LoginAttempt>>,
 }
 
+#[derive(Clone, Copy)]
+enum LoginMethod {
+    Password,
+    SingleSignOn,
+}
+
 #[derive(Clone, Debug, PartialEq)]
 struct LoginAttempt {
     at: Instant,
@@ -128,11 +137,12 @@ impl ConsoleListener {
         services: &Arc<Services>,
         request: BrowserRequest,
         login: Option<Login>,
-        host: IpAddr,
+        socket_host: IpAddr,
     ) -> Result<HttpResponse, PageError> {
-        let host = client_address(host, &request.headers, &services.config.console.trusted_proxies)?;
+        let host = client_address(socket_host, &request.headers, &services.config.console.trusted_proxies)?;
         let peer = Session { principal: Principal::anonymous(), host, listener: "console".into() };
         let is_session_unknown = login.is_none() && request.has_session_cookie();
+        // A known session has no user either, once its login has ended.
         let user = match login {
             Some(login) => login.principal(services.clone(), peer.clone()).await?,
             None => None,
@@ -140,31 +150,31 @@ impl ConsoleListener {
 
         let is_post = request.page.is_post;
         match request.page.path.as_str() {
+            // Only links that name the broker with their secret arrive here. The guard redeems the others.
             "link" if is_post => {
                 let login = link::redeem(console, services, &request.page, &peer).await?;
                 Ok(self.guard.log_in(&request, login, &Destination::default()))
             }
             "login" if is_post => {
                 let next = Destination::parse(request.page.field("next"));
-                Ok(self.finish_login(services, &request, &peer, &next).await)
+                Ok(self.finish_login(services, &request, &peer, LoginMethod::Password, &next).await)
             }
             "oauth-start" if is_post => oauth::start(&services.config.single_sign_on(), &request),
             "oauth" if is_post => {
                 let next = oauth::started(&request).destination;
-                Ok(self.finish_login(services, &request, &peer, &next).await)
+                Ok(self.finish_login(services, &request, &peer, LoginMethod::SingleSignOn, &next).await)
             }
             // The request from the issuer's site has no cookies, so a page of the console repeats it.
             "oauth" => Ok(request.repost()),
-            _ => match user {
-                Some(principal) => {
-                    let session = Arc::new(Session { principal, ..peer });
-                    Ok(request.response(pages::respond(console, services, session, request.page.clone()).await))
-                }
-                None => {
+            _ => {
+                let Some(principal) = user else {
                     let problem = is_session_unknown.then(|| UNKNOWN_SESSION.to_owned());
-                    Ok(login_page(services, &request, &Destination::of(&request.page), 401, problem))
-                }
-            },
+                    let next = Destination::of(&request.page);
+                    return Ok(login_page(services, &request, &next, 401, problem));
+                };
+                let session = Arc::new(Session { principal, ..peer });
+                Ok(request.response(pages::respond(console, services, session, request.page.clone()).await))
+            }
         }
     }
 
@@ -174,10 +184,13 @@ impl ConsoleListener {
         services: &Services,
         request: &BrowserRequest,
         peer: &Session,
+        method: LoginMethod,
         next: &Destination,
     ) -> HttpResponse {
-        match self.log_in(services, request, peer).await {
+        let verified_login = self.log_in(services, request, peer, method).await;
+        match verified_login {
             Ok(login) => {
+                // The guard starts the session, and sets its cookie.
                 let redirect = self.guard.log_in(request, login, next);
                 // The cookie of a single sign-on has served its purpose.
                 request.without_cookie(redirect, oauth::COOKIE, request.root().as_str())
@@ -190,14 +203,19 @@ impl ConsoleListener {
     }
 
     /// Verifies the credentials in the request, within the limits of failed logins.
-    async fn log_in(&self, services: &Services, request: &BrowserRequest, peer: &Session) -> Result<Login, PageError> {
+    async fn log_in(
+        &self,
+        services: &Services,
+        request: &BrowserRequest,
+        peer: &Session,
+        method: LoginMethod,
+    ) -> Result<Login, PageError> {
         let name = request.page.field("user");
         let attempt = self.admit(peer.host, name)?;
 
-        let login = if request.page.path == "oauth" {
-            single_sign_on_login(services, request, peer).await?
-        } else {
-            password_login(services, request, peer).await?
+        let login = match method {
+            LoginMethod::Password => password_login(services, request, peer).await?,
+            LoginMethod::SingleSignOn => single_sign_on_login(services, request, peer).await?,
         };
 
         // The attempt has succeeded, so it no longer counts towards the limits.

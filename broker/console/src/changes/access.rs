@@ -1,5 +1,8 @@
 //! Changing users, ACLs and quotas. Each change reads its form and returns a [`Plan`]. Nothing changes until the user
 //! confirms the preview, and the plan's `apply` future is awaited.
+//!
+//! A plan also shows the same change as a [`command`] line and as a Terraform [`resource`], whose values are quoted
+//! [`text`] or [`bare`]. Admin requests have a result for each item, and [`all`] fails if any of them has failed.
 
 use futures_util::FutureExt;
 use lockgate_auth::GROUP_TYPE;
@@ -22,6 +25,8 @@ use crate::render::link;
 const DEFAULT_ENTITY: &str = "<default>";
 /// Makes `list_quotas` leave out entities that have more parts than the given one.
 const EXACT_ENTITY: bool = true;
+/// The hidden field by which a preview tells the confirming POST that the user did not exist.
+const IS_NEW_FIELD: &str = "is_new";
 const ENTITY_FIELDS: [&str; 3] = ["user", "client_id", "ip"];
 const ACL_FIELDS: &[FormField] = &[
     FormField::text("principal", "Principal, such as User:billing or Group:people:ops"),
@@ -112,7 +117,7 @@ fn user_resource(user: &str) -> String {
 async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let ChangedUser { name: user, mechanisms: current_mechanisms } = changed_user(context).await?;
     let is_new = current_mechanisms.is_empty();
-    let was_new_in_preview = !context.request.field("is_new").is_empty();
+    let was_new_in_preview = !context.request.field(IS_NEW_FIELD).is_empty();
     if was_new_in_preview && !is_new {
         return Err(PageError::new(
             409,
@@ -134,7 +139,7 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: user_resource(user),
         details: Details {
             needs_password: true,
-            hidden: if is_new { vec![("is_new", "1".to_owned())] } else { Vec::new() },
+            hidden: if is_new { vec![(IS_NEW_FIELD, "1".to_owned())] } else { Vec::new() },
             ..Details::default()
         },
         next,
@@ -239,8 +244,11 @@ struct AclDescription {
 /// Describes an ACL. Its command begins with `subcommand`, such as `acl create`.
 fn describe_acl(acl: &Acl, subcommand: &str) -> Result<AclDescription, PageError> {
     let Acl { resource_type, resource_name: name, pattern_type, principal, host, operation, permission } = acl;
-    let mut command =
-        command(subcommand, &[("principal", principal), ("operation", operation.name()), ("host", host)], "");
+    let mut command = command(
+        subcommand,
+        &[("principal", principal), ("operation", operation.name()), ("host", host)],
+        /* argument */ "",
+    );
     command.push(match resource_type {
         AclResourceType::Cluster => "--cluster-resource".to_owned(),
         AclResourceType::TransactionalId => format!("--transactional-id={name}"),
@@ -277,8 +285,9 @@ async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
     }
 
     let next = link("acls", [("search", acl.principal.as_str())]);
-    let details =
-        Details { warnings: LiteralStar::in_acl(&acl).map(|star| star.to_string()).collect(), ..Details::default() };
+    // Warn about each `*` that looks like a wildcard, but is taken literally.
+    let warnings = LiteralStar::in_acl(&acl).map(|star| star.to_string()).collect();
+    let details = Details { warnings, ..Details::default() };
     let apply = async move {
         for result in context.admin.create_acls(&[acl]).await? {
             result?;
@@ -337,6 +346,53 @@ fn quota_name(field: &str) -> Option<QuotaName> {
     }
 }
 
+/// The [`ENTITY_FIELDS`] that are filled in, each with its value.
+fn entity_parts(context: &PageContext) -> impl Iterator<Item = (&'static str, &str)> {
+    let parts = ENTITY_FIELDS.map(|field| (field, context.request.field(field)));
+    parts.into_iter().filter(|(_, name)| !name.is_empty())
+}
+
+/// The command that sets a quota of the form's entity, or removes it if there is no value.
+fn quota_command(context: &PageContext, key: &str, value: Option<f64>) -> Vec<String> {
+    let mut command = match value {
+        Some(value) => command("quota set", &[], &format!("{key}={value}")),
+        None => command("quota remove", &[], key),
+    };
+    for (field, name) in entity_parts(context) {
+        let option = field.replace('_', "-");
+        match name {
+            DEFAULT_ENTITY => command.push(format!("--default-{option}")),
+            _ => command.push(format!("--{option}={name}")),
+        }
+    }
+    command
+}
+
+/// The Terraform resource with all quotas that the entity has after `key` is set or removed.
+async fn quota_resource(
+    context: &PageContext,
+    entity: &QuotaEntity,
+    key: &str,
+    value: Option<f64>,
+) -> Result<String, PageError> {
+    let mut quotas = context.admin.list_quotas(entity, EXACT_ENTITY).await?;
+    let mut values = quotas.pop().map(|quota| quota.values).unwrap_or_default();
+    match value {
+        Some(value) => values.insert(key.to_owned(), value),
+        None => values.remove(key),
+    };
+    if values.is_empty() {
+        return Ok("# Remove the resource lockgate_quota of this entity.".to_owned());
+    }
+
+    let mut attributes: Vec<(&str, HclExpression)> = Vec::new();
+    for (field, name) in entity_parts(context) {
+        attributes.push((field, text(name)));
+    }
+    attributes.extend(values.iter().map(|(key, value)| (key.as_str(), bare(value))));
+    Ok(resource("lockgate_quota", &entity.to_string(), attributes))
+}
+
 async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let key = required(context, "key")?;
     let value = context.request.number::<f64>("value")?;
@@ -345,46 +401,15 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let alteration = [QuotaAlteration { entity: entity.clone(), changes: [(key.to_owned(), value)].into() }];
     all(context.admin.alter_quotas(&alteration, VALIDATE_ONLY).await?)?;
 
-    // The Terraform resource lists all quotas that the entity has after the change.
-    let mut quotas = context.admin.list_quotas(&entity, EXACT_ENTITY).await?;
-    let mut values = quotas.pop().map(|quota| quota.values).unwrap_or_default();
-    match value {
-        Some(value) => values.insert(key.to_owned(), value),
-        None => values.remove(key),
-    };
-
+    let terraform = quota_resource(context, &entity, key, value).await?;
     let summary = match value {
         Some(value) => format!("Set {key} of {entity} to {value}."),
         None => format!("Remove {key} of {entity}."),
     };
-    let mut command = match value {
-        Some(value) => command("quota set", &[], &format!("{key}={value}")),
-        None => command("quota remove", &[], key),
-    };
-
-    // Each filled-in part of the entity becomes an option of the command, and an attribute of the resource.
-    let mut attributes = Vec::new();
-    for field in ENTITY_FIELDS {
-        let name = context.request.field(field);
-        let option = field.replace('_', "-");
-        match name {
-            "" => continue,
-            DEFAULT_ENTITY => command.push(format!("--default-{option}")),
-            _ => command.push(format!("--{option}={name}")),
-        }
-        attributes.push((field, text(name)));
-    }
-
-    attributes.extend(values.iter().map(|(key, value)| (key.as_str(), bare(value))));
-    let terraform = if values.is_empty() {
-        "# Remove the resource lockgate_quota of this entity.".to_owned()
-    } else {
-        resource("lockgate_quota", &entity.to_string(), attributes)
-    };
 
     Ok(Plan {
         summary,
-        command,
+        command: quota_command(context, key, value),
         terraform,
         details: Details::default(),
         next: link("quotas", []),

@@ -1,10 +1,11 @@
-//! Resetting offsets and deleting groups.
+//! Resetting offsets and deleting groups. Each change reads its form and returns a [`Plan`], which is applied when the
+//! user confirms its preview. Admin requests have a result for each item, and [`all`] fails if any of them has failed.
 
 use std::collections::BTreeMap;
 
 use futures_util::FutureExt;
 use lockgate_catalog::acl::{Operation, ResourceType};
-use lockgate_client::admin::{GroupKind, OffsetTarget, TopicPartition};
+use lockgate_client::admin::{GroupKind, OffsetMove, OffsetTarget, TopicPartition};
 use lockgate_client::time_argument::RecordTime;
 
 use super::offsets::{MovedOffsets, partitions_of, preview_field, previewed};
@@ -68,23 +69,11 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     if kind == GroupKind::Share {
         warnings.push("The share group forgets which records after the new offsets it has finished.".to_owned());
     }
-    // Only the first offset that is out of range gets a warning.
-    for offset_move in &moves {
-        if let Some(range) = offset_move.out_of_range {
-            warnings.push(format!("{} {range}. Such offsets become the nearest that exists.", offset_move.partition));
-            break;
-        }
-    }
-
-    let option = target_option(target);
-    let words = describe_target(target);
-    let index_text = index.map_or_else(String::new, |index| index.to_string());
-    let mut options = vec![("topic", topic), ("partition", index_text.as_str())];
-    options.retain(|(_, value)| !value.is_empty());
+    warnings.extend(moves.iter().find_map(out_of_range_warning));
 
     Ok(Plan {
-        summary: format!("Reset the offsets of the group {group} {words}."),
-        command: command(&format!("group reset-offsets {option}"), &options, group),
+        summary: format!("Reset the offsets of the group {group} {}.", describe_target(target)),
+        command: reset_command(group, topic, index, target),
         terraform: NO_RESOURCE.to_owned(),
         details: Details { warnings, hidden: vec![preview_field(&moves)], moves, ..Details::default() },
         next: link("group", [("group", group)]),
@@ -92,6 +81,21 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     })
 }
 
+fn out_of_range_warning(offset_move: &OffsetMove) -> Option<String> {
+    let range = offset_move.out_of_range?;
+    Some(format!("{} {range}. Such offsets become the nearest that exists.", offset_move.partition))
+}
+
+/// The arguments of `lockgate` for the same reset.
+fn reset_command(group: &str, topic: &str, index: Option<i32>, target: OffsetTarget) -> Vec<String> {
+    let index_text = index.map_or_else(String::new, |index| index.to_string());
+    let mut options = vec![("topic", topic), ("partition", index_text.as_str())];
+    options.retain(|(_, value)| !value.is_empty());
+    command(&format!("group reset-offsets {}", target_option(target)), &options, group)
+}
+
+/// Commits the offsets that the user has seen, although the partitions may have grown since. [`preview_field`] has put
+/// them into a hidden field of the form.
 async fn commit_previewed_offsets(
     context: &PageContext,
     group: &str,
@@ -147,6 +151,7 @@ fn target(context: &PageContext) -> Result<ResetTarget, PageError> {
         "earliest" => OffsetTarget::Earliest,
         "latest" => OffsetTarget::Latest,
         "time" => {
+            // The command line's notations of time are tried first, and then the console's own.
             let time = at.parse::<RecordTime>().or_else(|_| parse_time(at).map(RecordTime::Millis))?;
             let time_ms = time.time_ms(context.services.clock.now_ms());
             return Ok(ResetTarget { target: OffsetTarget::Time(time_ms), warning: time.warning() });

@@ -189,17 +189,17 @@ async fn describe(context: &PageContext, name: &str) -> Result<Group, PageError>
         .await
         .map_err(|_| unavailable("The request timed out."))?;
     let not_found = || PageError::new(404, format!("There is no group {name}."));
-    let description = match response {
-        Ok(mut groups) => groups.remove(name).ok_or_else(not_found)?,
-        Err(error) => Err(error),
+    let page_error = |error: lockgate_client::Error| {
+        if error.is_denied() || error.is_not_found() { PageError::from(error) } else { unavailable(&error.to_string()) }
     };
 
-    match description {
+    let mut descriptions = response.map_err(page_error)?;
+    match descriptions.remove(name) {
+        None => Err(not_found()),
         // Kafka describes a group that does not exist as dead.
-        Ok(group) if group.state == "Dead" => Err(not_found()),
-        Ok(group) => Ok(group),
-        Err(error) if error.is_denied() || error.is_not_found() => Err(error.into()),
-        Err(error) => Err(unavailable(&error.to_string())),
+        Some(Ok(group)) if group.state == "Dead" => Err(not_found()),
+        Some(Ok(group)) => Ok(group),
+        Some(Err(error)) => Err(page_error(error)),
     }
 }
 
@@ -248,18 +248,19 @@ fn lag_row<'a>(context: &PageContext, group: &str, lag: &'a PartitionProgress) -
 
     // The link leads to a list instead of one record, because the offset may be a transaction marker, or deleted.
     let offset = lag.committed.unwrap_or(0);
-    let at = offset.to_string();
+    let offset_text = offset.to_string();
     let has_next_record = lag.end.is_some_and(|end| offset < end);
     let record_link = (has_next_record && context.may_on_topic(Operation::Read, topic))
-        .then(|| link("records", [("topic", topic), ("partition", &index), ("start", "oldest"), ("at", &at)]));
+        .then(|| link("records", [("topic", topic), ("partition", &index), ("start", "oldest"), ("at", &offset_text)]));
+    let lag_text = lag.lag.map(count);
 
     LagRow {
         topic,
         partition,
-        committed: if lag.committed.is_some() { at } else { "none".to_owned() },
+        committed: if lag.committed.is_some() { offset_text } else { "none".to_owned() },
         behind: lag.lag_seconds.map_or_else(|| "–".to_owned(), duration),
         lost: lag.lost.unwrap_or(0),
-        end_and_lag: lag.end.zip(lag.lag.map(count)),
+        end_and_lag: lag.end.zip(lag_text),
         record_link,
         move_link,
     }
@@ -273,6 +274,15 @@ struct TotalLag {
 }
 
 impl TotalLag {
+    const UNKNOWN: Self = Self { records: 0, is_complete: false };
+
+    fn of(partitions: &[PartitionProgress]) -> Self {
+        Self {
+            records: partitions.iter().filter_map(|partition| partition.lag).sum(),
+            is_complete: partitions.iter().all(|partition| partition.lag.is_some()),
+        }
+    }
+
     fn text(&self) -> String {
         if self.is_complete { count(self.records) } else { format!("at least {}", count(self.records)) }
     }
@@ -314,7 +324,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
     notes.sort();
     notes.dedup();
 
-    let has_offsets = progress.is_ok();
+    let total_lag = progress.as_deref().map_or(TotalLag::UNKNOWN, TotalLag::of);
     let all_lags = progress.unwrap_or_else(|error| {
         notes.push(format!("The offsets are missing: {error}"));
         Vec::new()
@@ -323,10 +333,6 @@ pub(super) async fn details(context: &PageContext) -> Page {
     if unknown_lag_count > 0 {
         notes.push(missing_partitions(unknown_lag_count));
     }
-    let total_lag = TotalLag {
-        records: all_lags.iter().filter_map(|partition| partition.lag).sum(),
-        is_complete: has_offsets && unknown_lag_count == 0,
-    };
     let charts = lag_chart(context, histories, &total_lag);
 
     // The lag in seconds is fetched only for the partitions on this page.

@@ -123,6 +123,7 @@ pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl 
         }
     }
 
+    // These are the groups that have metrics of their own. The broker's settings can exempt a group from alerts.
     for group in &state.single_groups {
         if !is_visible(&group.group) || group.exemption == Some(Exemption::All) {
             continue;
@@ -139,16 +140,27 @@ pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl 
 
 /// Whether `LockgateGroupLags` fires for a group.
 fn lags(group: &ObservedGroup, history: &History) -> bool {
-    let seconds = group.lags.iter().filter(|lag| !lag.is_uncommitted).filter_map(|lag| lag.seconds).max().unwrap_or(0);
+    let committed_partitions = group.lags.iter().filter(|lag| !lag.is_uncommitted);
+    let seconds_behind = committed_partitions.filter_map(|lag| lag.seconds).max().unwrap_or(0);
+    // A limit in the group's own config replaces all other rules.
     if let Some(limit) = group.max_lag_seconds {
-        return seconds > limit;
+        return seconds_behind > limit;
     }
-    if group.lags.iter().filter_map(|lag| lag.stall.as_ref()).any(|stall| stall.seconds > STALLED_SECONDS) {
+    if is_stalled(group) {
         return true;
     }
 
     let is_growing = is_lag_growing(&group.group, history);
-    if group.members > 0 { is_growing && seconds > FAR_BEHIND_SECONDS } else { is_growing && group.exemption.is_none() }
+    if group.members > 0 {
+        return is_growing && seconds_behind > FAR_BEHIND_SECONDS;
+    }
+    let is_exempt = matches!(group.exemption, Some(Exemption::WithoutMembers | Exemption::All));
+    is_growing && !is_exempt
+}
+
+/// Whether a member has a partition with unread records, and has committed no progress for too long.
+fn is_stalled(group: &ObservedGroup) -> bool {
+    group.lags.iter().filter_map(|lag| lag.stall.as_ref()).any(|stall| stall.seconds > STALLED_SECONDS)
 }
 
 /// Whether a group's lag in records has grown. It stands in for the lag in time, which the history does not have.

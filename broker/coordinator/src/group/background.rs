@@ -6,6 +6,9 @@
 //! - The topic watcher removes or moves the offsets of topics that are deleted or restored.
 //! - The lease watcher notes the partitions for which this broker has no lease from the controller. Heartbeats are
 //!   refused there, so the timers of their groups are postponed.
+//!
+//! The loops change a group through `with_group`. It calls a closure with the locked group and the current time, then
+//! stores the group's metadata if necessary, and schedules its timer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,19 +125,22 @@ impl GroupCoordinator {
         });
     }
 
-    /// Records the partitions without a lease. Heartbeats are refused there, so members cannot extend their sessions.
     async fn watch_leases(&self) {
         while self.runtime.log.needs_leases() {
             sleep_about(LEASE_CHECK_INTERVAL).await;
+            self.note_missing_leases();
+        }
+    }
 
-            let now = Instant::now();
-            let mut without_lease = self.without_lease.lock();
-            without_lease.retain(|_, lacked_at| now.duration_since(*lacked_at) < LEASE_GRACE_PERIOD);
-            for partition in self.runtime.partitions.iter() {
-                let is_loaded = partition.error().is_none();
-                if is_loaded && !self.runtime.log.has_lease(partition.index) {
-                    without_lease.insert(partition.index, now);
-                }
+    /// Records the partitions without a lease. Heartbeats are refused there, so members cannot extend their sessions.
+    fn note_missing_leases(&self) {
+        let now = Instant::now();
+        let mut without_lease = self.without_lease.lock();
+        without_lease.retain(|_, lacked_at| now.duration_since(*lacked_at) < LEASE_GRACE_PERIOD);
+        for partition in self.runtime.partitions.iter() {
+            let is_loaded = partition.error().is_none();
+            if is_loaded && !self.runtime.log.has_lease(partition.index) {
+                without_lease.insert(partition.index, now);
             }
         }
     }
@@ -259,19 +265,18 @@ impl GroupCoordinator {
 
         while changes.changed().await.is_ok() {
             let image = self.catalog.image();
-            let old_live_topics = std::mem::replace(&mut live_topics, image.topic_names.clone());
-            let old_restorable_topics = std::mem::replace(&mut restorable_topics, image.retained.clone());
 
             // Equal pointers mean that this part of the catalog has not changed.
-            let all_topics_remain = Arc::ptr_eq(&old_live_topics, &live_topics)
-                || old_live_topics.keys().all(|id| live_topics.contains_key(id));
-            let has_same_restorable_topics = Arc::ptr_eq(&old_restorable_topics, &restorable_topics);
-            if all_topics_remain && has_same_restorable_topics {
-                continue;
-            }
+            let is_topic_deleted = !Arc::ptr_eq(&live_topics, &image.topic_names)
+                && live_topics.keys().any(|id| !image.topic_names.contains_key(id));
+            let have_restorable_topics_changed = !Arc::ptr_eq(&restorable_topics, &image.retained);
+            live_topics = image.topic_names.clone();
+            restorable_topics = image.retained.clone();
 
-            for entry in self.runtime.partitions.entries() {
-                self.with_group(&entry, |group, now| self.remove_offsets_of_deleted_topics(&entry, group, now));
+            if is_topic_deleted || have_restorable_topics_changed {
+                for entry in self.runtime.partitions.entries() {
+                    self.with_group(&entry, |group, now| self.remove_offsets_of_deleted_topics(&entry, group, now));
+                }
             }
         }
     }

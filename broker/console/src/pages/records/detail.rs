@@ -84,7 +84,8 @@ impl Hex {
         let shown = &bytes[..bytes.len().min(SHOWN_HEX_BYTES)];
         for (index, row) in shown.chunks(HEX_ROW_BYTES).enumerate() {
             positions.push(format!("{:04x}", index * HEX_ROW_BYTES));
-            digits.push(Content::Binary(row).line(usize::MAX).text);
+            let hex_pairs = Content::Binary(row).line(/* limit */ usize::MAX);
+            digits.push(hex_pairs.text);
             text.push(row.iter().copied().map(printable).collect::<String>());
         }
 
@@ -101,10 +102,30 @@ fn printable(byte: u8) -> char {
     if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '·' }
 }
 
+/// The text of a part's raw view, and whether it is cut off. Null and binary data have no such view.
+fn raw_text(content: Content<'_>, is_decoded: bool) -> Option<(String, bool)> {
+    match content {
+        Content::Null | Content::Binary(_) => None,
+        // Decoded data has no stored text, so its raw view is the JSON in one line.
+        Content::Json(_) if is_decoded => {
+            let line = content.line(SHOWN_TEXT_BYTES);
+            Some((line.text, line.is_cut))
+        }
+        Content::Json(text) | Content::Text(text) => Some(shortened([text], SHOWN_TEXT_BYTES)),
+    }
+}
+
 impl PartView {
     fn new(side: Side, part: Part<'_>) -> Self {
         let content = part.content();
-        let mut view = Self {
+        let (tree_lines, is_tree_cut) = match content {
+            Content::Json(json) => tree(json, SHOWN_TEXT_BYTES),
+            Content::Null | Content::Text(_) | Content::Binary(_) => (Vec::new(), false),
+        };
+        let raw = raw_text(content, part.decoded.is_some());
+        let is_raw_cut = raw.as_ref().is_some_and(|(_, is_cut)| *is_cut);
+
+        Self {
             name: side.name(),
             format: part.decoded.as_ref().map_or(content.format(), |decoded| decoded.format.as_str()).to_owned(),
             size: part.stored.map_or_else(String::new, |stored| render::bytes(stored.len() as f64)),
@@ -112,30 +133,10 @@ impl PartView {
             number: part.stored.and_then(|stored| Content::Binary(stored).number()),
             problem: part.problem.clone(),
             hex: part.stored.filter(|stored| !stored.is_empty()).map(Hex::new),
-            ..Self::default()
-        };
-
-        if let Content::Json(json) = content {
-            let (lines, is_cut) = tree(json, SHOWN_TEXT_BYTES);
-            view.tree = lines;
-            view.is_cut = is_cut;
+            tree: tree_lines,
+            raw: raw.map(|(text, _)| text),
+            is_cut: is_tree_cut || is_raw_cut,
         }
-
-        match content {
-            Content::Null | Content::Binary(_) => {}
-            // Decoded data has no stored text, so its raw view is the JSON in one line.
-            Content::Json(_) if part.decoded.is_some() => {
-                let line = content.line(SHOWN_TEXT_BYTES);
-                view.raw = Some(line.text);
-                view.is_cut |= line.is_cut;
-            }
-            Content::Json(text) | Content::Text(text) => {
-                let (shown_text, is_cut) = shortened([text], SHOWN_TEXT_BYTES);
-                view.raw = Some(shown_text);
-                view.is_cut |= is_cut;
-            }
-        }
-        view
     }
 
     /// A part with only a raw view, from the text that a scan has returned.
@@ -248,6 +249,7 @@ impl Source {
         let id = format!("{}-{}", self.partition, self.offset);
         let decoders = decoders(&context.request);
 
+        // The decoding runs on a blocking thread, with the schemas that the user may read.
         with_schemas(&context.console, &context.access, async move |mut schemas| {
             let view = stored.record.view();
             let mut parts = Vec::new();
@@ -294,10 +296,10 @@ impl Source {
             }
         }
 
-        let decoders = decoder_fields(&context.request);
-        record.links.push(("Send again", self.link("resend") + &decoders));
+        let decoder_query = decoder_fields(&context.request);
+        record.links.push(("Send again", self.link("resend") + &decoder_query));
         if has_key && has_value && context.may_on_topic(Operation::Write, self.topic.name.as_str()) {
-            record.links.push(("Delete this key", self.link("delete-key") + &decoders));
+            record.links.push(("Delete this key", self.link("delete-key") + &decoder_query));
         }
         Ok(record)
     }
@@ -325,7 +327,7 @@ impl Source {
 
 pub(in crate::pages) async fn record(context: &PageContext) -> Page {
     let source = Source::of(context)?;
-    let decoders = decoder_fields(&context.request);
+    let decoder_query = decoder_fields(&context.request);
     let mut record = match source.find(context).await? {
         Availability::Whole(stored) => source.show_with_links(context, stored).await?,
         Availability::StartOnly { reason } => source.show_start(context, reason).await?,
@@ -333,13 +335,13 @@ pub(in crate::pages) async fn record(context: &PageContext) -> Page {
 
     // The script asks for a fragment to show the record inside the list.
     if !context.request.field("fragment").is_empty() {
-        record.links.push(("Own page", source.link("record") + &decoders));
+        record.links.push(("Own page", source.link("record") + &decoder_query));
         return Ok(Reply::fragment(&record));
     }
 
     let name = source.topic.name.as_str();
     let title = format!("{name}, partition {}, offset {}", source.partition, source.offset);
-    let all = Action::new("All records", link("records", [("topic", name)]) + &decoders);
+    let all = Action::new("All records", link("records", [("topic", name)]) + &decoder_query);
     Ok(View::new(title, &RecordPage { record }).action(all).into())
 }
 
@@ -353,8 +355,9 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
         "key" => stored.record.view().key,
         "value" => stored.record.view().value,
         "headers" => {
-            let lines = tokio::task::spawn_blocking(move || header_lines(&stored.record.view(), WHOLE_RECORD_BYTES));
-            return Ok(Reply::file(name + ".jsonl", lines.await.map_err(PageError::unavailable)??));
+            let task = tokio::task::spawn_blocking(move || header_lines(&stored.record.view(), WHOLE_RECORD_BYTES));
+            let lines_result = task.await.map_err(PageError::unavailable)?;
+            return Ok(Reply::file(name + ".jsonl", lines_result?));
         }
         _ => return Err(PageError::invalid("The part must be key, value or headers.")),
     };

@@ -38,6 +38,8 @@ const MAX_LINK_BYTES: usize = 2_000;
 const MAX_SHARES: usize = 64;
 /// A typed number is a time (ms since 1970) if it is at least this large, and else an offset. This time is in 2001.
 const FIRST_TYPED_TIME_MS: i64 = 1_000_000_000_000;
+/// A scan that starts at this offset starts at its partition's end.
+const END_OFFSET: i64 = i64::MAX;
 
 #[derive(Template)]
 #[template(path = "records.html")]
@@ -185,21 +187,26 @@ pub(super) async fn records(context: &PageContext) -> Page {
 fn start(request: &PageRequest, now_ms: i64) -> Result<ScanStart, PageError> {
     let at = request.field("at").trim();
     let is_backwards = is_backwards(request);
-    let offset = match request.field("start") {
-        "time" => return start_at_time(at, is_backwards, now_ms),
+    match request.field("start") {
+        "time" => start_at_time(at, is_backwards, now_ms),
         "offset" => {
             let digits = at.strip_prefix("offset").unwrap_or(at).trim();
-            Some(digits.parse::<i64>().map_err(|_| PageError::invalid("Enter the offset as a number."))?)
+            let offset = digits.parse::<i64>().map_err(|_| PageError::invalid("Enter the offset as a number."))?;
+            Ok(ScanStart::From(offset))
         }
-        _ => guess_offset(at),
-    };
+        _ => guess_start(at, is_backwards, now_ms),
+    }
+}
 
-    match offset {
+/// The start for a text that may be empty, an offset or a time.
+fn guess_start(at: &str, is_backwards: bool, now_ms: i64) -> Result<ScanStart, PageError> {
+    if at.is_empty() {
+        return Ok(if is_backwards { ScanStart::Before(END_OFFSET) } else { ScanStart::From(0) });
+    }
+    match guess_offset(at) {
         Some(offset) if is_backwards => Ok(ScanStart::Before(offset.saturating_add(1))),
         Some(offset) => Ok(ScanStart::From(offset)),
-        None if !at.is_empty() => start_at_time(at, is_backwards, now_ms),
-        None if is_backwards => Ok(ScanStart::Before(i64::MAX)),
-        None => Ok(ScanStart::From(0)),
+        None => start_at_time(at, is_backwards, now_ms),
     }
 }
 
@@ -239,32 +246,39 @@ fn wanted_partitions(request: &PageRequest, topic: &Topic) -> Result<Range<i32>,
 /// Starts a search, or continues it from the field `cursor`.
 fn pager(request: &PageRequest, topic: &Topic, now_ms: i64) -> Result<Pager, PageError> {
     let is_tail = !request.field("tail").is_empty();
-    let start = if is_tail { ScanStart::From(i64::MAX) } else { start(request, now_ms)? };
+    let start = if is_tail { ScanStart::From(END_OFFSET) } else { start(request, now_ms)? };
     let wanted_indexes = wanted_partitions(request, topic)?;
-    if request.field("cursor").is_empty() {
-        return Ok(Pager {
-            partitions: wanted_indexes.map(|index| PartitionCursor::new(index, None)).collect(),
-            start,
-            is_tail,
-        });
-    }
+    let partitions = match request.field("cursor") {
+        // A partition without an offset of its own begins at `start`.
+        "" => wanted_indexes.map(|index| PartitionCursor::new(index, None)).collect(),
+        cursor => resume_partitions(cursor, topic, wanted_indexes, is_tail)?,
+    };
+    Ok(Pager { partitions, start, is_tail })
+}
 
+/// Where each partition continues after the page that has produced the cursor.
+fn resume_partitions(
+    cursor: &str,
+    topic: &Topic,
+    wanted_indexes: Range<i32>,
+    is_tail: bool,
+) -> Result<Vec<PartitionCursor>, PageError> {
     let damaged = || PageError::invalid("The link is damaged.");
-    let mut partitions = PartitionCursor::parse_all(request.field("cursor")).ok_or_else(damaged)?;
+    let mut partitions = PartitionCursor::parse_all(cursor).ok_or_else(damaged)?;
     let mut indexes_in_cursor = BTreeSet::new();
-    for cursor in &partitions {
-        let is_repeated = !indexes_in_cursor.insert(cursor.partition);
-        if is_repeated || cursor.partition >= topic.partitions {
+    for entry in &partitions {
+        let is_repeated = !indexes_in_cursor.insert(entry.partition);
+        if is_repeated || entry.partition >= topic.partitions {
             return Err(damaged());
         }
     }
 
     if is_tail {
-        // A partition that the cursor lacks was added during the tail, so all its records are new.
+        // A partition that the cursor lacks was added during the tail, so it is read from offset 0.
         let added_indexes = wanted_indexes.filter(|index| !indexes_in_cursor.contains(index));
         partitions.extend(added_indexes.map(|index| PartitionCursor::new(index, Some(0))));
     }
-    Ok(Pager { partitions, start, is_tail })
+    Ok(partitions)
 }
 
 fn leader(context: &PageContext, topic: &Topic, partition: i32) -> Result<i32, PageError> {
@@ -275,6 +289,7 @@ fn leader(context: &PageContext, topic: &Topic, partition: i32) -> Result<i32, P
 /// Has the partition's leader run a scan.
 async fn scan(context: &PageContext, topic: &Topic, scan: Scan) -> Result<ScanResult, PageError> {
     let leader = leader(context, topic, scan.partition)?;
+    // Options need a query of their own, so that an earlier release refuses them instead of ignoring them.
     let query =
         if scan.options == ScanOptions::default() { Query::Records(scan) } else { Query::RecordsWithOptions(scan) };
     context.ask(leader, &query).await.map_err(|error| match error {
@@ -316,6 +331,11 @@ enum SearchStatus {
 }
 
 impl SearchStatus {
+    /// The number of offsets that were passed and their total, while a search is under way.
+    fn progress(self) -> Option<(u64, u64)> {
+        if let Self::Searching { passed, total } = self { Some((passed, total)) } else { None }
+    }
+
     fn text(self) -> String {
         let count = |number: u64| render::count(number.try_into().unwrap_or(i64::MAX));
         match self {
@@ -335,6 +355,7 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
     let has_text_filter = !request.field("text").is_empty();
     let has_filter = has_text_filter || !request.field("key").is_empty();
 
+    // Each scan may read one of this many equal shares of the page's bytes.
     let shares = pager.partitions.len().min(MAX_SHARES) as u16;
     let read = pager.read(|partition, start, limit| {
         scan(context, topic, Scan { shares, limit: Some(limit), ..search(request, topic, partition, start) })
@@ -345,6 +366,7 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
     let passed_on_earlier_pages = request.field("passed").parse().unwrap_or(0);
     let passed_in_total = offsets_passed.saturating_add(passed_on_earlier_pages);
     let cursor = pager.cursor(FailedPartitions::WaitFor);
+    let has_next_page = !cursor.is_empty();
 
     let is_tail_behind = is_tail && offsets_left > 0;
     let status = if is_tail_behind {
@@ -353,21 +375,11 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
         SearchStatus::TailWaiting
     } else if !has_filter && !is_over_budget {
         SearchStatus::Browsing
-    } else if cursor.is_empty() {
+    } else if !has_next_page {
         SearchStatus::Finished { passed: passed_in_total }
     } else {
         SearchStatus::Searching { passed: passed_in_total, total: passed_in_total.saturating_add(offsets_left) }
     };
-
-    let mut next_pages = Vec::new();
-    if !cursor.is_empty() {
-        let label = if is_tail { "Show new records" } else { "Read on" };
-        next_pages.push(next_page(request, label, &cursor, passed_in_total));
-    }
-    if pager.is_waiting() {
-        let unordered_cursor = pager.cursor(FailedPartitions::Overtake);
-        next_pages.push(next_page(request, "Read on out of order", &unordered_cursor, passed_in_total));
-    }
 
     let mut rows: Vec<_> = records.into_iter().map(|record| Row::new(request, topic.name.as_str(), record)).collect();
     if is_tail {
@@ -382,9 +394,23 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
         is_tail,
         continues: !has_failures && (is_over_budget || is_tail_behind),
         status: status.text(),
-        progress: if let SearchStatus::Searching { passed, total } = status { Some((passed, total)) } else { None },
-        next_pages,
+        progress: status.progress(),
+        next_pages: next_pages(request, &pager, &cursor, passed_in_total),
     }
+}
+
+/// The buttons that lead on: one if records are left, and another if the list has stopped for a failed partition.
+fn next_pages(request: &PageRequest, pager: &Pager, cursor: &str, offsets_passed: u64) -> Vec<NextPage> {
+    let mut buttons = Vec::new();
+    if !cursor.is_empty() {
+        let label = if pager.is_tail { "Show new records" } else { "Read on" };
+        buttons.push(next_page(request, label, cursor, offsets_passed));
+    }
+    if pager.is_waiting() {
+        let unordered_cursor = pager.cursor(FailedPartitions::Overtake);
+        buttons.push(next_page(request, "Read on out of order", &unordered_cursor, offsets_passed));
+    }
+    buttons
 }
 
 fn next_page(request: &PageRequest, label: &'static str, cursor: &str, offsets_passed: u64) -> NextPage {

@@ -34,7 +34,8 @@ enum State {
     Read,
     /// It was scanned to its end.
     Finished,
-    Failed(String),
+    /// Its scan has failed, and is not repeated on this page. Its buffer is empty.
+    Failed { reason: String, treatment: FailedPartitions },
 }
 
 /// How far one partition is read.
@@ -109,13 +110,26 @@ impl PartitionCursor {
         by_time.then(by_buffer)
     }
 
+    /// What the merge does when it is this partition's turn. `None` if the page goes on without the partition.
+    fn step(&self) -> Option<Step> {
+        if self.has_records() {
+            Some(Step::TakeRecord)
+        } else if self.needs_scan() {
+            Some(Step::Scan)
+        } else if self.holds_others_back() {
+            Some(Step::EndPage)
+        } else {
+            None
+        }
+    }
+
     fn has_records(&self) -> bool {
         !self.records.is_empty()
     }
 
-    /// Whether the partition has failed at a known time. To keep the order, a page has to end at that time.
+    /// Whether the page has to end when it is this partition's turn.
     fn holds_others_back(&self) -> bool {
-        self.has_failed() && self.time.is_some()
+        matches!(self.state, State::Failed { treatment: FailedPartitions::WaitFor, .. })
     }
 
     fn needs_scan(&self) -> bool {
@@ -123,11 +137,19 @@ impl PartitionCursor {
     }
 
     fn has_failed(&self) -> bool {
-        matches!(self.state, State::Failed(_))
+        matches!(self.state, State::Failed { .. })
+    }
+
+    /// Notes a failed scan. The page waits for the partition only if it knows at which time to stop. A tail never waits.
+    fn fail(&mut self, reason: String, is_tail: bool) {
+        let treatment =
+            if self.time.is_some() && !is_tail { FailedPartitions::WaitFor } else { FailedPartitions::Overtake };
+        self.state = State::Failed { reason, treatment };
     }
 
     /// Buffers the records of a scan, and moves on to where the scan has ended.
     fn take(&mut self, result: ScanResult, is_backwards: bool) {
+        // `result.offsets` lie between the start of the scan and the partition's end in the direction of reading.
         self.has_old_leader = result.offsets.is_none();
         if let Some(offsets) = &result.offsets {
             let scan_start = if is_backwards { offsets.end } else { offsets.start };
@@ -137,7 +159,9 @@ impl PartitionCursor {
             }
             self.end = Some(partition_end);
         }
-        self.next = self.offset_after(&result, is_backwards);
+        if let Some(offset) = offset_after(&result, is_backwards) {
+            self.next = Some(offset);
+        }
 
         if let Some(timestamp) = result.last_timestamp {
             self.time = Some(timestamp);
@@ -148,24 +172,21 @@ impl PartitionCursor {
         self.state = if result.next.is_some() { State::Read } else { State::Finished };
         self.records = result.records;
     }
+}
 
-    /// The offset at which to continue after a scan.
-    fn offset_after(&self, result: &ScanResult, is_backwards: bool) -> Option<i64> {
-        if result.next.is_some() {
-            return result.next;
-        }
-
-        // A finished scan names no next offset, but a live tail needs one. It continues at the partition's end or, if
-        // the leader does not report that, after the last record.
-        if !self.has_old_leader {
-            return self.end;
-        }
-        match result.records.back() {
-            Some(last_record) if is_backwards => Some(last_record.offset),
-            Some(last_record) => Some(last_record.offset + 1),
-            None => self.next,
-        }
+/// The offset at which to continue after a scan, if its result tells.
+fn offset_after(result: &ScanResult, is_backwards: bool) -> Option<i64> {
+    if result.next.is_some() {
+        return result.next;
     }
+
+    // A finished scan names no next offset, but a live tail needs one. It continues at the partition's end or, if
+    // the leader does not report that, after the last record.
+    if let Some(offsets) = &result.offsets {
+        return Some(if is_backwards { offsets.start } else { offsets.end });
+    }
+    let last_record = result.records.back()?;
+    Some(if is_backwards { last_record.offset } else { last_record.offset + 1 })
 }
 
 /// Parses a number of a cursor, which may be missing or empty.
@@ -189,7 +210,7 @@ pub(super) struct Progress {
     pub(super) offsets_left: u64,
 }
 
-/// How the next page treats the partitions that have failed, if they fail again.
+/// How a page treats a partition whose scan fails.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum FailedPartitions {
     /// It keeps the order of time, and so stops where a failed partition may have a record.
@@ -198,11 +219,38 @@ pub(super) enum FailedPartitions {
     Overtake,
 }
 
-/// The outcome of scanning several partitions at once.
-#[derive(Default)]
-struct ScanRound {
+/// How much of its budget a page has used.
+struct Budget {
+    started_at: Instant,
     successful_scans: usize,
     bytes_read: usize,
+}
+
+impl Budget {
+    fn start() -> Self {
+        Self { started_at: Instant::now(), successful_scans: 0, bytes_read: 0 }
+    }
+
+    fn charge(&mut self, result: &ScanResult) {
+        self.successful_scans += 1;
+        self.bytes_read = self.bytes_read.saturating_add(result.bytes_read);
+    }
+
+    /// The limits apply only after a successful scan, so that pages make progress.
+    fn is_spent(&self) -> bool {
+        let is_at_limit = self.bytes_read >= PAGE_BYTES || self.started_at.elapsed() > PAGE_TIME;
+        self.successful_scans > 0 && is_at_limit
+    }
+}
+
+/// What the merge has to do next.
+enum Step {
+    /// The first of the buffered records is the page's next one.
+    TakeRecord,
+    /// A partition with an empty buffer may have the next record.
+    Scan,
+    /// No partition can supply a record, or the page waits for one that has failed.
+    EndPage,
 }
 
 pub(super) struct Pager {
@@ -220,49 +268,41 @@ impl Pager {
         F: Future<Output = Result<ScanResult, PageError>>,
     {
         let mut records = Vec::new();
-        let started_at = Instant::now();
-        let mut bytes_read = 0usize;
-        let mut successful_scans = 0;
-        let mut is_over_budget = false;
+        let mut budget = Budget::start();
 
         while records.len() < RECORDS_PER_PAGE {
-            let Some(partition) = self.next_partition(is_over_budget) else { break };
-            if let Some(record) = partition.records.pop_front() {
-                records.push(record);
-                continue;
-            }
-            if partition.has_failed() {
-                break;
-            }
-
-            // The partition needs a scan. The budget applies only after a successful one, so that pages make progress.
-            let is_budget_spent = bytes_read >= PAGE_BYTES || started_at.elapsed() > PAGE_TIME;
-            if successful_scans > 0 && is_budget_spent {
-                is_over_budget = true;
-                // A tail still shows the records that other partitions have buffered.
-                if self.is_tail {
-                    continue;
+            let missing_records = RECORDS_PER_PAGE - records.len();
+            match self.next_step() {
+                Step::TakeRecord => records.extend(self.pop_buffered_record()),
+                Step::Scan if budget.is_spent() => {
+                    if self.is_tail {
+                        // A tail still shows the records that other partitions have buffered.
+                        let buffered_records = std::iter::from_fn(|| self.pop_buffered_record());
+                        records.extend(buffered_records.take(missing_records));
+                    }
+                    return RecordsRead { records, is_over_budget: true };
                 }
-                break;
+                Step::Scan => self.scan_next_partitions(&scan, missing_records, &mut budget).await,
+                Step::EndPage => break,
             }
-
-            let round = self.scan_next_partitions(&scan, RECORDS_PER_PAGE - records.len()).await;
-            successful_scans += round.successful_scans;
-            bytes_read = bytes_read.saturating_add(round.bytes_read);
         }
-        RecordsRead { records, is_over_budget }
+        RecordsRead { records, is_over_budget: false }
     }
 
-    /// The partition that has the page's next record, or may have it. `None` if no partition can supply a record.
-    fn next_partition(&mut self, is_over_budget: bool) -> Option<&mut PartitionCursor> {
+    /// Each partition that is still in the merge asks for a step. The first one in the order of reading decides.
+    fn next_step(&self) -> Step {
         let is_backwards = self.start.is_backwards();
-        let is_tail = self.is_tail;
-        let candidates = self.partitions.iter_mut().filter(|cursor| {
-            let can_be_scanned = cursor.needs_scan() && !is_over_budget;
-            let ends_page = cursor.holds_others_back() && !is_tail;
-            cursor.has_records() || can_be_scanned || ends_page
-        });
-        candidates.min_by(|one, other| one.reading_order(other, is_backwards))
+        let candidates = self.partitions.iter().filter_map(|cursor| Some((cursor, cursor.step()?)));
+        let first = candidates.min_by(|(one, _), (other, _)| one.reading_order(other, is_backwards));
+        first.map_or(Step::EndPage, |(_, step)| step)
+    }
+
+    /// Takes the buffered record that comes first in the order of reading.
+    fn pop_buffered_record(&mut self) -> Option<ShownRecord> {
+        let is_backwards = self.start.is_backwards();
+        let candidates = self.partitions.iter_mut().filter(|cursor| cursor.has_records());
+        let first = candidates.min_by(|one, other| one.reading_order(other, is_backwards))?;
+        first.records.pop_front()
     }
 
     /// Scans the partitions that come next, all at once, and buffers their records.
@@ -270,8 +310,8 @@ impl Pager {
         &mut self,
         scan: &impl Fn(i32, ScanStart, usize) -> F,
         missing_records: usize,
-    ) -> ScanRound
-    where
+        budget: &mut Budget,
+    ) where
         F: Future<Output = Result<ScanResult, PageError>>,
     {
         let is_backwards = self.start.is_backwards();
@@ -294,21 +334,19 @@ impl Pager {
         }
         let answers = join_all(scans).await;
 
-        let mut round = ScanRound::default();
         for (cursor, answer) in cursors.into_iter().zip(answers) {
             match answer {
                 Ok(result) => {
-                    round.successful_scans += 1;
-                    round.bytes_read = round.bytes_read.saturating_add(result.bytes_read);
+                    budget.charge(&result);
                     cursor.take(result, is_backwards);
                 }
-                Err(error) => cursor.state = State::Failed(error.message),
+                Err(error) => cursor.fail(error.message, self.is_tail),
             }
         }
-        round
     }
 
-    /// The cursor of the next page. It is empty if all records have been shown.
+    /// The cursor of the next page. It is empty if all records have been shown. `failed_partitions` says how that page
+    /// treats the partitions that have failed on this one, if they fail again.
     pub(super) fn cursor(&self, failed_partitions: FailedPartitions) -> String {
         let mut entries = Vec::from_iter(&self.partitions);
         if !self.is_tail {
@@ -322,14 +360,14 @@ impl Pager {
         entries.sort_by_key(|cursor| match cursor.state {
             State::Unread => 0,
             State::Read | State::Finished => 1,
-            State::Failed(_) => 2,
+            State::Failed { .. } => 2,
         });
         entries.into_iter().map(|cursor| self.print(cursor, failed_partitions)).collect::<Vec<_>>().join("_")
     }
 
     /// Formats one entry of the cursor, for [`PartitionCursor::parse`].
     fn print(&self, cursor: &PartitionCursor, failed_partitions: FailedPartitions) -> String {
-        // A failed partition holds back the others only if its time is known, so omitting the time lets them overtake.
+        // The next page cannot wait for a partition whose time it is not told; see `PartitionCursor::fail`.
         let is_overtaken = cursor.has_failed() && failed_partitions == FailedPartitions::Overtake;
         let time = if self.is_tail || is_overtaken { None } else { cursor.next_time() };
 
@@ -357,14 +395,14 @@ impl Pager {
     /// Each partition whose scan has failed, with the reason.
     pub(super) fn failures(&self) -> impl Iterator<Item = (i32, &str)> {
         self.partitions.iter().filter_map(|cursor| match &cursor.state {
-            State::Failed(reason) => Some((cursor.partition, reason.as_str())),
+            State::Failed { reason, .. } => Some((cursor.partition, reason.as_str())),
             State::Unread | State::Read | State::Finished => None,
         })
     }
 
     /// Whether a failed partition holds back the records of the other partitions, to keep the order of time.
     pub(super) fn is_waiting(&self) -> bool {
-        !self.is_tail && self.partitions.iter().any(PartitionCursor::holds_others_back)
+        self.partitions.iter().any(PartitionCursor::holds_others_back)
     }
 
     pub(super) fn has_old_leader(&self) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! Each page shows its form for a GET. For a POST it sends the record and redirects, or shows the form again with the
 //! problem. The forms are only posted, so that no record is in a URL. A *side* is a record's key or its value.
+//! The [`Source`] is the stored record that a request names by topic, partition and offset.
 
 use askama::Template;
 use lockgate_catalog::Topic;
@@ -61,37 +62,53 @@ impl ProduceForm<'_> {
     }
 }
 
+/// Why the record in the form was not produced.
+enum NotProduced {
+    /// The user may post the form again despite this warning.
+    Warning(String),
+    Failed(PageError),
+}
+
 pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Write)?;
+    if !context.request.is_post {
+        return Ok(produce_form(context, &topic, None).await);
+    }
+
+    match send_typed_record(context, &topic).await {
+        Ok(redirect) => Ok(redirect),
+        Err(reason) => Ok(produce_form(context, &topic, Some(reason)).await),
+    }
+}
+
+async fn send_typed_record(context: &PageContext, topic: &Topic) -> Result<Reply, NotProduced> {
+    let ignores_warning = !context.request.field("despite_warning").is_empty();
+    let TypedRecord { record, warning } = typed_record(context).await.map_err(NotProduced::Failed)?;
+    if !ignores_warning && let Some(warning) = warning {
+        return Err(NotProduced::Warning(warning));
+    }
+
+    let former_partition = None;
+    let summary = "Produce a record";
+    send(context, topic, record, former_partition, "produce-record", summary).await.map_err(NotProduced::Failed)
+}
+
+async fn produce_form(context: &PageContext, topic: &Topic, last_attempt: Option<NotProduced>) -> Reply {
     let request = &context.request;
     let name = topic.name.as_str();
-
-    let mut problem = None;
-    let mut has_warning = false;
-    if request.is_post {
-        let ignores_warning = !request.field("despite_warning").is_empty();
-        match typed_record(context).await {
-            Ok(TypedRecord { warning: Some(warning), .. }) if !ignores_warning => {
-                has_warning = true;
-                problem = Some(warning);
-            }
-            Ok(TypedRecord { record, .. }) => {
-                match send(context, &topic, record, None, "produce-record", "Produce a record").await {
-                    Ok(reply) => return Ok(reply),
-                    Err(error) => problem = Some(error.message),
-                }
-            }
-            Err(error) => problem = Some(error.message),
-        }
-    }
+    let has_warning = matches!(last_attempt, Some(NotProduced::Warning(_)));
+    let problem = last_attempt.map(|reason| match reason {
+        NotProduced::Warning(warning) => warning,
+        NotProduced::Failed(error) => error.message,
+    });
 
     let mut subjects = Vec::new();
     for side in [Side::Key, Side::Value] {
         subjects.push((side.name(), subject_in_form(context, name, side).await));
     }
 
-    let form = ProduceForm { head: TopicHead::new(context, &topic).await, request, subjects, has_warning };
-    Ok(View::new(name, &form).problem(problem).into())
+    let form = ProduceForm { head: TopicHead::new(context, topic).await, request, subjects, has_warning };
+    View::new(name, &form).problem(problem).into()
 }
 
 /// The subject with which the form is filled. A posted form keeps its own. A new form suggests the usual subject if
@@ -124,6 +141,15 @@ async fn typed_record(context: &PageContext) -> Result<TypedRecord, PageError> {
     let key = encoded(context, Side::Key, key).await?;
     let value = encoded(context, Side::Value, value).await?;
 
+    let record = OwnedRecord::new(key.bytes.as_deref(), value.bytes.as_deref(), &parse_headers(&headers)?);
+    Ok(TypedRecord { record, warning: key.warning.or(value.warning) })
+}
+
+/// A header's name, and its value unless that is null.
+type Header<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// Reads a `name: value` from each line that is not blank.
+fn parse_headers(headers: &str) -> Result<Vec<Header<'_>>, PageError> {
     let mut pairs = Vec::new();
     for (index, line) in headers.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         let Some((name, value)) = line.split_once(": ").or_else(|| line.split_once(':')) else {
@@ -134,9 +160,7 @@ async fn typed_record(context: &PageContext) -> Result<TypedRecord, PageError> {
         };
         pairs.push((name.as_bytes(), Some(value.as_bytes())));
     }
-
-    let record = OwnedRecord::new(key.bytes.as_deref(), value.bytes.as_deref(), &pairs);
-    Ok(TypedRecord { record, warning: key.warning.or(value.warning) })
+    Ok(pairs)
 }
 
 /// A key or value as it will be stored.
@@ -159,6 +183,7 @@ async fn encoded(context: &PageContext, side: Side, text: Option<String>) -> Res
     }
 
     let id = context.admin.schema_registry().version(&subject, LATEST_VERSION).await?.id;
+    // The encoding runs on a blocking thread, with the schemas that the user may read.
     with_schemas(&context.console, &context.access, async move |mut schemas| {
         let Some(schema) = schemas.get(SchemaId::Id(id), &subject).await else {
             return Err(PageError::unavailable(format!("The schema {id} of {subject} cannot be loaded; try again.")));
@@ -167,7 +192,8 @@ async fn encoded(context: &PageContext, side: Side, text: Option<String>) -> Res
         match schema.encode_text(&text, message, Notation::Logical) {
             Ok(encoded) => {
                 let warning = encoded.warning.map(|warning| format!("In the {name}, {warning}."));
-                Ok(EncodedPart { bytes: Some(framing::frame(id, &encoded.bytes)), warning })
+                let bytes_with_schema_id = framing::frame(id, &encoded.bytes);
+                Ok(EncodedPart { bytes: Some(bytes_with_schema_id), warning })
             }
             Err(error) => {
                 Err(PageError::invalid(format!("The {name} does not match the schema of {subject}: {error}")))
@@ -184,8 +210,9 @@ pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
     let name = source.topic.name.as_str();
 
     // The form suggests the topic that a dead letter comes from, and otherwise the record's own.
-    let (origin_topic, origin_partition) = origin(&stored.record.view()).unwrap_or((name, Some(source.partition)));
-    let target = if request.is_post { request.field("to").trim() } else { origin_topic }.to_owned();
+    let dead_letter_origin = origin(&stored.record.view());
+    let suggested_topic = dead_letter_origin.map_or(name, |(origin_topic, _)| origin_topic);
+    let target = if request.is_post { request.field("to").trim() } else { suggested_topic }.to_owned();
 
     let mut problem = None;
     if request.is_post {
@@ -193,7 +220,9 @@ pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
         let summary = format!("Send offset {} of partition {} of {name} again", source.offset, source.partition);
         let former_partition = if target == name {
             Some(source.partition)
-        } else if target == origin_topic {
+        } else if let Some((origin_topic, origin_partition)) = dead_letter_origin
+            && target == origin_topic
+        {
             origin_partition
         } else {
             None

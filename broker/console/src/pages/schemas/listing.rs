@@ -49,10 +49,7 @@ struct Line {
 impl Line {
     /// The indexes count from 0. An index is `None` if that text lacks the line.
     fn new(mark: Mark, old_index: Option<usize>, new_index: Option<usize>, text: &str) -> Self {
-        let (name, rest) = match text.find("\": ") {
-            Some(closing_quote) if text.trim_start().starts_with('"') => text.split_at(closing_quote + 1),
-            _ => ("", text),
-        };
+        let (name, rest) = split_member_name(text);
         Self {
             mark,
             old: line_number(old_index),
@@ -67,18 +64,26 @@ impl Line {
     }
 }
 
+/// Splits a line such as `"type": "int"` before its colon. For a line without a member's name, the first half is empty.
+fn split_member_name(text: &str) -> (&str, &str) {
+    match text.find("\": ") {
+        Some(closing_quote) if text.trim_start().starts_with('"') => text.split_at(closing_quote + 1),
+        _ => ("", text),
+    }
+}
+
 fn line_number(index: Option<usize>) -> String {
     index.map_or_else(String::new, |index| (index + 1).to_string())
 }
 
 /// The text, and whether its end is cut off. JSON is indented, because it is stored in one line.
 pub(super) fn readable_text(schema: &SchemaDefinition) -> (String, bool) {
-    let (mut text, mut is_cut) = match Content::of(Some(schema.schema.as_bytes())) {
-        json @ Content::Json(_) => {
-            let shown = json.indented(SHOWN_SCHEMA_BYTES);
-            (shown.text, shown.is_cut)
-        }
-        _ => shortened([schema.schema.trim_end()], SHOWN_SCHEMA_BYTES),
+    let content = Content::of(Some(schema.schema.as_bytes()));
+    let (mut text, mut is_cut) = if matches!(content, Content::Json(_)) {
+        let shown = content.indented(SHOWN_SCHEMA_BYTES);
+        (shown.text, shown.is_cut)
+    } else {
+        shortened([schema.schema.trim_end()], SHOWN_SCHEMA_BYTES)
     };
 
     if let Some((end_of_last_line, _)) = text.match_indices('\n').nth(SHOWN_SCHEMA_LINES - 1) {
@@ -133,7 +138,8 @@ fn other_changes(old: &SchemaDefinition, new: &SchemaDefinition) -> Vec<String> 
 
 fn reference_change(event: &str, reference: &SchemaReference) -> String {
     let SchemaReference { name, subject, version } = reference;
-    let version = if *version > 0 { format!("version {version}") } else { "the latest version".to_owned() };
+    let is_pinned = *version > 0;
+    let version = if is_pinned { format!("version {version}") } else { "the latest version".to_owned() };
     format!("Reference {event}: {name}, {version} of {subject}")
 }
 
@@ -162,6 +168,7 @@ fn changed_lines(old: &str, new: &str) -> Vec<Line> {
                 lines.push(Line::new(Mark::Same, Some(old_index), Some(new_index), new[new_index]));
             }
         } else {
+            // No lines are left out right before a change, so its added lines follow those that are listed.
             first_unlisted += new_range.len();
             lines.extend(old_range.map(|index| Line::new(Mark::Removed, Some(index), None, old[index])));
             lines.extend(new_range.map(|index| Line::new(Mark::Added, None, Some(index), new[index])));

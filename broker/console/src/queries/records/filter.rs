@@ -2,6 +2,9 @@
 //!
 //! Those views format the same data differently. So a [`Pattern`] is tried in three forms: exactly as typed,
 //! without layout whitespace ([`Compact`]), and as the bytes that its hex digits stand for.
+//!
+//! A [`Part`] is a key, a value, or a header's name or value. It has its *stored* bytes, and perhaps the JSON that was
+//! *decoded* from them. Its [`Content`] is what a page shows of it: JSON, text or binary data.
 
 use lockgate_log::records::RecordView;
 use memchr::memmem;
@@ -82,8 +85,8 @@ impl<'a> Pattern<'a> {
 
     /// Whether the pattern is these bytes in hex, or the integer that they encode.
     fn equals_binary(&self, bytes: &[u8]) -> bool {
-        self.bytes.as_deref() == Some(bytes)
-            || Content::Binary(bytes).number().is_some_and(|number| self.typed.parse() == Ok(number))
+        let is_equal_as_hex = self.bytes.as_deref() == Some(bytes);
+        is_equal_as_hex || integer_in(bytes).is_some_and(|number| self.typed.parse() == Ok(number))
     }
 
     /// Whether the pattern is this JSON, apart from its layout. A JSON string may be typed without its quotes.
@@ -107,8 +110,9 @@ impl<'a> Pattern<'a> {
             return false;
         }
 
-        // The pattern may span both halves, as in `name: value`.
-        self.is_in_text(name.content().pieces().chain([": ".into()]).chain(value.content().pieces()))
+        // The pattern may span both halves, as in `name: value`. `pieces` yields the text of each half bit by bit.
+        let header_line = name.content().pieces().chain([": ".into()]).chain(value.content().pieces());
+        self.is_in_text(header_line)
     }
 
     fn is_in(&self, part: &Part<'_>) -> bool {
@@ -121,18 +125,15 @@ impl<'a> Pattern<'a> {
             return true;
         }
 
-        let content = part.content();
-        if let Content::Binary(bytes) = content {
-            return self.is_in_binary(bytes);
+        match part.content() {
+            Content::Binary(bytes) => self.is_in_binary(bytes),
+            text => self.is_in_hex_view_of_text(part) || self.is_in_text(text.pieces()),
         }
+    }
 
-        if let Some(hex_bytes) = &self.bytes
-            && hex_bytes.len() >= MIN_HEX_BYTES_IN_TEXT
-            && contains_bytes(part, hex_bytes)
-        {
-            return true;
-        }
-        self.is_in_text(content.pieces())
+    fn is_in_hex_view_of_text(&self, part: &Part<'_>) -> bool {
+        let Some(hex_bytes) = &self.bytes else { return false };
+        hex_bytes.len() >= MIN_HEX_BYTES_IN_TEXT && contains_bytes(part, hex_bytes)
     }
 
     /// Whether binary data has the pattern as hex bytes, in the digits of its integer, or as text in another case.
@@ -140,7 +141,7 @@ impl<'a> Pattern<'a> {
         if self.bytes.as_deref().is_some_and(|hex_bytes| memmem::find(bytes, hex_bytes).is_some()) {
             return true;
         }
-        if Content::Binary(bytes).number().is_some_and(|number| number.to_string().contains(self.typed)) {
+        if integer_in(bytes).is_some_and(|number| number.to_string().contains(self.typed)) {
             return true;
         }
 
@@ -165,14 +166,18 @@ impl<'a> Pattern<'a> {
                     if window.text.contains(&self.compact) {
                         return true;
                     }
-                    // Keep the window's end, where a match may begin.
-                    let kept_from = window.text.floor_char_boundary(window.text.len() - self.compact.len());
-                    window.text.drain(..kept_from);
+                    // A match may begin in the window's end.
+                    window.keep_last(self.compact.len());
                 }
             }
         }
         window.text.contains(&self.compact)
     }
+}
+
+/// The integer that data of 4 or 8 bytes may stand for.
+fn integer_in(bytes: &[u8]) -> Option<i64> {
+    Content::Binary(bytes).number()
 }
 
 fn contains_bytes(part: &Part<'_>, bytes: &[u8]) -> bool {
@@ -205,13 +210,28 @@ impl Compact {
 
         if self.is_after_space {
             self.is_after_space = false;
-            let follows_word = self.text.bytes().next_back().is_some_and(|last| !is_punctuation(last));
-            let starts_word = !u8::try_from(letter).is_ok_and(is_punctuation);
-            if follows_word && starts_word {
+            if self.is_between_words(letter) {
                 self.text.push(' ');
             }
         }
+        self.push_folded(letter);
+    }
 
+    /// Whether a space between the text and `next_letter` would separate two words.
+    fn is_between_words(&self, next_letter: char) -> bool {
+        let follows_word = self.text.bytes().next_back().is_some_and(|last| !is_punctuation(last));
+        let starts_word = !u8::try_from(next_letter).is_ok_and(is_punctuation);
+        follows_word && starts_word
+    }
+
+    /// Drops all but the last `byte_count` bytes, rounded up to whole characters.
+    fn keep_last(&mut self, byte_count: usize) {
+        let kept_from = self.text.floor_char_boundary(self.text.len() - byte_count);
+        self.text.drain(..kept_from);
+    }
+
+    /// Appends a letter, in lower case if case is ignored.
+    fn push_folded(&mut self, letter: char) {
         if !self.ignores_case {
             self.text.push(letter);
         } else if letter.is_ascii() {

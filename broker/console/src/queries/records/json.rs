@@ -3,6 +3,7 @@
 //! The [`tokens`] are laid out in two ways: as [`indented`] text, and as the lines of a [`tree`].
 
 use std::borrow::Cow;
+use std::iter::Peekable;
 
 use lockgate_schema_formats::string_length;
 
@@ -23,6 +24,7 @@ pub(super) fn tokens(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
 /// The length of the token with which `json` begins (bytes), or `None` if it is empty.
 fn first_token_length(json: &str) -> Option<usize> {
     let length = match *json.as_bytes().first()? {
+        // A string reaches up to its closing quote.
         b'"' => string_length(json),
         byte if is_punctuation(byte) => 1,
         // A number, `true`, `false` or `null` reaches up to the next separator.
@@ -65,37 +67,56 @@ pub(super) fn indented(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
     tokens(json).flat_map(move |token| [indenter.advance(&token), token])
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum TokenKind {
+    Opening,
+    Closing,
+    Comma,
+    Colon,
+    Scalar,
+}
+
+impl TokenKind {
+    fn of(token: &str) -> Self {
+        match token {
+            "{" | "[" => Self::Opening,
+            "}" | "]" => Self::Closing,
+            "," => Self::Comma,
+            ":" => Self::Colon,
+            _ => Self::Scalar,
+        }
+    }
+}
+
 #[derive(Default)]
 struct Indenter {
+    /// The number of objects and arrays that are open.
     depth: usize,
-    /// The first byte of the previous token, which tells its kind.
-    previous_byte: Option<u8>,
+    previous: Option<TokenKind>,
 }
 
 impl Indenter {
     /// Moves on to the next token, and returns the whitespace that goes before it.
     fn advance(&mut self, token: &str) -> Cow<'static, str> {
-        let first_byte = token.as_bytes()[0];
-        let follows_opening = matches!(self.previous_byte, Some(b'{' | b'['));
-        let is_closing = matches!(first_byte, b'}' | b']');
-        if follows_opening {
-            self.depth += 1;
-        }
-        if is_closing {
+        let kind = TokenKind::of(token);
+        if kind == TokenKind::Closing {
             self.depth = self.depth.saturating_sub(1);
         }
 
-        let whitespace = if follows_opening && is_closing {
+        let whitespace = match (self.previous, kind) {
             // `{}` and `[]` stay on one line.
-            Cow::Borrowed("")
-        } else if follows_opening || is_closing || self.previous_byte == Some(b',') {
-            Cow::Owned(format!("\n{}", "  ".repeat(self.depth)))
-        } else if self.previous_byte == Some(b':') {
-            Cow::Borrowed(" ")
-        } else {
-            Cow::Borrowed("")
+            (Some(TokenKind::Opening), TokenKind::Closing) => Cow::Borrowed(""),
+            (Some(TokenKind::Opening | TokenKind::Comma), _) | (_, TokenKind::Closing) => {
+                Cow::Owned(format!("\n{}", "  ".repeat(self.depth)))
+            }
+            (Some(TokenKind::Colon), _) => Cow::Borrowed(" "),
+            _ => Cow::Borrowed(""),
         };
-        self.previous_byte = Some(first_byte);
+
+        if kind == TokenKind::Opening {
+            self.depth += 1;
+        }
+        self.previous = Some(kind);
         whitespace
     }
 }
@@ -144,60 +165,96 @@ pub(crate) struct TreeLine {
 /// Lays JSON out as the lines of a tree. Also returns whether the tree was cut off: at `max_bytes` of text, at
 /// [`TREE_LINES`] or at [`TREE_DEPTH`]. Even then, every `Open` has its `Close`.
 pub(crate) fn tree(json: &str, max_bytes: usize) -> (Vec<TreeLine>, bool) {
-    let mut lines = Vec::<TreeLine>::new();
+    let mut builder = TreeBuilder::default();
     let mut tokens = tokens(json).peekable();
     let mut bytes_left = max_bytes;
-    // The name of the member whose value comes next.
-    let mut key = String::new();
-    let mut depth = 0;
-    let mut is_cut = false;
 
-    while !is_cut && let Some(token) = tokens.next() {
-        // The token that reaches a limit is still handled, as far as it fits. The loop ends after it.
-        let (mut text, is_shortened) = shortened([&token], bytes_left);
+    while let Some(token) = tokens.next() {
+        let (text, is_shortened) = shortened([&token], bytes_left);
         bytes_left -= text.len();
-        is_cut = is_shortened || lines.len() >= TREE_LINES;
+        let is_at_line_limit = builder.lines.len() >= TREE_LINES;
 
-        // A comma goes on the line before it.
+        // The token that reaches a limit is still added, as far as it fits.
+        builder.add(Element::read(&token, text, &mut tokens));
+        if is_shortened || is_at_line_limit || builder.depth > TREE_DEPTH {
+            return (builder.finish(), /* is_cut */ true);
+        }
+    }
+    (builder.finish(), /* is_cut */ false)
+}
+
+/// What one or two tokens add to a tree.
+enum Element {
+    /// It goes on the line before it.
+    Comma,
+    /// A member's name. It goes on the line of its value.
+    Key(String),
+    Line(LineKind, String),
+}
+
+impl Element {
+    /// Reads the element that begins with `token`, of which `text` is the part to show. The colon after a name, and the
+    /// end of an empty object or array, are taken from `rest`.
+    fn read<'a>(token: &str, mut text: String, rest: &mut Peekable<impl Iterator<Item = Cow<'a, str>>>) -> Self {
         if token == "," {
-            if let Some(line) = lines.last_mut() {
-                line.has_comma = true;
-            }
-            continue;
+            return Self::Comma;
         }
 
-        let mut kind = LineKind::of_token(&token);
-        // A string before a colon is a member's name, and goes on the line of its value.
-        if kind == LineKind::String && tokens.peek().is_some_and(|next| next == ":") {
-            let _colon = tokens.next();
-            key = text;
-            continue;
+        let kind = LineKind::of_token(token);
+        if kind == LineKind::String && rest.next_if(|next| next == ":").is_some() {
+            return Self::Key(text);
         }
-
-        // An empty object or array takes one line.
         if kind == LineKind::Open
-            && let Some(close) = tokens.next_if(|next| next == "}" || next == "]")
+            && let Some(close) = rest.next_if(|next| next == "}" || next == "]")
         {
             text.push_str(&close);
-            kind = LineKind::Constant;
+            return Self::Line(LineKind::Constant, text);
         }
+        Self::Line(kind, text)
+    }
+}
 
+#[derive(Default)]
+struct TreeBuilder {
+    lines: Vec<TreeLine>,
+    /// The name of the member whose value comes next.
+    next_key: Option<String>,
+    /// The number of objects and arrays that are open.
+    depth: usize,
+}
+
+impl TreeBuilder {
+    fn add(&mut self, element: Element) {
+        match element {
+            Element::Comma => {
+                if let Some(line) = self.lines.last_mut() {
+                    line.has_comma = true;
+                }
+            }
+            Element::Key(key) => self.next_key = Some(key),
+            Element::Line(kind, text) => self.add_line(kind, text),
+        }
+    }
+
+    fn add_line(&mut self, kind: LineKind, text: String) {
         match kind {
-            LineKind::Open => depth += 1,
-            LineKind::Close => depth -= 1,
+            LineKind::Open => self.depth += 1,
+            LineKind::Close => self.depth -= 1,
             LineKind::String | LineKind::Number | LineKind::Constant => {}
         }
-        if depth > TREE_DEPTH {
-            is_cut = true;
-        }
-        lines.push(TreeLine { kind, key: std::mem::take(&mut key), text, has_comma: false });
+        let key = self.next_key.take().unwrap_or_default();
+        self.lines.push(TreeLine { kind, key, text, has_comma: false });
     }
 
-    // Close the objects and arrays that the cut has left open.
-    for _ in 0..depth {
-        lines.push(TreeLine { kind: LineKind::Close, key: String::new(), text: "…".to_owned(), has_comma: false });
+    /// Closes the objects and arrays that a cut has left open.
+    fn finish(self) -> Vec<TreeLine> {
+        let Self { mut lines, depth, .. } = self;
+        for _ in 0..depth {
+            lines
+                .push(TreeLine { kind: LineKind::Close, key: String::new(), text: "…".to_owned(), has_comma: false });
+        }
+        lines
     }
-    (lines, is_cut)
 }
 
 #[cfg(test)]

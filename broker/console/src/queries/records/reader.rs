@@ -16,6 +16,7 @@ use lockgate_log::codec::Codec;
 use lockgate_log::header::{BatchHeader, RecordBatches};
 use lockgate_log::owned_record::{OwnedRecord, read_batch};
 use lockgate_log::records::RecordError;
+use lockgate_log::store::BatchSlice;
 use lockgate_log::{IsolationLevel, LogError, Partition, read_slice};
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +57,15 @@ impl StoredRecord {
     }
 }
 
+/// The batches that the log has returned for one fetch.
+struct FetchedSlice {
+    slice: BatchSlice,
+    /// The offsets that the fetch covers, including those without a record.
+    offsets: Range<i64>,
+    /// No transaction is open below this offset.
+    last_stable: i64,
+}
+
 struct Batch {
     header: BatchHeader,
     bytes: Bytes,
@@ -82,7 +92,7 @@ struct DecodedRecords {
     records: VecDeque<StoredRecord>,
     /// The memory that `records` take (bytes).
     memory: usize,
-    /// False if the batch has more records in the range, which did not fit into the step.
+    /// False if the batch has more records in the range, which did not fit into the step. `records` is not empty then.
     is_batch_finished: bool,
 }
 
@@ -143,13 +153,13 @@ impl RecordReader {
     pub(super) async fn step(&mut self) -> Result<VecDeque<StoredRecord>, LogError> {
         if self.batches.is_empty() {
             match self.fetch().await {
-                // Retention has deleted records during the scan.
-                Err(LogError::OffsetOutOfRange { start, .. }) if start > self.left.start => {
-                    self.left.start = start.min(self.left.end);
+                Ok(fetched_to) => self.fetched_to = fetched_to,
+                // Retention has deleted records during the scan. The next step continues with those that remain.
+                Err(LogError::OffsetOutOfRange { start: log_start, .. }) if log_start > self.left.start => {
+                    self.left.start = log_start.min(self.left.end);
                     return Ok(VecDeque::new());
                 }
                 Err(error) => return Err(error),
-                Ok(()) => {}
             }
         }
 
@@ -167,12 +177,10 @@ impl RecordReader {
     /// Takes the next records of a batch and advances past them. A batch that is not finished is queued again.
     fn take_records(&mut self, batch: Batch) -> Result<VecDeque<StoredRecord>, RecordError> {
         let DecodedRecords { records, is_batch_finished, .. } = self.records_of(&batch)?;
-        match records.back() {
-            Some(last_record) if !is_batch_finished => self.advance_past(last_record.offset..=last_record.offset),
-            _ => self.advance_past(batch.header.base_offset..=batch.header.last_offset()),
-        }
-
-        if !is_batch_finished {
+        if is_batch_finished {
+            self.advance_past(batch.header.base_offset..=batch.header.last_offset());
+        } else if let Some(last_record) = records.back() {
+            self.advance_past(last_record.offset..=last_record.offset);
             self.batches.push_front(batch);
         }
         Ok(records)
@@ -197,28 +205,40 @@ impl RecordReader {
         }
     }
 
-    /// Reads the next batches from the log into the queue.
-    async fn fetch(&mut self) -> Result<(), LogError> {
+    /// Reads the next batches from the log into the queue. Returns the offset up to which the fetch reaches, in the
+    /// direction of reading.
+    async fn fetch(&mut self) -> Result<i64, LogError> {
+        let FetchedSlice { slice, offsets, last_stable } =
+            if self.is_backwards { self.fetch_window().await? } else { self.fetch_from(self.left.start).await? };
+        let fetched_to = if self.is_backwards { offsets.start } else { offsets.end };
+
+        let bytes = read_slice(slice).await?;
+        self.bytes_read += bytes.len();
+        self.queue_batches(&bytes, offsets, last_stable)?;
+        Ok(fetched_to)
+    }
+
+    /// Fetches the last offsets of the range. The window is halved until one fetch covers it, and doubled afterwards.
+    async fn fetch_window(&mut self) -> Result<FetchedSlice, LogError> {
         let Range { start, end } = self.left;
         loop {
-            let from = if self.is_backwards { end.saturating_sub(self.window).max(start) } else { start };
-            let fetched =
-                self.partition.fetch(from, FETCH_BYTES, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await?;
-            // An empty fetch means that there are no records from `from` on.
-            let fetched_end = if fetched.slice.is_empty() { end } else { fetched.slice.next_offset };
-
-            let is_window_too_large = self.is_backwards && fetched_end < end;
-            if is_window_too_large {
-                self.window = (self.window / 2).max(1);
-                continue;
+            let window_start = end.saturating_sub(self.window).max(start);
+            let fetched = self.fetch_from(window_start).await?;
+            let covers_window = fetched.offsets.end >= end;
+            if covers_window {
+                self.window = self.window.saturating_mul(2).min(end - start);
+                return Ok(fetched);
             }
-            self.window = self.window.saturating_mul(2).min(end - start);
-
-            let bytes = read_slice(fetched.slice).await?;
-            self.bytes_read += bytes.len();
-            self.fetched_to = if self.is_backwards { from } else { fetched_end };
-            return self.queue_batches(&bytes, from..fetched_end, fetched.bounds.last_stable);
+            self.window = (self.window / 2).max(1);
         }
+    }
+
+    async fn fetch_from(&self, from: i64) -> Result<FetchedSlice, LogError> {
+        let fetched =
+            self.partition.fetch(from, FETCH_BYTES, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await?;
+        // An empty fetch means that there are no records from `from` on.
+        let end = if fetched.slice.is_empty() { self.left.end } else { fetched.slice.next_offset };
+        Ok(FetchedSlice { slice: fetched.slice, offsets: from..end, last_stable: fetched.bounds.last_stable })
     }
 
     fn open_transactions(&self) -> Result<Vec<Transaction>, LogError> {

@@ -123,6 +123,34 @@ pub(crate) struct ScanResult {
     pub(crate) bytes_read: usize,
 }
 
+/// What a running scan has found so far.
+#[derive(Default)]
+struct Findings {
+    records: VecDeque<ShownRecord>,
+    /// The total length of the records' lines for a download.
+    export_bytes: usize,
+    /// The timestamp of the last record that was examined, whether or not it has matched.
+    last_timestamp: Option<i64>,
+}
+
+impl Findings {
+    fn add(&mut self, record: ShownRecord) {
+        self.export_bytes += record.json_line.as_ref().map_or(0, String::len);
+        self.records.push_back(record);
+    }
+
+    fn is_full(&self, record_limit: usize) -> bool {
+        self.records.len() >= record_limit || self.export_bytes >= EXPORT_BYTES
+    }
+}
+
+/// How far a scan has come in the records that it has read.
+enum Examined {
+    All,
+    /// After the record at this offset, the result was full or the time was up.
+    UpTo(i64),
+}
+
 impl Scan {
     /// A scan without a filter, which returns each record as a line.
     pub(crate) fn new(topic: &Topic, partition: i32, start: ScanStart) -> Self {
@@ -153,7 +181,7 @@ impl Scan {
 
         let end = self.readable(&partition).end;
         let deadline = Instant::now() + PAGE_TIME;
-        let scanned = match self.start {
+        let scanned: Result<ScanResult, LogError> = match self.start {
             // Most scans of the live view find no new records, and need not wait for a thread.
             ScanStart::From(offset) if offset >= end => {
                 Ok(ScanResult { offsets: Some(end..end), ..Default::default() })
@@ -200,38 +228,58 @@ impl Scan {
     ) -> Result<ScanResult, LogError> {
         let offsets = self.offsets(&partition).await?;
         let is_backwards = self.start.is_backwards();
-        let mut reader = RecordReader::new(partition, offsets.clone(), is_backwards, self.read_committed);
+        let skips_aborted = self.read_committed;
+        let mut reader = RecordReader::new(partition, offsets.clone(), is_backwards, skips_aborted);
         let filter = Filter::new(&self.key, &self.text, self.options.ignores_case);
-        let record_limit = self.record_limit();
         let max_bytes_read = PAGE_BYTES / usize::from(self.shares.max(1));
 
-        let mut export_bytes = 0;
-        let mut result = ScanResult { offsets: Some(offsets.clone()), ..Default::default() };
-        let mut offsets_left = offsets;
-        'steps: while !offsets_left.is_empty() {
-            // A step returns the next records in the scan's direction, from at most one batch.
-            for stored in reader.step().await? {
-                if let Some(shown) = self.show_if_wanted(&stored, &filter, &mut schemas).await {
-                    export_bytes += shown.json_line.as_ref().map_or(0, String::len);
-                    result.records.push_back(shown);
-                }
-                result.last_timestamp = Some(stored.timestamp);
-
-                let is_result_full = result.records.len() >= record_limit || export_bytes >= EXPORT_BYTES;
-                if is_result_full || Instant::now() > deadline {
-                    // The reader is already past the whole step, but the next scan has to continue after this record.
-                    offsets_left = self.offsets_beyond(offsets_left, stored.offset);
-                    break 'steps;
-                }
+        let mut findings = Findings::default();
+        let unexamined_offsets = loop {
+            // `reader.left` has the offsets that are not read yet. A step reads the next records of at most one batch.
+            let left_before_step = reader.left.clone();
+            if left_before_step.is_empty() {
+                break left_before_step;
             }
+            let records = reader.step().await?;
 
-            offsets_left = reader.left.clone();
+            let examined = self.examine(records, &filter, &mut schemas, deadline, &mut findings).await;
+            if let Examined::UpTo(offset) = examined {
+                break self.offsets_beyond(left_before_step, offset);
+            }
             if reader.bytes_read >= max_bytes_read || Instant::now() > deadline {
-                break;
+                break reader.left.clone();
+            }
+        };
+
+        Ok(ScanResult {
+            records: findings.records,
+            next: self.next_start(&unexamined_offsets),
+            offsets: Some(offsets),
+            last_timestamp: findings.last_timestamp,
+            bytes_read: reader.bytes_read,
+        })
+    }
+
+    /// Adds the records that match the filter to `findings`, until those are full or the deadline has passed.
+    async fn examine(
+        &self,
+        records: VecDeque<StoredRecord>,
+        filter: &Filter<'_>,
+        schemas: &mut Schemas,
+        deadline: Instant,
+        findings: &mut Findings,
+    ) -> Examined {
+        for stored in records {
+            if let Some(shown) = self.show_if_wanted(&stored, filter, schemas).await {
+                findings.add(shown);
+            }
+            findings.last_timestamp = Some(stored.timestamp);
+
+            if findings.is_full(self.record_limit()) || Instant::now() > deadline {
+                return Examined::UpTo(stored.offset);
             }
         }
-
-        Ok(ScanResult { next: self.next_start(&offsets_left), bytes_read: reader.bytes_read, ..result })
+        Examined::All
     }
 
     /// The part of `offsets` that the scan reaches after the record at `last_examined`.

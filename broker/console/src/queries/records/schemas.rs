@@ -126,34 +126,45 @@ impl Schemas {
             Side::Value => decoders.value,
         };
 
-        let mut part = decoder.apply(side, stored);
-        let may_have_schema = matches!(decoder, Decoder::Auto | Decoder::Schema);
-        let Some(data) = stored else { return part };
-        if !may_have_schema || data.len() > MAX_DECODED_BYTES {
-            return part;
+        match stored {
+            Some(data) if matches!(decoder, Decoder::Auto | Decoder::Schema) && data.len() <= MAX_DECODED_BYTES => {
+                self.decode_with_schema(topic, side, decoder, data, record.header(header_name)).await
+            }
+            // This decodes numbers and text. For `Auto` and `Schema` it leaves the bytes as they are.
+            _ => decoder.apply(side, stored),
         }
+    }
 
-        let header = record.header(header_name);
+    /// Decodes `data` with the schema whose id is in `id_header`, or else at the start of `data`.
+    async fn decode_with_schema<'a>(
+        &mut self,
+        topic: &str,
+        side: Side,
+        decoder: Decoder,
+        data: &'a [u8],
+        id_header: Option<&[u8]>,
+    ) -> Part<'a> {
+        let mut part = Part::plain(Some(data));
         let subject = side.subject(topic);
-        let Some((id, bytes)) = framing::unframe(data, header) else { return part };
+        let Some((id, payload)) = framing::unframe(data, id_header) else { return part };
         let Some(schema) = self.get(id, &subject).await else { return part };
         let id_suffix = if let SchemaId::Id(id) = id { format!(" {id}") } else { String::new() };
-        let name = format!("{} schema{id_suffix}", schema.kind().name());
+        let label = format!("{} schema{id_suffix}", schema.kind().name());
+        let decoded = schema.decode_readable(&payload);
 
-        let decoded = schema.decode_readable(&bytes);
         // A number of 8 bytes can happen to begin with the id of another subject's schema.
-        let is_number = decoder == Decoder::Auto
-            && numbers::framed_lookalike(data, header).is_some()
-            && !self.parsed.belongs_to(id, &subject);
+        let may_be_number = decoder == Decoder::Auto && numbers::framed_lookalike(data, id_header).is_some();
+        let is_number = may_be_number && !self.parsed.belongs_to(id, &subject);
         match decoded {
             Ok(_) if is_number => {
                 let advice = "Choose the decoder \"schema\" in the list to use it";
-                part.problem = Some(format!("These 8 bytes also fit the {name}, which is not in {subject}. {advice}."));
+                part.problem =
+                    Some(format!("These 8 bytes also fit the {label}, which is not in {subject}. {advice}."));
             }
             // A number is not expected to match the schema, so the error is not reported.
             Err(_) if is_number => {}
-            Ok(json) => part.decoded = Some(Decoded { json, format: name }),
-            Err(error) => part.problem = Some(format!("The {} does not match the {name}: {error}", side.name())),
+            Ok(json) => part.decoded = Some(Decoded { json, format: label }),
+            Err(error) => part.problem = Some(format!("The {} does not match the {label}: {error}", side.name())),
         }
         part
     }
