@@ -72,46 +72,58 @@ fn set_topic_default(table: &mut Table, name: &str, text: &str) -> Result<String
 
 /// Sets the key `name` in the section that the path `sections` leads to, and returns its full key.
 fn set_setting(
-    mut table: &mut Table,
-    mut schema: &Table,
+    table: &mut Table,
+    schema: &Table,
     sections: &[String],
     name: &str,
     text: &str,
 ) -> Result<String, String> {
-    // `table` and `schema` descend together, and `prefix` is their full key. Sections that the file lacks are created on the way.
-    let mut prefix = String::new();
-    let mut sections = sections.iter();
-    while let Some(section) = sections.next() {
-        let key = join(&prefix, section);
-        match expected_entry(schema, section) {
-            ExpectedEntry::Section(section_schema) => {
-                let entry = table.entry(section).or_insert_with(|| Value::Table(Table::new()));
-                table = entry.as_table_mut().ok_or_else(|| format!("`{key}` is not a section in the file"))?;
-                prefix = key;
-                schema = section_schema;
+    let top_level = Section { full_key: String::new(), table, schema };
+    let section = top_level.descend(sections)?;
+
+    let key = join(&section.full_key, name);
+    let Some(sample) = section.schema.get(name) else {
+        return Err(format!("`{key}` is not a setting{}", suggest_key(&section.full_key, name, section.schema)));
+    };
+    let value = parse_value(sample, text).map_err(|requirement| format!("`{key}` {requirement}, not {text:?}"))?;
+    section.table.insert(name.to_owned(), value);
+    Ok(key)
+}
+
+/// A section of the file, with the part of the schema that describes it.
+struct Section<'a> {
+    full_key: String,
+    table: &'a mut Table,
+    schema: &'a Table,
+}
+
+impl Section<'_> {
+    /// Returns the section at `path` below this one. Sections that the file lacks are created on the way.
+    fn descend(self, path: &[String]) -> Result<Self, String> {
+        let [name, after_name @ ..] = path else { return Ok(self) };
+        let key = join(&self.full_key, name);
+
+        match expected_entry(self.schema, name) {
+            ExpectedEntry::Section(schema) => {
+                let entry = self.table.entry(name).or_insert_with(|| Value::Table(Table::new()));
+                let table = entry.as_table_mut().ok_or_else(|| format!("`{key}` is not a section in the file"))?;
+                Self { full_key: key, table, schema }.descend(after_name)
             }
-            ExpectedEntry::SectionList(item_schema) => {
-                let Some(index) = sections.next().and_then(|index| index.parse::<usize>().ok()) else {
-                    return Err(format!("`{key}` must be followed by an index, as in {section}__0__name"));
+            ExpectedEntry::SectionList(schema) => {
+                let Some(index) = after_name.first().and_then(|index| index.parse::<usize>().ok()) else {
+                    return Err(format!("`{key}` must be followed by an index, as in {name}__0__name"));
                 };
-                let list = table.entry(section).or_insert_with(|| Value::Array(Vec::new()));
-                table = get_or_append_section(list, &key, index)?;
-                prefix = format!("{key}.{index}");
-                schema = item_schema;
+                let after_index = &after_name[1..];
+
+                let list = self.table.entry(name).or_insert_with(|| Value::Array(Vec::new()));
+                let table = get_or_append_section(list, &key, index)?;
+                Self { full_key: format!("{key}.{index}"), table, schema }.descend(after_index)
             }
             ExpectedEntry::Setting | ExpectedEntry::Unknown => {
-                return Err(format!("`{key}` is not a section{}", suggest_key(&prefix, section, schema)));
+                Err(format!("`{key}` is not a section{}", suggest_key(&self.full_key, name, self.schema)))
             }
         }
     }
-
-    let key = join(&prefix, name);
-    let Some(sample) = schema.get(name) else {
-        return Err(format!("`{key}` is not a setting{}", suggest_key(&prefix, name, schema)));
-    };
-    let value = parse_value(sample, text).map_err(|requirement| format!("`{key}` {requirement}, not {text:?}"))?;
-    table.insert(name.to_owned(), value);
-    Ok(key)
 }
 
 /// The section at `index` in the list with the full key `key`. An index just past the end appends an empty section.

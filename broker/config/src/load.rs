@@ -300,19 +300,23 @@ fn into_config(table: Table, origins: &SettingOrigins) -> Result<Config, ConfigE
     }
 
     // Note now which listeners omit `mechanisms`, because the conversion fills in the default list.
-    let omits_mechanisms: Vec<bool> = match table.get("listeners").and_then(Value::as_array) {
-        Some(listeners) => listeners.iter().map(|listener| listener.get("mechanisms").is_none()).collect(),
-        None => Vec::new(),
-    };
+    let omits_mechanisms = which_listeners_omit_mechanisms(&table);
 
     let mut config: Config =
         table.try_into().map_err(|error: toml::de::Error| ConfigError::from(error.message().to_owned()))?;
     for (listener, has_default_mechanisms) in config.listeners.iter_mut().zip(omits_mechanisms) {
         if has_default_mechanisms {
+            // Without TLS, this removes PLAIN, which would send passwords unencrypted.
             listener.restrict_default_mechanisms();
         }
     }
     Ok(config)
+}
+
+/// For each listener in the table, whether it leaves `mechanisms` unset.
+fn which_listeners_omit_mechanisms(table: &Table) -> Vec<bool> {
+    let Some(listeners) = table.get("listeners").and_then(Value::as_array) else { return Vec::new() };
+    listeners.iter().map(|listener| listener.get("mechanisms").is_none()).collect()
 }
 
 /// Finds the values with a wrong type. Converting the whole table would stop at the first one, so each value is converted

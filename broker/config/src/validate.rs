@@ -49,6 +49,9 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
     }
 
     check_limits(config, &mut problems);
+    check_transactions(config, &mut problems);
+    check_groups(config, &mut problems);
+    check_consumer_groups(config, &mut problems);
     super::share_groups::check(&config.share_groups, &mut problems);
     check_topic_defaults(config, &mut problems);
 
@@ -157,6 +160,12 @@ fn check_security(section: &str, listener: &ListenerSettings, problems: &mut Con
     let has_duplicate = mechanisms.iter().enumerate().any(|(index, mechanism)| mechanisms[..index].contains(mechanism));
     problems.require(!has_duplicate, &key("mechanisms"), "contains a duplicate mechanism");
 
+    check_certificates(section, listener, problems);
+}
+
+/// Checks the settings for the certificates of a listener's clients, and for its own.
+fn check_certificates(section: &str, listener: &ListenerSettings, problems: &mut ConfigProblems) {
+    let key = |name: &str| format!("{section}.{name}");
     let has_tls = listener.protocol.tls();
     let has_ca_file = listener.client_ca_file.is_some();
     if listener.client_certificates != ClientCertificates::None {
@@ -341,6 +350,7 @@ fn check_addresses(
         ),
     }
 
+    // With `advertised = "*.DOMAIN:port"`, all brokers share one address, and each has the name `b<id>.DOMAIN`.
     if let Some(domain) = listener.domain() {
         // Clients refuse a wildcard directly below a top-level domain, and Java sends no server name with an underscore.
         let has_valid_labels = domain
@@ -395,25 +405,27 @@ pub fn host_and_port(text: &str) -> Result<(&str, u16), String> {
     let (host, port) = text.rsplit_once(':').ok_or_else(form_error)?;
     let port = port.parse::<u16>().ok().filter(|port| *port != 0).ok_or_else(form_error)?;
 
-    let host = match host.strip_prefix('[') {
-        Some(inner) => {
-            let inner = inner.strip_suffix(']').ok_or_else(form_error)?;
-            inner.parse::<std::net::Ipv6Addr>().map_err(|_| form_error())?;
-            inner
-        }
-        None => host,
-    };
-
-    let is_ipv6 = text.starts_with('[');
-    let has_valid_characters =
-        is_ipv6 || host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'));
-    if host.is_empty() || host.len() > limits::HOST_NAME || !has_valid_characters {
+    let host = parse_host(host).ok_or_else(form_error)?;
+    if host.is_empty() || host.len() > limits::HOST_NAME {
         return Err(form_error());
     }
     if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
         return Err(format!("{text:?} is not an address that clients can connect to"));
     }
     Ok((host, port))
+}
+
+/// Returns an IPv6 address without its brackets, and any other host as it is. `None` if the host is malformed.
+fn parse_host(host: &str) -> Option<&str> {
+    if let Some(after_bracket) = host.strip_prefix('[') {
+        let address = after_bracket.strip_suffix(']')?;
+        let is_ipv6 = address.parse::<std::net::Ipv6Addr>().is_ok();
+        return is_ipv6.then_some(address);
+    }
+
+    let has_valid_characters =
+        host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'));
+    has_valid_characters.then_some(host)
 }
 
 fn check_http(config: &Config, problems: &mut ConfigProblems) {
@@ -490,11 +502,15 @@ fn check_limits(config: &Config, problems: &mut ConfigProblems) {
     problems.require(settings.idle_seconds > 0, "limits.idle_seconds", "must be at least 1");
     problems.require(settings.stop_seconds > 0, "limits.stop_seconds", "must be at least 1");
     problems.require(config.maintenance_interval_ms > 0, "maintenance_interval_ms", "must be at least 1");
+}
 
+fn check_transactions(config: &Config, problems: &mut ConfigProblems) {
     let transactions = &config.transactions;
     problems.require(transactions.max_timeout_ms > 0, "transactions.max_timeout_ms", "must be at least 1");
     problems.require(transactions.id_expiration_ms > 0, "transactions.id_expiration_ms", "must be at least 1");
+}
 
+fn check_groups(config: &Config, problems: &mut ConfigProblems) {
     let groups = &config.groups;
     problems.require(groups.max_size > 0, "groups.max_size", "must be at least 1");
     problems.require(
@@ -505,7 +521,6 @@ fn check_limits(config: &Config, problems: &mut ConfigProblems) {
     problems.require(groups.offsets_retention_minutes > 0, "groups.offsets_retention_minutes", "must be at least 1");
     let interval = groups.offsets_retention_check_interval_ms;
     problems.require(interval > 0, "groups.offsets_retention_check_interval_ms", "must be at least 1");
-    check_consumer_groups(config, problems);
 }
 
 fn check_consumer_groups(config: &Config, problems: &mut ConfigProblems) {

@@ -83,6 +83,7 @@ pub(super) struct AuthenticationResponse {
 }
 
 impl From<EncodedResponse> for AuthenticationResponse {
+    /// A response after which the connection stays open.
     fn from(response: EncodedResponse) -> Self {
         Self { response, failed: false }
     }
@@ -294,21 +295,23 @@ impl Authentication {
                 audit_failure(&failure, info, services);
                 TokenResult::Continue(challenge)
             }
-            SaslStep::Done { principal, bytes, ends_ms } => {
-                // A reauthentication must not change the principal.
-                if let Some(session) = self.session()
-                    && session.principal != principal
-                {
-                    let failure = other_principal(&session.principal, &principal);
+            SaslStep::Done { principal, bytes, ends_ms: credential_expiry_ms } => {
+                if let Some(failure) = self.failure_if_principal_changes(&principal) {
                     return fail_after_delay(failure, info, services).await;
                 }
 
-                let lifetime = session_lifetime(ends_ms, services);
+                let lifetime = session_lifetime(credential_expiry_ms, services);
                 self.start_session(new_session(info, principal), mechanism, lifetime, services);
                 TokenResult::Authenticated { token: bytes, lifetime }
             }
             SaslStep::Failed(failure) => fail_after_delay(failure, info, services).await,
         }
+    }
+
+    /// A reauthentication must not change the principal.
+    fn failure_if_principal_changes(&self, new_principal: &Principal) -> Option<SaslFailure> {
+        let principal = &self.session()?.principal;
+        if principal == new_principal { None } else { Some(other_principal(principal, new_principal)) }
     }
 
     /// Ends a successful exchange. A reauthentication also replaces the session, although the principal's name is the
@@ -382,19 +385,20 @@ pub(super) fn respond_after_authentication(
     }
 }
 
-/// How long a session may last: until its credential expires at `ends_ms`, and at most `connections_max_reauth_ms`.
+/// How long a session may last: until its credential expires, and at most `connections_max_reauth_ms`.
 /// Returns `None` if neither limits it.
-fn session_lifetime(ends_ms: Option<i64>, services: &Services) -> Option<Duration> {
-    let max_ms = services.config.connections_max_reauth_ms;
-    let has_max = max_ms > 0;
-    let lifetime_ms = match ends_ms {
-        Some(ends_ms) => {
-            // At least 1 ms, because a lifetime of 0 tells the client that the session never expires.
-            let left_ms = ends_ms.saturating_sub(services.clock.now_ms()).max(1) as u64;
-            if has_max { left_ms.min(max_ms) } else { left_ms }
-        }
-        None if has_max => max_ms,
-        None => return None,
+fn session_lifetime(credential_expiry_ms: Option<i64>, services: &Services) -> Option<Duration> {
+    let max_ms = match services.config.connections_max_reauth_ms {
+        0 => None,
+        max_ms => Some(max_ms),
+    };
+    // At least 1 ms, because a lifetime of 0 tells the client that the session never expires.
+    let left_ms = credential_expiry_ms.map(|at_ms| at_ms.saturating_sub(services.clock.now_ms()).max(1) as u64);
+
+    let lifetime_ms = match (left_ms, max_ms) {
+        (Some(left_ms), Some(max_ms)) => left_ms.min(max_ms),
+        (Some(only_limit_ms), None) | (None, Some(only_limit_ms)) => only_limit_ms,
+        (None, None) => return None,
     };
     Some(Duration::from_millis(lifetime_ms).min(limits::SESSION))
 }

@@ -53,6 +53,24 @@ pub(super) struct RequestFrame {
     pub(super) memory: Option<MemoryShare>,
 }
 
+/// The size of the reads from the socket.
+#[derive(Clone, Copy, PartialEq)]
+enum ReadSize {
+    /// For a client that is quiet or not authenticated.
+    Small,
+    /// For a client that has filled the buffer.
+    Large,
+}
+
+impl ReadSize {
+    fn bytes(self) -> usize {
+        match self {
+            Self::Small => limits::RECEIVE_BUFFER_SMALL,
+            Self::Large => limits::RECEIVE_BUFFER_LARGE,
+        }
+    }
+}
+
 /// The receive buffer of one connection.
 pub(super) struct FrameReader {
     buffer: BytesMut,
@@ -61,8 +79,7 @@ pub(super) struct FrameReader {
     pub(super) budget: AddressBudget,
     /// Whether the reader waits for the memory budget, and not for the client.
     waits_for_memory: bool,
-    /// The size of the next read (bytes): small or large.
-    read_size: usize,
+    read_size: ReadSize,
     /// Bytes of an oversized frame that were discarded.
     discarded: usize,
     /// Bytes of that frame that still have to be discarded.
@@ -76,7 +93,7 @@ impl FrameReader {
             memory: None,
             budget,
             waits_for_memory: false,
-            read_size: limits::RECEIVE_BUFFER_SMALL,
+            read_size: ReadSize::Small,
             discarded: 0,
             to_discard: 0,
         }
@@ -158,18 +175,10 @@ impl FrameReader {
         let is_large_frame = missing_bytes > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some();
         // Unauthenticated clients do not use the budget. Their frame limit is small enough.
         if limit.is_authenticated && is_large_frame {
-            let share = self.memory.get_or_insert_default();
             let frame_bytes_after_read = received_bytes + growth_bytes.min(missing_bytes);
-            // If this future is cancelled while it waits, the flag stays set, so the caller can see the cause of the delay.
-            self.waits_for_memory = true;
-            self.budget.increase(share, frame_bytes_after_read).await;
-            self.waits_for_memory = false;
+            self.wait_for_budget(frame_bytes_after_read).await;
         }
-
-        self.release_idle_buffer(growth_bytes);
-        if self.free_bytes() < self.room_needed(missing_bytes) {
-            self.buffer.reserve(growth_bytes);
-        }
+        self.make_room(missing_bytes, growth_bytes);
 
         let free_bytes = self.free_bytes();
         let read_bytes = source.read_buf(&mut self.buffer).await?;
@@ -178,29 +187,47 @@ impl FrameReader {
         let has_filled_buffer = read_bytes == free_bytes;
         let is_small_new_request = read_bytes < limits::RECEIVE_BUFFER_SMALL / 2 && missing_bytes == 0;
         if has_filled_buffer && limit.is_authenticated {
-            self.read_size = limits::RECEIVE_BUFFER_LARGE;
+            self.read_size = ReadSize::Large;
         } else if is_small_new_request {
-            self.read_size = limits::RECEIVE_BUFFER_SMALL;
+            self.read_size = ReadSize::Small;
         }
 
         self.discard_received();
         Ok(read_bytes)
     }
 
+    /// Waits until the frame that is being received has `frame_bytes` of the memory budget.
+    async fn wait_for_budget(&mut self, frame_bytes: usize) {
+        let share = self.memory.get_or_insert_default();
+        // If this future is cancelled while it waits, the flag stays set, so the caller can see the cause of the delay.
+        self.waits_for_memory = true;
+        self.budget.increase(share, frame_bytes).await;
+        self.waits_for_memory = false;
+    }
+
+    /// Reserves `growth_bytes`, unless the buffer has enough room for the next read of a frame that lacks `missing_bytes`.
+    fn make_room(&mut self, missing_bytes: usize, growth_bytes: usize) {
+        self.release_idle_buffer(growth_bytes);
+        if self.free_bytes() < self.room_needed(missing_bytes) {
+            self.buffer.reserve(growth_bytes);
+        }
+    }
+
     /// By how much the buffer may grow for the next read of a frame that lacks `missing_bytes`.
     fn growth_bytes(&self, missing_bytes: usize) -> usize {
-        if missing_bytes <= self.read_size {
-            return self.read_size;
+        let read_bytes = self.read_size.bytes();
+        if missing_bytes <= read_bytes {
+            return read_bytes;
         }
 
         // The buffer at most doubles, so that memory follows the received bytes and not the claimed length.
-        let max_growth_bytes = self.read_size.max(self.buffer.len());
+        let max_growth_bytes = read_bytes.max(self.buffer.len());
         missing_bytes.min(max_growth_bytes)
     }
 
     /// Frees the buffer of a quiet client, if it is empty and far larger than the next read needs.
     fn release_idle_buffer(&mut self, next_read_bytes: usize) {
-        let is_idle = self.buffer.is_empty() && self.read_size == limits::RECEIVE_BUFFER_SMALL;
+        let is_idle = self.buffer.is_empty() && self.read_size == ReadSize::Small;
         if is_idle && self.buffer.capacity() > next_read_bytes * MAX_IDLE_BUFFER_FACTOR {
             self.buffer = BytesMut::new();
         }
@@ -213,7 +240,7 @@ impl FrameReader {
     /// The least free room for the next read of a frame that lacks `missing_bytes`. If one read can complete the frame,
     /// its rest has to fit. Otherwise the room for a small read is enough.
     fn room_needed(&self, missing_bytes: usize) -> usize {
-        let can_complete_frame = missing_bytes <= self.read_size;
+        let can_complete_frame = missing_bytes <= self.read_size.bytes();
         if can_complete_frame { missing_bytes.max(limits::RECEIVE_BUFFER_SMALL) } else { limits::RECEIVE_BUFFER_SMALL }
     }
 

@@ -3,6 +3,9 @@
 //! One task owns the socket and both directions. In a loop, it starts all requests that have arrived and may start, and
 //! then waits for a response, more bytes or a deadline. Several requests run at once if their [`Pipelining`] classes
 //! allow it.
+//!
+//! That loop is `Connection::run`. The module `pipeline` has its methods that start and finish requests, and `deadlines`
+//! those for the timer.
 
 mod authentication;
 mod client;
@@ -82,6 +85,18 @@ pub struct ConnectionSlot {
     /// Whether the TLS server name selects no broker, although all brokers share the address that the client has used.
     /// The flag is cleared after the warning about it.
     pub names_no_broker: bool,
+}
+
+impl ConnectionSlot {
+    /// Counts the connection for its principal. Fails if it was accepted beyond a limit, and the principal has too many.
+    fn assign_to(&mut self, principal: &str) -> Result<(), CloseReason> {
+        self.holding.assign(principal);
+
+        // The limit is taken out, so that it is not checked again when the client reauthenticates.
+        let Some(max_connections) = self.most_held.take() else { return Ok(()) };
+        let has_too_many = self.holding.held().is_some_and(|connections| connections > max_connections);
+        if has_too_many { Err(CloseReason::Limit) } else { Ok(()) }
+    }
 }
 
 /// Why the broker closes a connection.
@@ -187,6 +202,7 @@ struct Connection<T> {
     last_activity: Instant,
     /// When the first bytes of an incomplete frame came.
     frame_started: Option<Instant>,
+    /// Detects a transaction that has not committed its offsets since a broker left. Its client is made to reconnect.
     stalled_transaction: StalledTransaction,
 }
 
@@ -240,10 +256,10 @@ impl<T: Transport> Connection<T> {
         loop {
             self.start_requests().await?;
 
-            if self.stop_deadline.is_none() && stop.is_cancelled() {
+            if !self.is_stopping() && stop.is_cancelled() {
                 self.stop_deadline = Some(Instant::now() + STOP_TIMEOUT);
             }
-            if self.stop_deadline.is_some() && self.pending.is_empty() {
+            if self.is_stopping() && self.pending.is_empty() {
                 return Ok(());
             }
 
@@ -275,7 +291,7 @@ impl<T: Transport> Connection<T> {
                     self.traffic.received.inc_by(received_bytes as u64);
                 }
                 // The next turn of the loop sets the deadline for the stop.
-                () = &mut stop_signal, if self.stop_deadline.is_none() => {}
+                () = &mut stop_signal, if !self.is_stopping() => {}
                 reason = self.stalled_transaction.detected(), if self.pending.is_empty() => return Err(reason),
                 () = &mut timer => {
                     let now = Instant::now();
@@ -286,9 +302,14 @@ impl<T: Transport> Connection<T> {
         }
     }
 
+    /// Whether the loop has noticed `stop`, and only finishes the requests that have arrived.
+    fn is_stopping(&self) -> bool {
+        self.stop_deadline.is_some()
+    }
+
     /// Whether the connection takes more requests from its socket now.
     fn may_read(&self) -> bool {
-        self.stop_deadline.is_none()
+        !self.is_stopping()
             && self.muted_until.is_none()
             && self.held.is_none()
             && self.appending.is_none()
@@ -315,17 +336,10 @@ impl<T: Transport> Connection<T> {
         // This holding stays empty. Each large request derives its own from it.
         let memory_holding = self.services.clients.request_memory.take(Some(principal), 0);
         self.frames.budget.principal = Some(memory_holding);
-        slot.holding.assign(principal);
+        slot.assign_to(principal)?;
 
-        // A connection that was accepted beyond a limit is checked only once, and not again when it reauthenticates.
-        let max_connections = slot.most_held.take();
-        if let Some(max_connections) = max_connections
-            && slot.holding.held().is_some_and(|connections| connections > max_connections)
-        {
-            return Err(CloseReason::Limit);
-        }
-
-        if self.client.principal.is_empty() {
+        let is_first_login = self.client.principal.is_empty();
+        if is_first_login {
             self.client.principal = principal.to_owned();
             self.register();
         }

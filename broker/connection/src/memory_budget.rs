@@ -33,8 +33,8 @@ pub struct MemoryBudget {
     /// Its only permit stands for the whole reserve.
     reserve: Arc<Semaphore>,
     spare: Arc<Semaphore>,
-    /// Says how large the spare memory is, and how much a principal may hold to get some of it.
-    limit: SharedLimit,
+    /// A principal gets spare memory only if its requests then hold at most this many bytes.
+    limit: u64,
     /// The number of the pool's permits that one address may have.
     per_address: usize,
     addresses: Mutex<AddressShares>,
@@ -76,12 +76,12 @@ impl MemoryBudget {
         let pool_units = (pool_bytes / UNIT).clamp(1, Semaphore::MAX_PERMITS);
 
         // The spare memory is the amount that `SharedLimit` calls its reserve. It is not the reserve of this module.
-        let limit = SharedLimit(bytes as u64);
-        let spare_units = limit.reserve() as usize / UNIT;
+        let shared_limit = SharedLimit(bytes as u64);
+        let spare_units = shared_limit.reserve() as usize / UNIT;
 
         Arc::new(Self {
             spare: Arc::new(Semaphore::new(spare_units)),
-            limit,
+            limit: shared_limit.little(),
             pool: Arc::new(Semaphore::new(pool_units)),
             reserve: Arc::new(Semaphore::new(1)),
             per_address: pool_units.div_ceil(2),
@@ -127,15 +127,15 @@ pub(super) struct MemoryShare {
 
 /// Memory from the pool, which also counts towards the limit of the client's address.
 struct PoolPermits {
-    address: Option<OwnedSemaphorePermit>,
-    pool: Option<OwnedSemaphorePermit>,
+    address: OwnedSemaphorePermit,
+    pool: OwnedSemaphorePermit,
 }
 
 /// The memory that a request has been given, by its source.
 enum Grant {
     Pool(PoolPermits),
     Spare(OwnedSemaphorePermit),
-    Reserve(Option<OwnedSemaphorePermit>),
+    Reserve(OwnedSemaphorePermit),
 }
 
 impl AddressBudget {
@@ -154,10 +154,10 @@ impl AddressBudget {
                 share.units += missing_units;
             }
             Grant::Spare(spare) => {
-                merge(&mut share.spare, Some(spare));
+                merge(&mut share.spare, spare);
                 share.units += missing_units;
             }
-            Grant::Reserve(reserve) => share.reserve = reserve,
+            Grant::Reserve(reserve) => share.reserve = Some(reserve),
         }
 
         if let Some(principal) = &self.principal {
@@ -168,40 +168,45 @@ impl AddressBudget {
 
     /// Takes the memory from the first source that has room. If none has, it waits for the pool or the reserve.
     async fn wait_for_any_source(&self, missing_units: usize) -> Grant {
-        let permits = u32::try_from(missing_units).unwrap_or(u32::MAX);
-
-        // Acquiring fails only on a closed semaphore. These are never closed, so `ok()` always gives a permit.
         tokio::select! {
             biased;
-            pool_permits = self.wait_for_pool(permits) => Grant::Pool(pool_permits),
+            pool_permits = self.wait_for_pool(missing_units) => Grant::Pool(pool_permits),
             // This is tried once, and only if the pool has no room. `None` disables the branch.
-            Some(spare) = async { self.try_take_spare(missing_units, permits) } => Grant::Spare(spare),
-            reserve = Arc::clone(&self.budget.reserve).acquire_owned() => Grant::Reserve(reserve.ok()),
+            Some(spare) = async { self.try_take_spare(missing_units) } => Grant::Spare(spare),
+            reserve = acquire(&self.budget.reserve, 1) => Grant::Reserve(reserve),
         }
     }
 
     /// Waits for room within the address's limit, and then for room in the pool.
-    async fn wait_for_pool(&self, permits: u32) -> PoolPermits {
-        let address = Arc::clone(&self.address_share).acquire_many_owned(permits).await.ok();
-        let pool = Arc::clone(&self.budget.pool).acquire_many_owned(permits).await.ok();
+    async fn wait_for_pool(&self, missing_units: usize) -> PoolPermits {
+        let permits = permit_count(missing_units);
+        let address = acquire(&self.address_share, permits).await;
+        let pool = acquire(&self.budget.pool, permits).await;
         PoolPermits { address, pool }
     }
 
     /// Takes spare memory, if enough of it is free, and the principal is known and holds little memory even with it.
-    fn try_take_spare(&self, missing_units: usize, permits: u32) -> Option<OwnedSemaphorePermit> {
+    fn try_take_spare(&self, missing_units: usize) -> Option<OwnedSemaphorePermit> {
         let principal_bytes = self.principal.as_ref()?.held()?;
         let missing_bytes = (missing_units * UNIT) as u64;
-        let max_principal_bytes = self.budget.limit.little();
+        let max_principal_bytes = self.budget.limit;
         if principal_bytes + missing_bytes > max_principal_bytes {
             return None;
         }
-        Arc::clone(&self.budget.spare).try_acquire_many_owned(permits).ok()
+        Arc::clone(&self.budget.spare).try_acquire_many_owned(permit_count(missing_units)).ok()
     }
 }
 
+fn permit_count(units: usize) -> u32 {
+    u32::try_from(units).unwrap_or(u32::MAX)
+}
+
+async fn acquire(semaphore: &Arc<Semaphore>, permits: u32) -> OwnedSemaphorePermit {
+    Arc::clone(semaphore).acquire_many_owned(permits).await.expect("the budget's semaphores are never closed")
+}
+
 /// Adds permits to those that a request already has from the same semaphore.
-fn merge(held_permits: &mut Option<OwnedSemaphorePermit>, new_permits: Option<OwnedSemaphorePermit>) {
-    let Some(new_permits) = new_permits else { return };
+fn merge(held_permits: &mut Option<OwnedSemaphorePermit>, new_permits: OwnedSemaphorePermit) {
     match held_permits {
         Some(held_permits) => held_permits.merge(new_permits),
         None => *held_permits = Some(new_permits),

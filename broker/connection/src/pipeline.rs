@@ -86,7 +86,7 @@ impl PendingResponse {
 
     /// Takes the response if it is ready, has succeeded, and is small enough to be sent together with others.
     fn take_if_small(&mut self) -> Option<ThrottledResponse> {
-        let is_small = matches!(&self.ready, Some(Ok(ready)) if ready.response.len() < MAX_JOINED_BYTES);
+        let is_small = matches!(&self.ready, Some(Ok(reply)) if reply.response.len() < MAX_JOINED_BYTES);
         if !is_small {
             return None;
         }
@@ -97,10 +97,13 @@ impl PendingResponse {
 impl<T: Transport> Connection<T> {
     /// Starts all requests that have arrived and may start.
     pub(super) async fn start_requests(&mut self) -> Result<(), CloseReason> {
-        while let StartProgress::Continue = self.start_next_request().await? {
-            self.check_authentication_deadline()?;
+        loop {
+            match self.start_next_request().await? {
+                // The timer does not fire while a client keeps this loop busy.
+                StartProgress::Continue => self.check_authentication_deadline()?,
+                StartProgress::Blocked => return Ok(()),
+            }
         }
-        Ok(())
     }
 
     /// Takes the first of these that is there: the held request, the refusal of an oversized one, or a new frame.
@@ -119,7 +122,11 @@ impl<T: Transport> Connection<T> {
             self.push_oversized_response();
             return Ok(StartProgress::Continue);
         }
+        self.start_next_frame().await
+    }
 
+    /// Handles the next frame, if all of it has arrived.
+    async fn start_next_frame(&mut self) -> Result<StartProgress, CloseReason> {
         let Some(frame) = self.next_frame()? else {
             self.update_frame_start();
             // `next_frame` may just have discarded a whole oversized frame, which the next attempt has to answer.
@@ -220,6 +227,7 @@ impl<T: Transport> Connection<T> {
             }
         };
 
+        // The first requests give the client's id and software.
         self.identify(&request);
         self.activity.count_request(request.api.key, size);
         let is_large = frame.memory.is_some();
@@ -288,7 +296,9 @@ impl<T: Transport> Connection<T> {
         // There is always a context here, because frames before the login go to `authenticate`.
         let Some(context) = self.request_context(&request) else { return Ok(()) };
         self.pipelining = api.pipelining;
+        // This only warns if the request is for one broker, but the client's TLS server name selects none.
         self.check_server_name(api, &context);
+        // From AddOffsetsToTxn on, this watches whether the client's transaction gets stuck.
         self.stalled_transaction.observe(&self.services, &request);
 
         let pending_response = match api.handler {

@@ -136,9 +136,8 @@ pub(super) fn start_produce(
     let version = request.version;
     let correlation_id = request.correlation_id;
     let size = request.body.len();
-    let quotas = &services.clients.quotas;
-    // The time is measured only if there is a quota for it.
-    let started_at = quotas.is_set(QuotaKey::RequestPercentage).then(Instant::now);
+    let has_time_quota = services.clients.quotas.is_set(QuotaKey::RequestPercentage);
+    let timed_since = if has_time_quota { Some(Instant::now()) } else { None };
 
     let produce_request = match request.decode::<ProduceRequest>() {
         Ok(produce_request) => produce_request,
@@ -154,26 +153,30 @@ pub(super) fn start_produce(
         return ProduceTask::failed(ProtocolError::Unacknowledged);
     }
 
+    let throttle_ms = charge_produce(services, context, size, timed_since);
+
+    let (append_sender, appended) = match &progress {
+        ProduceProgress::Appended(_) => (None, None),
+        ProduceProgress::Waiting(_) => {
+            let (sender, receiver) = oneshot::channel();
+            (Some(sender), Some(receiver))
+        }
+    };
+    let response = Box::pin(finish_produce(progress, append_sender, throttle_ms, version, correlation_id));
+    ProduceTask { response, throttle_ms, appended }
+}
+
+/// Charges the bytes of a produce request, and its time if that is measured. Returns the longer throttle time (ms).
+fn charge_produce(services: &Services, context: &RequestContext, size: usize, timed_since: Option<Instant>) -> i32 {
+    let quotas = &services.clients.quotas;
     let bytes_throttle_ms = quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
-    let time_throttle_ms = match started_at {
+    let time_throttle_ms = match timed_since {
         Some(started_at) => {
             quotas.charge(QuotaKey::RequestPercentage, context.client(), milliseconds(started_at.elapsed()))
         }
         None => 0,
     };
-    let throttle_ms = bytes_throttle_ms.max(time_throttle_ms);
-
-    match &progress {
-        ProduceProgress::Appended(_) => {
-            let response = Box::pin(finish_produce(progress, None, throttle_ms, version, correlation_id));
-            ProduceTask { response, throttle_ms, appended: None }
-        }
-        ProduceProgress::Waiting(_) => {
-            let (sender, receiver) = oneshot::channel();
-            let response = Box::pin(finish_produce(progress, Some(sender), throttle_ms, version, correlation_id));
-            ProduceTask { response, throttle_ms, appended: Some(receiver) }
-        }
-    }
+    bytes_throttle_ms.max(time_throttle_ms)
 }
 
 /// Waits for the response to a started produce request. Dropping `append_sender` signals that the records are appended.

@@ -231,6 +231,15 @@ impl<S: Socket> TlsSocket<S> {
         }
     }
 
+    /// Decrypts received records into `out`, in one step. After an error, it tries to send the client the alert.
+    fn decrypt_or_alert(&mut self, out: &mut ReadBuf<'_>, context: &mut Context<'_>) -> io::Result<TlsProgress> {
+        let result = self.process_records(Some(out), &OutgoingData::Nothing);
+        if result.is_err() {
+            self.send_alert(context);
+        }
+        result
+    }
+
     /// Receives more ciphertext for a read. Returns the number of bytes, which is 0 if the client has closed its side.
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         // Pending TLS messages, such as key updates, are sent without waiting. A failure is ignored, because the
@@ -239,8 +248,9 @@ impl<S: Socket> TlsSocket<S> {
 
         // Ciphertext is at least as long as its plaintext, so the socket can expect as many bytes as the reader does,
         // minus those that are in the buffer already.
-        let buffered_bytes = self.receive_buffer.end - self.receive_buffer.start;
-        self.socket.expect(self.expected.saturating_sub(buffered_bytes));
+        let buffered_bytes = self.receive_buffer.unprocessed().len();
+        let bytes_before_wakeup = self.expected.saturating_sub(buffered_bytes);
+        self.socket.expect(bytes_before_wakeup);
         self.receive_buffer.poll_fill(&mut self.socket, context)
     }
 
@@ -259,7 +269,7 @@ impl<S: Socket> TlsSocket<S> {
         let Self { tls, receive_buffer, decrypted, send_buffer, .. } = self;
         // `discard` is the number of received bytes that rustls is done with.
         let UnbufferedStatus { discard: mut processed_bytes, state } =
-            tls.process_tls_records(&mut receive_buffer.buffer[receive_buffer.start..receive_buffer.end]);
+            tls.process_tls_records(receive_buffer.unprocessed());
 
         let progress = match state.map_err(tls_error)? {
             // Records with application data have arrived.
@@ -300,7 +310,7 @@ impl<S: Socket> TlsSocket<S> {
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "a state that TLS cannot be in")),
         };
 
-        receive_buffer.start += processed_bytes;
+        receive_buffer.consume(processed_bytes);
         Ok(progress)
     }
 }
@@ -322,6 +332,15 @@ fn deliver_plaintext(plaintext: &[u8], out: Option<&mut ReadBuf<'_>>, overflow: 
 }
 
 impl ReceiveBuffer {
+    /// The bytes that rustls has yet to process. It decrypts them in place.
+    fn unprocessed(&mut self) -> &mut [u8] {
+        &mut self.buffer[self.start..self.end]
+    }
+
+    fn consume(&mut self, processed_bytes: usize) {
+        self.start += processed_bytes;
+    }
+
     /// Reads more bytes and returns their number, which is 0 if the client has closed its side.
     fn poll_fill(
         &mut self,
@@ -409,14 +428,7 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
 
         let filled_at_start = out.filled().len();
         while out.remaining() > 0 {
-            let progress = match this.process_records(Some(out), &OutgoingData::Nothing) {
-                Ok(progress) => progress,
-                Err(error) => {
-                    this.send_alert(context);
-                    return Poll::Ready(Err(error));
-                }
-            };
-
+            let progress = this.decrypt_or_alert(out, context)?;
             let has_plaintext = out.filled().len() > filled_at_start;
             match progress {
                 TlsProgress::Continue | TlsProgress::Encrypted => {}
@@ -426,6 +438,7 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
                 TlsProgress::Receive => {
                     let received_bytes = ready!(this.poll_receive(context))?;
                     if received_bytes == 0 {
+                        // The client has closed its side. Returning without any bytes tells the reader so.
                         break;
                     }
                 }

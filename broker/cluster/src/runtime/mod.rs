@@ -3,6 +3,9 @@
 //! A broker goes through three stages: [`ClusterBootstrap`] opens the bucket, [`JoinedCluster`] provides the store and
 //! the catalog for the request handlers, and [`ClusterRuntime`] owns the background tasks. The decisions come from the
 //! state machines in [`lockgate_cluster_state`], which the [`driver`] runs.
+//!
+//! A *shard* is a set of partitions with one owner. The *members* of its *journal* are other brokers, which keep its newest
+//! writes until the bucket has them. The *view* is the controller's list of brokers, shards and active features.
 
 mod admin;
 mod balancing;
@@ -28,6 +31,7 @@ mod shard_server;
 mod startup_check;
 mod watermarks;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -72,6 +76,7 @@ pub struct ClusterRuntime {
     disconnect: CancellationToken,
     bucket_check: Arc<BucketCheck>,
     tasks: Vec<JoinHandle<()>>,
+    /// Ends the driver. It is cancelled before `disconnect`, so that the driver's last message can still be sent.
     stop: CancellationToken,
     admin: Arc<ClusterAdmin>,
     /// Gets the reason when the cluster refuses this broker permanently.
@@ -85,7 +90,7 @@ impl ClusterRuntime {
     pub async fn ready(&self) -> anyhow::Result<()> {
         tokio::select! {
             result = self.wait_for_id_and_catalog() => result,
-            () = self.log_reminders() => Ok(()),
+            never = self.log_reminders() => match never {},
             reason = self.refused() => anyhow::bail!("{reason}"),
         }
     }
@@ -101,7 +106,7 @@ impl ClusterRuntime {
     }
 
     /// Logs at intervals that the broker is still waiting. Never returns.
-    async fn log_reminders(&self) {
+    async fn log_reminders(&self) -> Infallible {
         loop {
             tokio::time::sleep(REMINDER_INTERVAL).await;
             let status = self.handle.status();

@@ -65,7 +65,11 @@ impl PeerBrokers for PeerClient {
         to: Address,
         request: SchemaLogRequest,
     ) -> BoxFuture<'_, Result<SchemaLogResponse, PeerFailure>> {
-        async move { self.0.exchange_schemas(&to, &request).await?.map_err(PeerFailure::Refused) }.boxed()
+        async move {
+            let response_or_refusal = self.0.exchange_schemas(&to, &request).await?;
+            response_or_refusal.map_err(PeerFailure::Refused)
+        }
+        .boxed()
     }
 
     fn exchange_share(
@@ -77,7 +81,11 @@ impl PeerBrokers for PeerClient {
     }
 
     fn answer(&self, to: Address, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, PeerFailure>> {
-        async move { self.0.answer_client(&to, &relayed).await?.map_err(PeerFailure::Refused) }.boxed()
+        async move {
+            let response_or_refusal = self.0.answer_client(&to, &relayed).await?;
+            response_or_refusal.map_err(PeerFailure::Refused)
+        }
+        .boxed()
     }
 }
 
@@ -109,8 +117,8 @@ impl PeerRequestHandler for BrokerRequestHandler {
         self.services.cluster.catalog.propose(proposal).boxed()
     }
 
-    fn watch_catalog(&self, from: u64) -> BoxStream<'static, CatalogUpdate> {
-        self.services.cluster.catalog.feed(from).boxed()
+    fn watch_catalog(&self, after_version: u64) -> BoxStream<'static, CatalogUpdate> {
+        self.services.cluster.catalog.feed(after_version).boxed()
     }
 
     fn write_marker(&self, marker_request: MarkerRequest) -> BoxFuture<'_, MarkerOutcome> {
@@ -128,10 +136,12 @@ impl PeerRequestHandler for BrokerRequestHandler {
         self.services.find_transactions(producer_ids).boxed()
     }
 
+    /// Returns the cluster's status, or `None` if this broker is not the controller or fails to describe it.
     fn describe_status(&self) -> BoxFuture<'_, Option<Bytes>> {
         async move { self.admin.status_as_controller().await?.ok() }.boxed()
     }
 
+    /// With `saves_memory`, the in-memory data of this broker's shards is first written to new files, to prepare a repair.
     fn describe_damage(&self, saves_memory: bool) -> BoxFuture<'_, Bytes> {
         async move {
             let damage = self.admin.damage.answer(saves_memory).await;
@@ -148,6 +158,7 @@ impl PeerRequestHandler for BrokerRequestHandler {
         self.admin.set_draining(drain).boxed()
     }
 
+    /// As the controller, returns the share of each quota that `broker` may use.
     fn share_quotas(&self, broker: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
         self.quotas.deal(broker, usages)
     }
@@ -165,6 +176,7 @@ impl PeerRequestHandler for BrokerRequestHandler {
     }
 
     fn exchange_share(&self, request: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
+        // This caller has not waited for late leases, so only those that are valid now count.
         self.services.answer_share_request(request, &ConfirmedLeases::NONE)
     }
 
@@ -185,10 +197,12 @@ impl PeerRequestHandler for BrokerRequestHandler {
         self.moves.clone()
     }
 
+    /// Declares the processes at this address lost, except for the one that runs there now.
     fn forget_broker(&self, address: Address, live_incarnation: Option<Incarnation>) {
         self.journal_reader.waits.forget(address, live_incarnation);
     }
 
+    /// Lists the journal members that new owners of shards wait for. With a report, it records and lists only that member.
     fn await_members(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
         self.journal_reader.waits.keep_time(report)
     }

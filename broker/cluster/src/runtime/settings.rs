@@ -78,6 +78,7 @@ impl SettingsExchange {
             // number of data shards is written last.
             let is_catalog_initialized = image.data_shards > 0;
             if is_catalog_initialized && is_registered(&view, self.report.incarnation) {
+                // This only logs how the topic defaults have changed since the last check.
                 defaults_log.observe(&image, &self.own_defaults);
                 self.exchange_reports(&image.broker_settings, &view, &mut observations).await;
             }
@@ -100,7 +101,8 @@ impl SettingsExchange {
 
         let time_since_own_report = observations.own_report_seen_at.get_or_insert_with(Instant::now).elapsed();
         self.publish_defaults(settings, view, time_since_own_report);
-        self.remove_absent(settings, view, &mut observations.absent_since).await;
+        observations.absent_since = absent_brokers(settings, view, &observations.absent_since);
+        self.remove_absent(&observations.absent_since).await;
     }
 
     /// Passes the file defaults of all brokers on to the shards. Nothing is passed on until all brokers have reported,
@@ -123,15 +125,8 @@ impl SettingsExchange {
         self.file_defaults.send_replace(Some(sections));
     }
 
-    /// Updates `absent_since`, which says since when each incarnation is absent, and removes the reports that have expired.
-    async fn remove_absent(&self, settings: &BrokerSettings, view: &View, absent_since: &mut HashMap<Uuid, Instant>) {
-        // The map is built anew, so that brokers which are back, or have no report any more, drop out.
-        let previously_absent = std::mem::take(absent_since);
-        for report in settings.reports.values().filter(|report| !is_registered(view, report.incarnation)) {
-            let since = previously_absent.get(&report.incarnation).copied();
-            absent_since.insert(report.incarnation, since.unwrap_or_else(Instant::now));
-        }
-
+    /// Removes the reports of the brokers that have been absent for too long.
+    async fn remove_absent(&self, absent_since: &HashMap<Uuid, Instant>) {
         if absent_since.values().any(|since| self.is_absent_too_long(*since)) {
             self.store(|image| self.removals_of_expired_reports(image, absent_since)).await;
         }
@@ -168,6 +163,20 @@ impl SettingsExchange {
             tracing::debug!(%error, "settings of brokers not updated, retrying");
         }
     }
+}
+
+/// Returns the incarnations that are absent now, each with the time at which its absence was first noticed.
+fn absent_brokers(
+    settings: &BrokerSettings,
+    view: &View,
+    previously_absent: &HashMap<Uuid, Instant>,
+) -> HashMap<Uuid, Instant> {
+    let mut absent_since = HashMap::new();
+    for report in settings.reports.values().filter(|report| !is_registered(view, report.incarnation)) {
+        let since = previously_absent.get(&report.incarnation).copied();
+        absent_since.insert(report.incarnation, since.unwrap_or_else(Instant::now));
+    }
+    absent_since
 }
 
 fn warn_if_defaults_differ(settings: &BrokerSettings) {

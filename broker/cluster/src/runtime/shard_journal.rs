@@ -129,12 +129,26 @@ struct Follower {
     parts: mpsc::UnboundedSender<JournalPart>,
 }
 
+/// Identifies a follower. A member that has failed can be named again by a later row, so its incarnation (the id of one
+/// run of its process) is not enough.
+#[derive(Clone, Copy, PartialEq)]
+struct FollowerId {
+    member: Incarnation,
+    /// The sequence number of the row that named the member.
+    joined: Sequence,
+}
+
 impl Follower {
-    /// Whether this is `member` as named by the row `joined`. A member that has failed can be named again by a later
-    /// row, so the incarnation alone does not identify a follower.
-    fn is(&self, member: Incarnation, joined: Sequence) -> bool {
-        self.member == member && self.joined == joined
+    fn id(&self) -> FollowerId {
+        FollowerId { member: self.member, joined: self.joined }
     }
+}
+
+/// The result of checking whether the members answer in time.
+#[derive(PartialEq)]
+enum MemberCheck {
+    NoneFailed,
+    SomeFailed,
 }
 
 /// A member that gets no more writes. Its stream stays open, because a stopping broker waits to hear that the writes which
@@ -228,40 +242,41 @@ impl OwnedJournal {
             }
             sleep_about(TICK).await;
 
-            let Some(WaitingWrite { sequence, since }) = self.state.lock().unacknowledged else {
-                // All writes were acknowledged during the tick.
-                continue;
-            };
-            if since.elapsed() >= MEMBER_ACK_WAIT
-                && let Some(shard) = self.shard.upgrade()
-            {
-                shard.request_flush();
-            }
-            if since.elapsed() >= MEMBER_TIMEOUT {
-                let has_member_failed = self.fail_lagging(sequence);
-                if has_member_failed {
-                    return;
-                }
+            if self.check_waiting_write() == MemberCheck::SomeFailed {
+                return;
             }
         }
     }
 
-    /// Marks the members that lack the write `sequence` as failed, and returns whether there were any.
-    fn fail_lagging(&self, sequence: Sequence) -> bool {
+    /// Requests a flush if the timed write is late. After [`MEMBER_TIMEOUT`], also fails the members that lack it.
+    fn check_waiting_write(&self) -> MemberCheck {
+        let Some(WaitingWrite { sequence, since }) = self.state.lock().unacknowledged else {
+            return MemberCheck::NoneFailed;
+        };
+        if since.elapsed() >= MEMBER_ACK_WAIT
+            && let Some(shard) = self.shard.upgrade()
+        {
+            shard.request_flush();
+        }
+        if since.elapsed() >= MEMBER_TIMEOUT { self.fail_lagging(sequence) } else { MemberCheck::NoneFailed }
+    }
+
+    /// Marks the members that lack the write `sequence` as failed.
+    fn fail_lagging(&self, sequence: Sequence) -> MemberCheck {
         let mut state = self.state.lock();
         // While writes are deferred, the members have not been sent them, and so are not to blame.
         if state.is_deferring() {
-            return false;
+            return MemberCheck::NoneFailed;
         }
 
         let lagging_members = state.owner.lagging(sequence);
-        for (member, joined) in &lagging_members {
-            if let Some(follower) = state.followers.iter().find(|follower| follower.member == *member) {
+        for &(member, joined) in &lagging_members {
+            if let Some(follower) = state.followers.iter().find(|follower| follower.member == member) {
                 self.log_failure(&follower.address, "it is too slow");
             }
-            state.fail(*member, *joined);
+            state.fail(FollowerId { member, joined });
         }
-        !lagging_members.is_empty()
+        if lagging_members.is_empty() { MemberCheck::NoneFailed } else { MemberCheck::SomeFailed }
     }
 
     fn log_failure(&self, member: &str, reason: &str) {
@@ -272,6 +287,7 @@ impl OwnedJournal {
     fn add_followers(&self, state: &mut JournalState, row_sequence: Sequence, members: &[JournalMember]) {
         let Some(journal) = self.itself.upgrade() else { return };
 
+        // This records the row in the state machine.
         let new_members = state.owner.named(row_sequence, members);
         for member in new_members {
             let (parts, receiver) = mpsc::unbounded_channel();
@@ -301,25 +317,26 @@ impl OwnedJournal {
             Some((part, queue))
         });
         let journal = self.clone();
-        let on_held = move |last_held| journal.held(membership.member, joined, last_held);
+        let id = FollowerId { member: member.incarnation, joined };
+        let on_held = move |last_held| journal.held(id, last_held);
         // This sends the parts, calls `on_held` for each answer, and returns why the stream has ended.
         let reason = self.settings.mesh.keep_writes(&member, membership, parts, on_held).await;
 
         // The stream has ended. That is a failure only if the member was still meant to get writes.
         let mut state = self.state.lock();
-        if !state.closed && state.is_following(member.incarnation, joined) {
+        if !state.closed && state.is_following(id) {
             self.log_failure(&member.address, &reason);
-            state.fail(member.incarnation, joined);
+            state.fail(id);
             drop(state);
             self.changed.notify_one();
         }
     }
 
     /// Handles a member's answer that it has all writes up to `last_held`.
-    fn held(&self, member: Incarnation, joined: Sequence, last_held: Sequence) {
+    fn held(&self, id: FollowerId, last_held: Sequence) {
         let last_acknowledged = {
             let mut state = self.state.lock();
-            state.note_answer(member, joined, last_held);
+            state.note_answer(id, last_held);
             state.acknowledged()
         };
         self.acknowledge(last_acknowledged);
@@ -379,14 +396,20 @@ impl JournalState {
     }
 
     /// Notes that a follower holds all writes up to `last_held`.
-    fn note_answer(&mut self, member: Incarnation, joined: Sequence, last_held: Sequence) {
-        self.owner.held(member, joined, last_held);
+    fn note_answer(&mut self, id: FollowerId, last_held: Sequence) {
+        self.owner.held(id.member, id.joined, last_held);
         for follower in &mut self.followers {
-            if follower.is(member, joined) {
+            if follower.id() == id {
                 follower.has_answered = true;
             }
         }
         self.advance_waiting_write();
+    }
+
+    /// Notes that the bucket has all writes up to `sequence`, and dismisses the failed members that have waited for that.
+    fn note_flush(&mut self, sequence: Sequence) {
+        self.owner.durable(sequence);
+        self.dismiss_failed();
     }
 
     /// Whether a row is written, but not durable yet. The members cannot change again until it is.
@@ -451,7 +474,8 @@ impl JournalState {
         let replaced_followers =
             self.followers.extract_if(.., |follower| !self.owner.is_follower(follower.member, follower.joined));
         for follower in replaced_followers {
-            let _ = follower.parts.send(JournalPart { durable: self.last, writes: Vec::new() });
+            let forget_everything = JournalPart { durable: self.last, writes: Vec::new() };
+            let _ = follower.parts.send(forget_everything);
         }
     }
 
@@ -481,15 +505,15 @@ impl JournalState {
         self.unacknowledged.is_some_and(|waiting| waiting.since.elapsed() >= MEMBER_ACK_WAIT)
     }
 
-    fn is_following(&self, member: Incarnation, joined: Sequence) -> bool {
-        self.followers.iter().any(|follower| follower.is(member, joined))
+    fn is_following(&self, id: FollowerId) -> bool {
+        self.followers.iter().any(|follower| follower.id() == id)
     }
 
     /// Marks a follower as failed: it gets no more writes, and is not named again for some time.
-    fn fail(&mut self, member: Incarnation, joined: Sequence) {
-        self.owner.failed(member, joined);
-        self.backing_off.push(RecentFailure { member, failed_at: Instant::now() });
-        for follower in self.followers.extract_if(.., |follower| follower.is(member, joined)) {
+    fn fail(&mut self, id: FollowerId) {
+        self.owner.failed(id.member, id.joined);
+        self.backing_off.push(RecentFailure { member: id.member, failed_at: Instant::now() });
+        for follower in self.followers.extract_if(.., |follower| follower.id() == id) {
             self.failed.push(FailedFollower { last: self.last, parts: follower.parts });
         }
     }
@@ -537,33 +561,30 @@ impl ShardJournal for OwnedJournal {
 
     /// Takes note that the bucket has all writes up to `sequence`.
     fn durable(&self, sequence: u64) {
-        let last_acknowledged = {
-            let mut guard = self.state.lock();
-            let state = &mut *guard;
-            if sequence <= state.owner.durable_sequence() {
-                return;
-            }
+        let mut state = self.state.lock();
+        if sequence <= state.owner.durable_sequence() {
+            return;
+        }
 
-            let had_unflushed_row = state.has_unflushed_row();
-            state.owner.durable(sequence);
-            state.dismiss_failed();
-            if state.closed {
-                // A member that is stopping waits to hear which writes are durable.
-                state.send_durable_sequence();
-                return;
-            }
+        let had_unflushed_row = state.has_unflushed_row();
+        state.note_flush(sequence);
+        if state.closed {
+            // A member that is stopping waits to hear which writes are durable.
+            state.send_durable_sequence();
+            return;
+        }
 
-            state.dismiss_replaced();
-            state.send_after_flush();
+        state.dismiss_replaced();
+        state.send_after_flush();
 
-            // Only one row is under way at a time. If it has just become durable, `run` may propose the next one.
-            if had_unflushed_row && !state.has_unflushed_row() {
-                self.changed.notify_one();
-            }
+        // Only one row is under way at a time. If it has just become durable, `run` may propose the next one.
+        if had_unflushed_row && !state.has_unflushed_row() {
+            self.changed.notify_one();
+        }
 
-            state.advance_waiting_write();
-            state.acknowledged()
-        };
+        state.advance_waiting_write();
+        let last_acknowledged = state.acknowledged();
+        drop(state);
         self.acknowledge(last_acknowledged);
     }
 
@@ -664,7 +685,7 @@ mod tests {
         let mut state = JournalState { last: 9, ..JournalState::new() };
         state.followers.push(Follower { member, address: "member:9093".into(), joined: 1, has_answered: true, parts });
 
-        state.fail(member, 1);
+        state.fail(FollowerId { member, joined: 1 });
         state.send(&[(10, Bytes::new())]);
 
         for (durable, told) in [(8, None), (9, Some(9))] {

@@ -40,16 +40,16 @@ pub struct StartupCheck {
 }
 
 impl StartupCheck {
-    /// Waits until all checks pass, and meanwhile calls `report` with the reason for the wait. No check depends on the
+    /// Waits until all checks pass, and meanwhile calls `on_wait` with the reason for the wait. No check depends on the
     /// readiness of other brokers, because brokers that start together would then wait for each other.
-    pub async fn wait_until_complete(self, report: impl Fn(String)) {
+    pub async fn wait_until_complete(self, on_wait: impl Fn(String)) {
         let mut timeout_start = Instant::now();
         while let Some(missing) = self.missing().await {
             if let Some(reason) = self.awaited_running_member().await {
                 // The timeout starts again, because a new controller learns of the awaited member only at the next
                 // attempt to open the shard. An expired timeout would let the broker report ready in that gap.
                 timeout_start = Instant::now();
-                report(reason);
+                on_wait(reason);
                 tokio::time::sleep(MEMBER_CHECK_INTERVAL).await;
                 continue;
             }
@@ -58,7 +58,7 @@ impl StartupCheck {
                 tracing::warn!(missing, "startup checks timed out");
                 return;
             }
-            report(missing.to_owned());
+            on_wait(missing.to_owned());
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
@@ -106,11 +106,21 @@ impl StartupCheck {
         }
 
         let image = self.catalog.image();
-        let Some(own_shards) = self.own_shards(&image) else { return Some("not every shard is served yet") };
+        let Some(own_shards) = self.own_shards_if_all_served(&image) else {
+            return Some("not every shard is served yet");
+        };
         if own_shards.iter().any(|shard| self.has_closed_partition(&image, *shard)) {
             return Some("partitions are being opened");
         }
 
+        if !self.are_addresses_published().await {
+            return Some("the broker's address is not published yet");
+        }
+        None
+    }
+
+    /// Whether the cluster's published bootstrap addresses include those of this broker.
+    async fn are_addresses_published(&self) -> bool {
         let published_addresses = match self.trust.published_bootstrap().await {
             Ok(addresses) => addresses,
             Err(error) => {
@@ -118,12 +128,11 @@ impl StartupCheck {
                 Vec::new()
             }
         };
-        let is_missing = self.addresses.iter().any(|address| !published_addresses.contains(address));
-        is_missing.then_some("the broker's address is not published yet")
+        self.addresses.iter().all(|address| published_addresses.contains(address))
     }
 
     /// Returns this broker's data shards, or `None` while any data shard has no owner.
-    fn own_shards(&self, image: &CatalogImage) -> Option<Vec<ShardId>> {
+    fn own_shards_if_all_served(&self, image: &CatalogImage) -> Option<Vec<ShardId>> {
         let status = self.handle.status();
         let status = status.borrow();
         let mut own_shards = Vec::new();

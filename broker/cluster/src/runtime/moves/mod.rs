@@ -29,7 +29,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use lockgate_auth::audit::AuditLog;
 use lockgate_catalog::moves::{FinishedMove, MoveOutcome, MovePlan};
-use lockgate_catalog::{Catalog, CatalogImage};
+use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord};
 use lockgate_cluster_state::ShardId;
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::Clock;
@@ -82,10 +82,12 @@ struct ImportedMove {
     outcome: MoveOutcome,
 }
 
-/// The progress of one attempt to finish a batch.
-struct Attempt {
-    /// The moves for which every step so far has succeeded.
-    batch: MoveBatch,
+/// The result of one step for a batch.
+struct StepOutcome {
+    /// The epoch of the shard that did the step.
+    epoch: i32,
+    /// The moves for which the step has succeeded.
+    succeeded: MoveBatch,
     /// The reason why the first of the other moves has failed.
     first_failure: Option<String>,
 }
@@ -104,7 +106,7 @@ impl Mover {
             finishing: Mutex::default(),
         };
         let mut changes = self.catalog.watch();
-        let mut batched_moves = HashSet::new();
+        let mut batched_moves: HashSet<MoveId> = HashSet::new();
         let mut batches = FuturesUnordered::new();
 
         // The first round runs at once, for the moves that an earlier controller has left.
@@ -117,7 +119,10 @@ impl Mover {
                     }
                     let image = self.catalog.image();
                     self.log_finished(&image, &shared);
-                    for batch in new_batches(&image, &mut batched_moves) {
+
+                    batched_moves.retain(|move_id| is_running(&image, move_id));
+                    for batch in new_batches(&image, &batched_moves) {
+                        batched_moves.extend(batch.moves.iter().copied());
                         batches.push(self.finish_batch(batch, &shared));
                     }
                 }
@@ -163,15 +168,14 @@ impl Mover {
         // An empty import tests whether the target is ready. If it is not, nothing is sealed, and the source keeps serving.
         self.steps.run(MoveStep::Import, MoveBatch { moves: Vec::new(), ..*batch }).await?;
 
-        let mut attempt = Attempt { batch: batch.clone(), first_failure: None };
-        let source_epoch = self.step(MoveStep::Seal, &mut attempt).await?;
-        let target_epoch = self.step(MoveStep::Import, &mut attempt).await?;
+        let seal = self.step(MoveStep::Seal, batch).await?;
+        let import = self.step(MoveStep::Import, &seal.succeeded).await?;
         drop(permit);
 
-        let outcome = self.outcome_of(batch, source_epoch, target_epoch);
-        shared.imported.lock().extend(attempt.batch.moves.iter().map(|&id| ImportedMove { id, outcome }));
+        let outcome = self.outcome_of(batch, seal.epoch, import.epoch);
+        shared.imported.lock().extend(import.succeeded.moves.iter().map(|&id| ImportedMove { id, outcome }));
         self.store_placements(shared).await?;
-        match attempt.first_failure {
+        match seal.first_failure.or(import.first_failure) {
             Some(reason) => Err(anyhow::anyhow!(reason)),
             None => Ok(()),
         }
@@ -196,41 +200,46 @@ impl Mover {
         }
     }
 
-    /// Runs a step, and returns the epoch of the shard that did it. Moves for which the step fails leave the attempt.
-    async fn step(&self, step: MoveStep, attempt: &mut Attempt) -> anyhow::Result<i32> {
-        let StepResults { epoch, results } = self.steps.run(step, attempt.batch.clone()).await?;
+    /// Has a shard's owner do a step for all moves of the batch. Each move can fail on its own.
+    async fn step(&self, step: MoveStep, batch: &MoveBatch) -> anyhow::Result<StepOutcome> {
+        let StepResults { epoch, results } = self.steps.run(step, batch.clone()).await?;
 
-        let attempted_moves = std::mem::take(&mut attempt.batch.moves);
-        for (move_id, result) in attempted_moves.into_iter().zip(results) {
+        let mut succeeded = MoveBatch { moves: Vec::new(), ..*batch };
+        let mut first_failure = None;
+        for (move_id, result) in batch.moves.iter().zip(results) {
             match result {
-                Ok(()) => attempt.batch.moves.push(move_id),
-                Err(reason) => {
-                    attempt.first_failure.get_or_insert(reason);
-                }
+                Ok(()) => succeeded.moves.push(*move_id),
+                Err(reason) => first_failure = first_failure.or(Some(reason)),
             }
         }
-        Ok(epoch)
+        Ok(StepOutcome { epoch, succeeded, first_failure })
     }
 
     /// Finishes the imported moves of all batches, in one change of the catalog.
     async fn store_placements(&self, shared: &Shared) -> anyhow::Result<()> {
         let change = self.catalog.change(|image| {
-            let mut plan = MovePlan::new(image, self.clock.now_ms());
-            // The list is empty if the change of another batch has taken this batch's moves along.
-            let imported_moves = std::mem::take(&mut *shared.imported.lock());
-
-            let mut finishing_moves = shared.finishing.lock();
-            for ImportedMove { id, outcome } in imported_moves {
-                let (partition, move_number) = id;
-                if let Some(finished_move) = plan.finish(partition, move_number, outcome) {
-                    finishing_moves.insert(id, finished_move);
-                }
-            }
-            drop(finishing_moves);
-
-            Ok::<_, Infallible>((plan.into_records(), ()))
+            let records = self.plan_placements(image, shared);
+            Ok::<_, Infallible>((records, ()))
         });
         change.await.map_err(|error| anyhow::anyhow!("{error}"))
+    }
+
+    /// Passes all moves from `Shared::imported` on to `Shared::finishing`, and returns the records with their placements.
+    fn plan_placements(&self, image: &CatalogImage, shared: &Shared) -> Vec<CatalogRecord> {
+        let mut plan = MovePlan::new(image, self.clock.now_ms());
+        // The list is empty if the change of another batch has taken this batch's moves along.
+        let imported_moves = std::mem::take(&mut *shared.imported.lock());
+
+        let mut finishing_moves = shared.finishing.lock();
+        for ImportedMove { id, outcome } in imported_moves {
+            let (partition, move_number) = id;
+            if let Some(finished_move) = plan.finish(partition, move_number, outcome) {
+                finishing_moves.insert(id, finished_move);
+            }
+        }
+        drop(finishing_moves);
+
+        plan.into_records()
     }
 
     /// Logs the moves whose placement `image` has, and forgets all moves that no longer run.
@@ -266,17 +275,12 @@ impl Mover {
     }
 }
 
-/// Groups the running moves that have no batch yet into new batches.
-///
-/// `batched_moves` is the set of moves that have a batch. The new moves are added to it, and ended ones are removed.
-fn new_batches(image: &CatalogImage, batched_moves: &mut HashSet<MoveId>) -> Vec<MoveBatch> {
-    batched_moves.retain(|move_id| is_running(image, move_id));
-
+/// Groups the running moves into new batches, except for `batched_moves`, which have a batch already.
+fn new_batches(image: &CatalogImage, batched_moves: &HashSet<MoveId>) -> Vec<MoveBatch> {
     let mut by_shards: BTreeMap<(ShardId, ShardId), Vec<MoveId>> = BTreeMap::new();
     for (id, running_move) in image.moves.running.iter() {
         let move_id = (*id, running_move.number);
-        let is_new = batched_moves.insert(move_id);
-        if is_new {
+        if !batched_moves.contains(&move_id) {
             by_shards.entry((running_move.from, running_move.to)).or_default().push(move_id);
         }
     }

@@ -44,7 +44,7 @@ use uuid::Uuid;
 
 use self::schedule::UsablePoints;
 use super::driver::DriverHandle;
-use crate::damage::reason;
+use crate::damage::reason as error_text;
 use crate::limits::{RESTORE_POINT_RETRY_TIME, RESTORE_POINT_TIMEOUT, RESTORE_POINTS};
 use crate::rpc::PeerMesh;
 
@@ -86,6 +86,24 @@ struct OwnedShards {
     catalog_id: Option<String>,
 }
 
+impl OwnedShards {
+    /// Adds the answer of another owner.
+    fn merge(&mut self, other: Self) {
+        if self.catalog_id.is_none() {
+            self.catalog_id = other.catalog_id;
+        }
+        self.shards.extend(other.shards);
+        self.data_shards = self.data_shards.max(other.data_shards);
+    }
+
+    /// The first shard of the cluster for which no owner has answered.
+    fn first_missing_shard(&self) -> Option<u32> {
+        // Data shards are numbered from 1, and a cluster has at least one.
+        let last_shard = self.data_shards.max(1);
+        (CATALOG_SHARD..=last_shard).find(|shard| !self.shards.contains_key(shard))
+    }
+}
+
 /// A broker that owns shards.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
@@ -117,9 +135,9 @@ pub(super) struct State {
     /// The holds on this broker's shards, between the steps `Hold` and `Release`.
     held: Mutex<Option<HeldShards>>,
     /// This lock is held while the broker creates a point, so that it creates one at a time.
-    ///
-    /// Only `before_join` uses the value: the last version whose rollout has got its point.
-    creating: tokio::sync::Mutex<Option<Version>>,
+    creating: tokio::sync::Mutex<()>,
+    /// The last version whose rollout has got its point. It is read and written only while `creating` is held.
+    last_rollout: Mutex<Option<Version>>,
     /// This lock is held while a listing searches for damage. Concurrent listings skip the search, to limit the use of memory.
     verifying: tokio::sync::Mutex<()>,
     /// The number and age of the usable points, for metrics. It is `None` unless this broker is the controller.
@@ -180,7 +198,7 @@ impl RestorePoints {
                     tracing::info!(id = point.id, reason = why, "restore point created");
                     return Ok(point.status());
                 }
-                Ok(Err(error)) => reason(&error),
+                Ok(Err(error)) => error_text(&error),
                 Err(_) => format!("timed out after {} s", RESTORE_POINT_TIMEOUT.as_secs()),
             };
 
@@ -297,20 +315,13 @@ impl RestorePoints {
 
         let mut combined = OwnedShards::default();
         for answer in join_all(requests).await {
-            let OwnedShards { shards, data_shards, catalog_id } = answer?;
-            combined.catalog_id = combined.catalog_id.or(catalog_id);
-            combined.shards.extend(shards);
-            combined.data_shards = combined.data_shards.max(data_shards);
+            combined.merge(answer?);
         }
 
-        // Data shards are numbered from 1, and a cluster has at least one.
-        let last_shard = combined.data_shards.max(1);
-        for shard in CATALOG_SHARD..=last_shard {
-            if !combined.shards.contains_key(&shard) {
-                return Err(void(format_args!("shard {shard} has no owner")));
-            }
+        match combined.first_missing_shard() {
+            Some(shard) => Err(void(format_args!("shard {shard} has no owner"))),
+            None => Ok(combined),
         }
-        Ok(combined)
     }
 
     /// Has one owner do a step.
@@ -327,7 +338,7 @@ impl RestorePoints {
             Ok(request) => self.step(request).await,
             Err(error) => Err(void(error)),
         };
-        serde_json::json!(result.map_err(|error| reason(&error))).to_string().into()
+        serde_json::json!(result.map_err(|error| error_text(&error))).to_string().into()
     }
 
     /// Does a step on this broker. The future is boxed, because `BeforeJoin` creates a point and so calls this again.
@@ -374,36 +385,47 @@ impl RestorePoints {
 
     /// Builds the answer to a step from the manifest ids of this broker's shards. The controller adds the catalog's id.
     fn step_answer(&self, shards: BTreeMap<u32, u64>) -> Result<OwnedShards, StoreError> {
-        let catalog = &self.cluster.catalog;
-        let mut catalog_id = None;
         let is_controller = shards.contains_key(&CATALOG_SHARD);
-        if is_controller {
-            // A new catalog has no data shards until the controller has written its first records.
-            let is_catalog_open = catalog.leads() && catalog.image().data_shards > 0;
-            if !is_catalog_open {
-                return Err(void("the controller has not opened the catalog"));
-            }
-            catalog_id = self.catalog_id();
+        let catalog_id = if is_controller {
+            self.check_catalog_is_open()?;
+            self.catalog_id()
+        } else {
+            None
+        };
+        Ok(OwnedShards { shards, data_shards: self.cluster.catalog.image().data_shards, catalog_id })
+    }
+
+    fn check_catalog_is_open(&self) -> Result<(), StoreError> {
+        let catalog = &self.cluster.catalog;
+        // A new catalog has no data shards until the controller has written its first records.
+        let is_catalog_open = catalog.leads() && catalog.image().data_shards > 0;
+        if !is_catalog_open {
+            return Err(void("the controller has not opened the catalog"));
         }
-        Ok(OwnedShards { shards, data_shards: catalog.image().data_shards, catalog_id })
+        Ok(())
     }
 
     /// Creates a point if the joining broker is the first one with its version, which means that a rollout begins.
     async fn before_join(&self, version: Version) -> Result<(), ControlError> {
-        let mut last_rollout = self.state.creating.lock().await;
-        let Some(cluster) = self.handle.describe(Arc::default()).await else { return Ok(()) };
+        let _creation_guard = self.state.creating.lock().await;
+        // Only the brokers' versions are needed from the description.
+        let no_partition_counts = Arc::default();
+        let Some(cluster) = self.handle.describe(no_partition_counts).await else {
+            // This broker is not the controller.
+            return Ok(());
+        };
         let (release, revision) = &version;
         let is_version_running =
             cluster.brokers.iter().any(|broker| broker.release == *release && broker.revision == *revision);
 
         // A broker that restarts before it has registered gets no second point.
-        let has_point = last_rollout.as_ref() == Some(&version);
+        let has_point = self.state.last_rollout.lock().as_ref() == Some(&version);
         if is_version_running || has_point {
             return Ok(());
         }
 
         self.create("rollout", PointRetention::FromSettings).await?;
-        *last_rollout = Some(version);
+        *self.state.last_rollout.lock() = Some(version);
         Ok(())
     }
 }
@@ -451,5 +473,5 @@ fn void(reason: impl std::fmt::Display) -> StoreError {
 fn failed(error: StoreError) -> ControlError {
     let is_refused = matches!(error, StoreError::Rejected(_));
     let code = if is_refused { ResponseError::InvalidRequest } else { ResponseError::UnknownServerError };
-    ControlError { code, reason: reason(&error) }
+    ControlError { code, reason: error_text(&error) }
 }

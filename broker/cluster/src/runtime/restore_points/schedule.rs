@@ -29,6 +29,13 @@ pub(super) struct UsablePoints {
     copied_ms: i64,
 }
 
+/// How a round of the schedule has ended.
+enum RoundOutcome {
+    ScheduleOff,
+    NextPointDueIn(Duration),
+    PointCreated,
+}
+
 impl RestorePoints {
     /// While this broker is the controller, it creates the points that are due and deletes the expired ones.
     pub(in crate::runtime) async fn run(self: Arc<Self>) {
@@ -45,15 +52,19 @@ impl RestorePoints {
             }
 
             self.start_counting();
+            // The pause is limited, because points also expire while no new one is due.
+            let max_pause = Duration::from_millis(self.settings.garbage_age_ms);
             let pause = match self.keep_schedule().await {
-                Ok(until_next_point) => until_next_point,
+                Ok(RoundOutcome::ScheduleOff) => max_pause,
+                Ok(RoundOutcome::NextPointDueIn(time_left)) => time_left,
+                // The next round follows at once, so that the metrics show the new point.
+                Ok(RoundOutcome::PointCreated) => Duration::ZERO,
                 Err(error) => {
                     tracing::warn!(error = error.reason, "restore points not updated, retrying");
                     FAILURE_PAUSE
                 }
             };
-            // The pause is limited, because points also expire while no new one is due.
-            sleep(pause.min(Duration::from_millis(self.settings.garbage_age_ms))).await;
+            sleep(pause.min(max_pause)).await;
         }
     }
 
@@ -88,9 +99,8 @@ impl RestorePoints {
         Ok(())
     }
 
-    /// Deletes expired points, and creates one if it is due. Returns the longest pause before the next round: the time until
-    /// a point is due, or zero after a creation, so that the metrics show the new point at once.
-    async fn keep_schedule(&self) -> Result<Duration, ControlError> {
+    /// Deletes expired points, updates the metrics, and creates a point if one is due.
+    async fn keep_schedule(&self) -> Result<RoundOutcome, ControlError> {
         let _creation_guard = self.state.creating.lock().await;
         if self.settings.backup_copy_max_age_ms > 0 {
             self.note_last_copy().await?;
@@ -103,20 +113,24 @@ impl RestorePoints {
             metrics.since_ms = newest_ms.unwrap_or(metrics.since_ms);
         }
 
+        self.create_if_due(newest_ms).await
+    }
+
+    /// `newest_ms` is the creation time of the newest usable point, if there is one.
+    async fn create_if_due(&self, newest_ms: Option<i64>) -> Result<RoundOutcome, ControlError> {
         let age_ms = newest_ms.map(|at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
         let interval_ms = self.settings.backup_interval_ms;
         if interval_ms == 0 {
-            // The schedule is switched off, so no point is ever due.
-            return Ok(Duration::MAX);
+            return Ok(RoundOutcome::ScheduleOff);
         }
         if let Some(age_ms) = age_ms
             && age_ms < interval_ms
         {
-            return Ok(Duration::from_millis(interval_ms - age_ms));
+            return Ok(RoundOutcome::NextPointDueIn(Duration::from_millis(interval_ms - age_ms)));
         }
 
         self.create("schedule", PointRetention::FromSettings).await?;
-        Ok(Duration::ZERO)
+        Ok(RoundOutcome::PointCreated)
     }
 
     /// Deletes the expired points, and returns the creation times of the undamaged ones that stay.

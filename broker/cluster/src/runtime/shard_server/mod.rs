@@ -77,6 +77,14 @@ pub(super) struct ShardServer {
 /// The dynamic broker configs, which are the defaults of topics.
 type Defaults = Arc<BTreeMap<String, String>>;
 
+/// The outcome of a sync, or of one of its steps.
+#[derive(Clone, Copy, PartialEq)]
+enum SyncOutcome {
+    Complete,
+    /// Something has failed or was postponed, so the sync has to be repeated.
+    Incomplete,
+}
+
 /// The parts of the catalog that partitions depend on. Unchanged parts are shared between images, so comparing
 /// pointers is enough.
 struct CatalogParts {
@@ -117,14 +125,28 @@ struct FailedOpening {
     error: LogError,
 }
 
-impl FailedOpening {
-    /// Logs this failure as the first of `failure_count`.
-    fn log(self, failure_count: i32) {
-        let Self { topic, partition, error } = self;
+/// The unexpected failures of one sync. Only the first is kept, because the others usually have the same cause.
+#[derive(Default)]
+struct FailedOpenings {
+    first: Option<FailedOpening>,
+    count: i32,
+}
+
+impl FailedOpenings {
+    fn add(&mut self, failure: FailedOpening) {
+        self.first.get_or_insert(failure);
+        self.count += 1;
+    }
+
+    fn log_unless_ending(self, shard: &Shard) {
+        let Some(FailedOpening { topic, partition, error }) = self.first else { return };
+        if shard.is_ending() {
+            return;
+        }
         tracing::warn!(
             topic = %topic.name.as_str(),
             partition,
-            partitions = failure_count,
+            partitions = self.count,
             %error,
             "partition not opened, retrying"
         );
@@ -178,6 +200,17 @@ impl ShardServer {
         let journal = self.start_journal(&shard, journal_stop);
         self.store.insert(shard.clone());
 
+        let open_partitions = self.keep_in_sync(&shard, journal.as_deref(), &stop).await;
+        self.release_partitions(&shard, open_partitions);
+    }
+
+    /// Repeats [`Self::sync`] until `stop`, or until the shard fails. Returns the partitions that are open by then.
+    async fn keep_in_sync(
+        &self,
+        shard: &Arc<Shard>,
+        journal: Option<&OwnedJournal>,
+        stop: &CancellationToken,
+    ) -> OpenPartitions {
         let mut open_partitions = OpenPartitions::default();
         let mut changes = self.catalog.watch();
         let mut file_defaults = self.file_defaults.clone();
@@ -187,12 +220,13 @@ impl ShardServer {
 
         loop {
             changes.mark_unchanged();
-            let sync = self.sync(&shard, journal.as_deref(), &mut open_partitions);
-            let is_complete = stop.run_until_cancelled(sync).await.unwrap_or(false);
+            let sync = self.sync(shard, journal, &mut open_partitions);
+            // If `stop` interrupts the sync, the `select!` below ends the loop.
+            let outcome = stop.run_until_cancelled(sync).await.unwrap_or(SyncOutcome::Incomplete);
 
             // After a complete sync, only a change of the catalog brings new work. An incomplete one is repeated soon.
             let change_or_retry = async {
-                if is_complete {
+                if outcome == SyncOutcome::Complete {
                     _ = changes.changed().await;
                 } else {
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -204,14 +238,13 @@ impl ShardServer {
                 // This happens once. The next sync creates the partitions that `open` has postponed.
                 () = &mut catalog_caught_up, if !open_partitions.has_current_catalog => {
                     open_partitions.has_current_catalog = true;
-                    self.warn_of_unknown_partitions(&shard);
+                    self.warn_of_unknown_partitions(shard);
                 }
                 Ok(()) = file_defaults.changed() => open_partitions.forget_configs(),
                 () = change_or_retry => {}
             }
         }
-
-        self.release_partitions(&shard, open_partitions);
+        open_partitions
     }
 
     /// Attaches a journal to the shard, and runs it until `stop`. Returns `None` if the shard gets no journal.
@@ -247,24 +280,23 @@ impl ShardServer {
         self.logs.release_from(shard, ids);
     }
 
-    /// Makes the shard's format, journal and partitions match the catalog. Returns false if something has to be
-    /// repeated.
+    /// Makes the shard's format, journal and partitions match the catalog.
     async fn sync(
         &self,
         shard: &Arc<Shard>,
         journal: Option<&OwnedJournal>,
         open_partitions: &mut OpenPartitions,
-    ) -> bool {
+    ) -> SyncOutcome {
         let image = self.catalog.image();
         // When the cluster has switched to the storage format with data objects, each shard follows.
         if image.has_format(Feature::DataObjects)
             && let Err(error) = shard.enable_format(Feature::DataObjects).await
         {
             tracing::warn!(shard = shard.number(), %error, "shard format not switched, retrying");
-            return false;
+            return SyncOutcome::Incomplete;
         }
         if open_partitions.is_up_to_date(&image) {
-            return true;
+            return SyncOutcome::Complete;
         }
 
         let assigned_partitions = image.partitions_of_shard(shard.number());
@@ -273,13 +305,16 @@ impl ShardServer {
         }
 
         let assigned_ids: HashSet<_> = assigned_partitions.iter().map(|(id, _)| *id).collect();
-        let are_all_open = self.open(shard, &image, assigned_partitions, open_partitions).await;
-        let are_others_removed = self.remove_others(shard, &image, &assigned_ids, open_partitions).await;
-        let are_leftovers_deleted = self.delete_leftovers(shard, &image, shard.stored_partitions()).await;
+        let opening = self.open(shard, &image, assigned_partitions, open_partitions).await;
+        let removal = self.remove_others(shard, &image, &assigned_ids, open_partitions).await;
+        let cleanup = self.delete_leftovers(shard, &image, shard.stored_partitions()).await;
 
-        let is_complete = are_all_open && are_others_removed && are_leftovers_deleted;
-        open_partitions.up_to_date_with = if is_complete { Some(CatalogParts::of(&image)) } else { None };
-        is_complete
+        if [opening, removal, cleanup].contains(&SyncOutcome::Incomplete) {
+            open_partitions.up_to_date_with = None;
+            return SyncOutcome::Incomplete;
+        }
+        open_partitions.up_to_date_with = Some(CatalogParts::of(&image));
+        SyncOutcome::Complete
     }
 
     /// Whether any partition of the shard is acknowledged by the journal.
@@ -296,14 +331,14 @@ impl ShardServer {
         topics.any(|topic| is_journaled(&self.config, topic))
     }
 
-    /// Creates, opens and reconfigures partitions. Returns false if something has to be repeated.
+    /// Creates, opens and reconfigures partitions.
     async fn open(
         &self,
         shard: &Arc<Shard>,
         image: &CatalogImage,
         mut partitions: Vec<(PartitionId, &Arc<Topic>)>,
         open_partitions: &mut OpenPartitions,
-    ) -> bool {
+    ) -> SyncOutcome {
         // There is nothing to do for partitions that are up to date, or that have left the shard.
         partitions.retain(|(id, topic)| {
             let needs_nothing = open_partitions.is_configured(*id, topic, image) || shard.has_moved_away(*id);
@@ -311,11 +346,10 @@ impl ShardServer {
         });
 
         let existing_ids: HashSet<_> = shard.partitions().into_iter().collect();
-        let mut has_postponed_creations = false;
+        // An outdated catalog may name a partition that has left this shard, so nothing is created until it is current.
         let may_have_missed_moves = !open_partitions.has_current_catalog && !image.moves.is_empty();
-        if may_have_missed_moves {
-            // An outdated catalog may name a partition that has left this shard, so nothing is created until it is current.
-            has_postponed_creations = partitions.iter().any(|(id, _)| !existing_ids.contains(id));
+        let postpones_creations = may_have_missed_moves && partitions.iter().any(|(id, _)| !existing_ids.contains(id));
+        if postpones_creations {
             partitions.retain(|(id, _)| existing_ids.contains(id));
         }
 
@@ -324,18 +358,18 @@ impl ShardServer {
         partitions.sort_by_key(|(id, _)| !existing_ids.contains(id));
         open_partitions.started.extend(partitions.iter().map(|(id, _)| *id));
 
-        let are_all_open = self.open_concurrently(shard, image, partitions, open_partitions).await;
-        are_all_open && !has_postponed_creations
+        let outcome = self.open_concurrently(shard, image, partitions, open_partitions).await;
+        if postpones_creations { SyncOutcome::Incomplete } else { outcome }
     }
 
-    /// Opens these partitions, and records those that succeed in `open_partitions`. Returns false if any has failed.
+    /// Opens these partitions, and records those that succeed in `open_partitions`.
     async fn open_concurrently(
         &self,
         shard: &Arc<Shard>,
         image: &CatalogImage,
         partitions: Vec<(PartitionId, &Arc<Topic>)>,
         open_partitions: &mut OpenPartitions,
-    ) -> bool {
+    ) -> SyncOutcome {
         // The partitions of a topic share one config.
         let mut configs: HashMap<_, Arc<LogConfig>> = HashMap::new();
         let mut openings = Vec::new();
@@ -350,9 +384,8 @@ impl ShardServer {
         }
         let mut outcomes = stream::iter(openings).buffer_unordered(PARTITIONS_SHARING_A_FLUSH);
 
-        let mut is_complete = true;
-        let mut first_failure = None;
-        let mut failure_count = 0;
+        let mut sync_outcome = SyncOutcome::Complete;
+        let mut failures = FailedOpenings::default();
         while let Some(OpeningOutcome { id, topic, result }) = outcomes.next().await {
             match result {
                 Ok(()) => {
@@ -360,22 +393,16 @@ impl ShardServer {
                     open_partitions.partitions.insert(id, sources);
                 }
                 // The partition is moving to another shard, so this failure is expected and is not logged.
-                Err(LogError::NotLeader) if self.has_left(id, image) => is_complete = false,
+                Err(LogError::NotLeader) if self.has_left(id, image) => sync_outcome = SyncOutcome::Incomplete,
                 Err(error) => {
-                    is_complete = false;
-                    first_failure.get_or_insert(FailedOpening { topic, partition: id.index, error });
-                    failure_count += 1;
+                    sync_outcome = SyncOutcome::Incomplete;
+                    failures.add(FailedOpening { topic, partition: id.index, error });
                 }
             }
         }
 
-        // Only the first failure is logged, because the others usually have the same cause.
-        if let Some(failure) = first_failure
-            && !shard.is_ending()
-        {
-            failure.log(failure_count);
-        }
-        is_complete
+        failures.log_unless_ending(shard);
+        sync_outcome
     }
 
     /// Opens or reconfigures one partition, and loads its coordinator if it has one.
@@ -406,15 +433,14 @@ impl ShardServer {
         is_moving || newest_image.placement(id) != image.placement(id)
     }
 
-    /// Releases the partitions that have moved, and deletes those of deleted topics. Returns false if something has to be
-    /// repeated.
+    /// Releases the partitions that have moved, and deletes those of deleted topics.
     async fn remove_others(
         &self,
         shard: &Shard,
         image: &CatalogImage,
         assigned_ids: &HashSet<PartitionId>,
         open_partitions: &mut OpenPartitions,
-    ) -> bool {
+    ) -> SyncOutcome {
         let unassigned_ids = open_partitions.started.difference(assigned_ids).copied();
         // If the topic of an unassigned partition still exists, the partition is in another shard.
         let (moved_ids, deleted_ids): (Vec<_>, Vec<_>) =
@@ -422,8 +448,8 @@ impl ShardServer {
         self.release(shard, &moved_ids);
 
         let mut removed_ids = moved_ids;
-        let has_deleted_all = self.delete(shard, &deleted_ids).await;
-        if has_deleted_all {
+        let deletion = self.delete(shard, &deleted_ids).await;
+        if deletion == SyncOutcome::Complete {
             removed_ids.extend(deleted_ids);
         }
 
@@ -431,36 +457,34 @@ impl ShardServer {
             open_partitions.partitions.remove(&id);
             open_partitions.started.remove(&id);
         }
-        has_deleted_all
+        deletion
     }
 
-    /// Deletes those of `ids` whose topics the catalog lists as deleted. Returns false if that has to be repeated.
+    /// Deletes those of `ids` whose topics the catalog lists as deleted.
     ///
     /// This covers data that is stored but not open: loans, imports, and partitions whose topic was deleted while the
     /// shard had no owner.
-    async fn delete_leftovers(&self, shard: &Shard, image: &CatalogImage, mut ids: Vec<PartitionId>) -> bool {
+    async fn delete_leftovers(&self, shard: &Shard, image: &CatalogImage, mut ids: Vec<PartitionId>) -> SyncOutcome {
         ids.retain(|id| image.stored_topic(id.topic).is_none() && image.deleted_topics.contains(&id.topic));
-        let has_deleted_all = self.delete(shard, &ids).await;
-        if !has_deleted_all {
-            return false;
+        if self.delete(shard, &ids).await == SyncOutcome::Incomplete {
+            return SyncOutcome::Incomplete;
         }
         for id in &ids {
             tracing::info!(topic = %id.topic, partition = id.index, "leftover partition of a deleted topic deleted");
         }
-        true
+        SyncOutcome::Complete
     }
 
-    /// Deletes partitions. Returns false if that has to be repeated.
-    async fn delete(&self, shard: &Shard, ids: &[PartitionId]) -> bool {
-        let Some(first) = ids.first() else { return true };
-        let result = self.logs.delete_from(shard, ids).await;
-        if let Err(error) = &result {
+    async fn delete(&self, shard: &Shard, ids: &[PartitionId]) -> SyncOutcome {
+        let Some(first) = ids.first() else { return SyncOutcome::Complete };
+        if let Err(error) = self.logs.delete_from(shard, ids).await {
             let topic = first.topic;
             let partition = first.index;
             let partitions = ids.len();
             tracing::warn!(%topic, partition, partitions, %error, "partition not deleted, retrying");
+            return SyncOutcome::Incomplete;
         }
-        result.is_ok()
+        SyncOutcome::Complete
     }
 
     /// Warns of stored partitions that the catalog lacks. The catalog has to be newer than the opening of the shard: in

@@ -57,16 +57,35 @@ fn in_progress(image: &CatalogImage, batch: &MoveBatch, (id, number): (Partition
     is_same.then_some(PartitionMove { id, number, source, target })
 }
 
+/// Returns one result for each requested move. `step_results` covers only those in progress, which are `Some`.
+fn result_per_move(
+    requested_moves: &[Option<PartitionMove>],
+    step_results: Vec<Result<(), StoreError>>,
+) -> Vec<Result<(), String>> {
+    let mut step_results = step_results.into_iter();
+    let mut results = Vec::with_capacity(requested_moves.len());
+    for requested_move in requested_moves {
+        let is_running = requested_move.is_some();
+        let outcome = if is_running { step_results.next() } else { None };
+        results.push(match outcome {
+            Some(result) => result.map_err(|error| error.to_string()),
+            None => Err("the move is not in progress".to_owned()),
+        });
+    }
+    results
+}
+
 impl ShardServer {
     /// Returns the shard if this broker has a lease for it. On a slow bucket, it waits a limited time for the next lease.
     async fn leased_shard(&self, number: ShardId) -> Result<Arc<Shard>, StoreError> {
         let shard = self.store.shard(number).ok_or_else(|| not_served(number))?;
-        if self.handle.may_read(number) {
+        let has_lease = self.handle.may_read(number);
+        if has_lease {
             return Ok(shard);
         }
 
-        let confirmed_shards = self.handle.confirm(vec![(number, shard.epoch() as u64)]).await;
-        if confirmed_shards.is_empty() { Err(not_served(number)) } else { Ok(shard) }
+        let shards_with_new_lease = self.handle.confirm(vec![(number, shard.epoch() as u64)]).await;
+        if shards_with_new_lease.is_empty() { Err(not_served(number)) } else { Ok(shard) }
     }
 
     /// Waits a limited time until this broker's catalog has reached `version`.
@@ -89,39 +108,32 @@ impl ShardServer {
         // This list has an entry for each move of the batch, which is `None` if the move is not in progress.
         let requested_moves: Vec<_> = batch.moves.iter().map(|move_id| in_progress(&image, &batch, *move_id)).collect();
         let running_moves: Vec<_> = requested_moves.iter().flatten().copied().collect();
-        let step_results = match step {
-            _ if running_moves.is_empty() => Vec::new(),
-            MoveStep::Seal => self.seal(&shard, &running_moves).await,
-            MoveStep::Import => self.import(&shard, &running_moves).await,
+        let step_results = if running_moves.is_empty() {
+            Vec::new()
+        } else {
+            match step {
+                MoveStep::Seal => self.seal(&shard, &running_moves).await,
+                MoveStep::Import => self.import(&shard, &running_moves).await,
+            }
         };
 
-        // The answer needs a result for each move of the batch, but `step_results` covers only those in progress.
-        let mut step_results = step_results.into_iter();
-        let mut results = Vec::with_capacity(requested_moves.len());
-        for requested_move in &requested_moves {
-            let is_running = requested_move.is_some();
-            let outcome = if is_running { step_results.next() } else { None };
-            results.push(match outcome {
-                Some(result) => result.map_err(|error| error.to_string()),
-                None => Err("the move is not in progress".to_owned()),
-            });
-        }
+        let results = result_per_move(&requested_moves, step_results);
         Ok(StepResults { epoch: shard.epoch(), results })
     }
 
     async fn seal(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
         // Coordinators are unloaded first. A sealed partition refuses appends, and a coordinator whose append fails
         // would load the partition again.
-        for &PartitionMove { id, number, .. } in moves {
-            let previous_move = number - 1;
+        for &PartitionMove { id, number: this_move, .. } in moves {
+            let previous_move = this_move - 1;
             self.coordinators.unload(id, previous_move);
         }
 
         let results = self.logs.seal(shard, moves).await;
-        for (&PartitionMove { id, number, .. }, result) in moves.iter().zip(&results) {
-            let previous_move = number - 1;
+        for (&PartitionMove { id, number: this_move, .. }, result) in moves.iter().zip(&results) {
+            let previous_move = this_move - 1;
             match result {
-                Ok(()) => self.coordinators.release(id, shard.number(), number),
+                Ok(()) => self.coordinators.release(id, shard.number(), this_move),
                 // The partition is still open here, so its coordinator serves it again.
                 Err(_) if self.logs.get(id).is_ok() => self.coordinators.load(id, previous_move),
                 Err(_) => {}
