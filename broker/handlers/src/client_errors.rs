@@ -46,6 +46,38 @@ fn is_routine(error: ResponseError) -> bool {
         )
 }
 
+/// The error code of a whole response, for the types whose code is counted.
+fn top_level_error_code(response: &dyn Any) -> Option<i16> {
+    if let Some(JoinGroupResponse { error_code, .. }) = response.downcast_ref() {
+        return Some(*error_code);
+    }
+    if let Some(SyncGroupResponse { error_code, .. }) = response.downcast_ref() {
+        return Some(*error_code);
+    }
+    if let Some(HeartbeatResponse { error_code, .. }) = response.downcast_ref() {
+        return Some(*error_code);
+    }
+    if let Some(ConsumerGroupHeartbeatResponse { error_code, .. }) = response.downcast_ref() {
+        return Some(*error_code);
+    }
+    if let Some(ShareGroupHeartbeatResponse { error_code, .. }) = response.downcast_ref() {
+        return Some(*error_code);
+    }
+    if let Some(StreamsGroupHeartbeatResponse { error_code, .. }) = response.downcast_ref() {
+        return Some(*error_code);
+    }
+    if let Some(FindCoordinatorResponse { error_code, .. }) = response.downcast_ref() {
+        return Some(*error_code);
+    }
+    if let Some(InitProducerIdResponse { error_code, .. }) = response.downcast_ref() {
+        return Some(*error_code);
+    }
+    if let Some(EndTxnResponse { error_code, .. }) = response.downcast_ref() {
+        return Some(*error_code);
+    }
+    None
+}
+
 impl RequestContext {
     /// Counts the error code of a whole request.
     pub(crate) fn count_request_error(&self, api: ApiKey, code: i16) {
@@ -87,25 +119,14 @@ impl RequestContext {
     /// Counts the errors in the responses that applications depend on. Kafka's responses have no common error field, so each of
     /// these types is tried in turn.
     pub(crate) fn count_errors_in(&self, api: ApiKey, response: &dyn Any) {
-        macro_rules! count_top_level {
-            ($($response:ty),*) => {
-                $(if let Some(response) = response.downcast_ref::<$response>() {
-                    self.count_request_error(api, response.error_code);
-                })*
-            };
+        if let Some(code) = top_level_error_code(response) {
+            self.count_request_error(api, code);
         }
-        count_top_level!(
-            JoinGroupResponse,
-            SyncGroupResponse,
-            HeartbeatResponse,
-            ConsumerGroupHeartbeatResponse,
-            ShareGroupHeartbeatResponse,
-            StreamsGroupHeartbeatResponse,
-            FindCoordinatorResponse,
-            InitProducerIdResponse,
-            EndTxnResponse
-        );
+        self.count_nested_errors(api, response);
+    }
 
+    /// Counts the errors of a response's coordinators, topics or partitions.
+    fn count_nested_errors(&self, api: ApiKey, response: &dyn Any) {
         if let Some(FindCoordinatorResponse { coordinators, .. }) = response.downcast_ref() {
             for coordinator in coordinators {
                 self.count_request_error(api, coordinator.error_code);
@@ -166,7 +187,7 @@ impl RequestContext {
         self.log_records(message, topic, reason);
     }
 
-    /// Logs a warning, unless [`RECORDS_LOG`] suppresses it.
+    /// Logs a warning, unless [`RECORDS_LOG`] suppresses it. The line tells how many like it were suppressed since the last one.
     fn log_records(&self, message: &str, topic: &str, reason: &str) {
         let principal = self.session.principal.as_str();
         if let Some(suppressed) = RECORDS_LOG.admit([message, topic, principal].map(str::to_owned), Instant::now()) {

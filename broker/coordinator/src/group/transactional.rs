@@ -97,6 +97,11 @@ impl PendingTransactionalOffsets {
     }
 }
 
+/// A commit that is not made for a member has a negative generation.
+fn lacks_generation(identity: &MemberIdentity) -> bool {
+    identity.generation < 0
+}
+
 impl Group {
     /// Whether a producer may commit for this member. Older clients do not identify the member.
     fn check_transactional_commit(
@@ -106,12 +111,12 @@ impl Group {
     ) -> Result<(), ResponseError> {
         self.check_alive()?;
 
-        let is_anonymous = identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none();
+        let is_anonymous = lacks_generation(identity) && identity.member.is_empty() && identity.instance.is_none();
         match &self.kind {
             GroupKind::Share(_) => Err(ResponseError::GroupIdNotFound),
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) if is_anonymous => Ok(()),
             GroupKind::Classic(classic) => {
-                if identity.generation < 0 && classic.state == GroupState::Empty {
+                if lacks_generation(identity) && classic.state == GroupState::Empty {
                     return Ok(());
                 }
                 classic.check_identity(identity)
@@ -162,15 +167,16 @@ impl GroupCoordinator {
     ) -> Result<(), ResponseError> {
         let TransactionalOffsetCommit { member: identity, producer, guard, offsets } = commit;
         check_group_id(&identity.group)?;
-        // A negative generation means that the commit is not for a member, so the group need not exist yet.
-        let entry = if identity.generation < 0 {
+        let entry = if lacks_generation(&identity) {
             self.find_or_create(&identity.group, Some(requester))?
         } else {
             self.runtime.partitions.find(&identity.group)?.ok_or(ResponseError::IllegalGeneration)?
         };
 
-        let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
+        // The closure runs under the group's lock.
+        let outcome_receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_transactional_commit(&identity, &offsets)?;
+            // First move the existing offsets to the names that their topics now have in the catalog.
             self.place_offsets(&entry, group, now)?;
             if !group.has_room_for_transactional(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
@@ -182,16 +188,17 @@ impl GroupCoordinator {
                 .log
                 .append_transactional(entry.partition, &records, producer, guard)
                 .map_err(|error| self.append_failed(&entry, &error))?;
-            let receiver =
-                self.apply_when_durable(&entry, group, Ok(durability), GroupChange::TransactionalOffsets, now)?;
 
-            let change = group.last_change();
+            // Register the append as the group's next numbered change, and keep that number with the pending offsets.
+            let outcome_receiver =
+                self.apply_when_durable(&entry, group, Ok(durability), GroupChange::TransactionalOffsets, now)?;
+            let change_number = group.last_change();
             let (producer_id, _) = producer;
-            group.offsets.pending.add(producer_id, offsets, change);
-            Ok(receiver)
+            group.offsets.pending.add(producer_id, offsets, change_number);
+            Ok(outcome_receiver)
         })?;
 
-        wait_until_durable(receiver).await
+        wait_until_durable(outcome_receiver).await
     }
 
     /// Writes a transaction's marker to a partition of the offsets topic, and applies or drops the offsets of all its
@@ -203,7 +210,9 @@ impl GroupCoordinator {
             return Err(LogError::NotLeader);
         }
 
-        self.runtime.log.append_marker(partition, marker)?.await?;
+        let marker_write = self.runtime.log.append_marker(partition, marker)?;
+        marker_write.await?;
+
         for entry in loaded_partition.entries() {
             self.with_group(&entry, |group, now| group.end_transaction(marker.producer_id, marker.commit, now));
         }

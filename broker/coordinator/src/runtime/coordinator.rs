@@ -45,11 +45,18 @@ pub struct CoordinatorRuntime<T> {
     failure: Notify,
 }
 
+/// A partition that waits for [`reload_failed`].
 #[derive(PartialEq, Eq)]
 struct FailedPartition {
     index: i32,
-    /// The load that has failed and has to be unloaded first, or `None` if the partition is already unloaded.
-    load_epoch: Option<u64>,
+    entries: StaleEntries,
+}
+
+/// What has become of the entries of a failed partition.
+#[derive(PartialEq, Eq)]
+enum StaleEntries {
+    StillLoaded { load_epoch: u64 },
+    Unloaded,
 }
 
 impl<T> CoordinatorRuntime<T> {
@@ -66,9 +73,12 @@ impl<T> CoordinatorRuntime<T> {
         }
     }
 
-    /// Schedules a reload of an entry's partition. The caller may hold the entry's lock.
+    /// Leaves both the unloading and the loading of an entry's partition to a background task. So, unlike with
+    /// [`Coordinator::reload_partition_of`], it does not matter which locks [`Coordinator::refuse_waiting`] takes: the caller
+    /// may hold the entry's lock.
     pub fn schedule_reload(&self, entry: &CoordinatorEntry<T>) {
-        self.add_failed(FailedPartition { index: entry.partition, load_epoch: Some(entry.load_epoch) });
+        let entries = StaleEntries::StillLoaded { load_epoch: entry.load_epoch };
+        self.add_failed(FailedPartition { index: entry.partition, entries });
     }
 
     fn add_failed(&self, partition: FailedPartition) {
@@ -135,7 +145,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Makes this broker the coordinator of a partition's ids. Only with [`PartitionOwnership::Assigned`].
     fn load_partition(self: &Arc<Self>, index: i32) {
         if let Some(partition) = self.runtime().partitions.assign(index) {
-            self.runtime().tasks.spawn(essential("coordinator load", load(Arc::clone(self), partition)));
+            spawn_load(self, partition);
         }
     }
 
@@ -153,7 +163,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
             return;
         };
         self.refuse_waiting(entries);
-        runtime.add_failed(FailedPartition { index: entry.partition, load_epoch: None });
+        runtime.add_failed(FailedPartition { index: entry.partition, entries: StaleEntries::Unloaded });
     }
 }
 
@@ -221,13 +231,20 @@ async fn open<C: Coordinator>(coordinator: &C, ownership: PartitionOwnership) {
 async fn load_all<C: Coordinator>(coordinator: &Arc<C>) {
     let partitions = coordinator.runtime().partitions.iter();
     let loads: Vec<_> = partitions.map(|partition| load(Arc::clone(coordinator), Arc::clone(partition))).collect();
-    stream::iter(loads).buffer_unordered(CONCURRENT_LOADS).collect::<()>().await;
+    let mut running_loads = stream::iter(loads).buffer_unordered(CONCURRENT_LOADS);
+    while running_loads.next().await.is_some() {}
     coordinator.on_start_finished();
+}
+
+fn spawn_load<C: Coordinator>(coordinator: &Arc<C>, partition: Arc<CoordinatorPartition<C::State>>) {
+    let load_task = essential("coordinator load", load(Arc::clone(coordinator), partition));
+    coordinator.runtime().tasks.spawn(load_task);
 }
 
 /// Loads a partition, if necessary in several attempts, unless it is lost or the coordinator stops.
 async fn load<C: Coordinator>(coordinator: Arc<C>, partition: Arc<CoordinatorPartition<C::State>>) {
     let runtime = coordinator.runtime();
+    // No load is pending once the partition is active, or belongs to another broker.
     while let Some(load_epoch) = partition.pending_load() {
         match coordinator.read_partition(partition.index).await {
             Ok(states) => {
@@ -240,18 +257,27 @@ async fn load<C: Coordinator>(coordinator: Arc<C>, partition: Arc<CoordinatorPar
             // The coordinator is stopping.
             Err(_) if runtime.tasks.is_closed() => return,
             Err(error) => {
-                if matches!(error, LogError::Offline(_)) {
-                    partition.set_unavailable(load_epoch);
-                }
-
-                let topic = runtime.log.topic();
-                let partition = partition.index;
-                if !error.is_not_leader() {
-                    tracing::warn!(topic, partition, %error, "coordinator partition cannot be loaded, retrying");
-                }
+                report_failed_load(runtime, &partition, load_epoch, &error);
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
+    }
+}
+
+/// Logs a failed attempt to load a partition. If its log is offline, clients are told that the coordinator is unavailable.
+fn report_failed_load<T>(
+    runtime: &CoordinatorRuntime<T>,
+    partition: &CoordinatorPartition<T>,
+    load_epoch: u64,
+    error: &LogError,
+) {
+    if matches!(error, LogError::Offline(_)) {
+        partition.set_unavailable(load_epoch);
+    }
+
+    let topic = runtime.log.topic();
+    if !error.is_not_leader() {
+        tracing::warn!(topic, partition = partition.index, %error, "coordinator partition cannot be loaded, retrying");
     }
 }
 
@@ -261,16 +287,23 @@ async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
     loop {
         runtime.failure.notified().await;
         let failed_partitions = std::mem::take(&mut *runtime.failed.lock());
-        for FailedPartition { index, load_epoch } in failed_partitions {
-            let Some(partition) = runtime.partitions.get(index) else { continue };
-            if let Some(load_epoch) = load_epoch {
-                // If the failed load is no longer the current one, there is nothing to reload.
-                let Some(entries) = partition.unload(load_epoch, CoordinatorState::Loading) else { continue };
-                coordinator.refuse_waiting(entries);
-            }
-
-            tracing::info!(topic = runtime.log.topic(), partition = index, "coordinator partition failed, reloading");
-            runtime.tasks.spawn(essential("coordinator load", load(Arc::clone(coordinator), Arc::clone(partition))));
+        for failed_partition in failed_partitions {
+            start_reload(coordinator, failed_partition);
         }
     }
+}
+
+fn start_reload<C: Coordinator>(coordinator: &Arc<C>, failed: FailedPartition) {
+    let runtime = coordinator.runtime();
+    let Some(partition) = runtime.partitions.get(failed.index) else { return };
+    if let StaleEntries::StillLoaded { load_epoch } = failed.entries {
+        let Some(entries) = partition.unload(load_epoch, CoordinatorState::Loading) else {
+            // The failed load is no longer the current one, so there is nothing to reload.
+            return;
+        };
+        coordinator.refuse_waiting(entries);
+    }
+
+    tracing::info!(topic = runtime.log.topic(), partition = failed.index, "coordinator partition failed, reloading");
+    spawn_load(coordinator, Arc::clone(partition));
 }

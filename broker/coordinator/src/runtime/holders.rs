@@ -111,7 +111,7 @@ impl Admission {
         self.counts.lock().of_peers = of_peers;
     }
 
-    /// Checks the limit of the namespace that `id` belongs to, and counts the new entry there unless it is refused.
+    /// Checks the limit of the namespace that `id` belongs to, if there is one.
     fn check_namespace(&self, id: &str, requester: &Requester) -> Result<(), ResponseError> {
         let Some(namespace) = requester.image.namespaces.of(self.resource, id) else { return Ok(()) };
         let prefix = &namespace.spec.prefix;
@@ -127,9 +127,14 @@ impl Admission {
                 return Err(ResponseError::PolicyViolation);
             }
         }
-
-        *self.counts.lock().own.entry(prefix.clone()).or_default() += 1;
         Ok(())
+    }
+
+    /// Counts a new entry in the namespace that `id` belongs to, if there is one.
+    fn add_to_namespace(&self, id: &str, image: &CatalogImage) {
+        if let Some(namespace) = image.namespaces.of(self.resource, id) {
+            *self.counts.lock().own.entry(namespace.spec.prefix.clone()).or_default() += 1;
+        }
     }
 
     fn log_namespace_limit(&self, namespace: &str, id: &str, principal: &str, limit: u64, is_refused: bool) {
@@ -170,13 +175,15 @@ impl<T> CoordinatorRuntime<T> {
         let held_count = principal.map(|principal| holdings.held_by(principal));
 
         let entry_count = self.partitions.entry_count() as u64;
-        let has_room_for_one_more = holdings.admits_at(*limit, entry_count, principal, 1);
-        if !has_room_for_one_more {
+        let new_entries = 1;
+        let fits_limit_or_reserve = holdings.admits_at(*limit, entry_count, principal, new_entries);
+        if !fits_limit_or_reserve {
             self.admission.log_shared_limit(id, principal, held_count);
             return Err(ResponseError::CoordinatorNotAvailable);
         }
         if let Some(requester) = requester {
             self.admission.check_namespace(id, requester)?;
+            self.admission.add_to_namespace(id, &requester.image);
         }
 
         let is_stored = held_count.is_some_and(|count| needs_holder_record(*limit, count));
@@ -191,7 +198,7 @@ impl<T> CoordinatorRuntime<T> {
             && holder.is_stored
             && let Some(principal) = holder.principal()
         {
-            self.append_holder(entry, Some(principal), now_ms);
+            self.append_holder(entry, HolderValue::Principal(principal), now_ms);
         }
     }
 
@@ -199,17 +206,16 @@ impl<T> CoordinatorRuntime<T> {
     /// the record for the next entry with the same id.
     pub(crate) fn forget_holder(&self, entry: &CoordinatorEntry<T>, holder: Option<&EntryHolder>, now_ms: i64) {
         if holder.is_some_and(|holder| holder.is_stored) {
-            self.append_holder(entry, None, now_ms);
+            self.append_holder(entry, HolderValue::Tombstone, now_ms);
         }
     }
 
-    /// Appends a holder's record, or its tombstone if `principal` is `None`. No request waits for the record: if it is
-    /// lost, the entry merely has no holder after the next load.
-    fn append_holder(&self, entry: &CoordinatorEntry<T>, principal: Option<&str>, now_ms: i64) {
+    /// Appends a holder record. No request waits for it: if it is lost, the entry merely has no holder after the next load.
+    fn append_holder(&self, entry: &CoordinatorEntry<T>, value: HolderValue<'_>, now_ms: i64) {
         let Some(partition) = self.partitions.get(entry.partition) else { return };
         // The closure runs only if the entry has not been unloaded in the meantime.
         partition.append(entry, || {
-            let _ = self.log.append(entry.partition, &[holder_record(&entry.id, principal, now_ms)]);
+            let _ = self.log.append(entry.partition, &[holder_record(&entry.id, value, now_ms)]);
         });
     }
 
@@ -222,7 +228,8 @@ impl<T> CoordinatorRuntime<T> {
 
     /// Removes the records of holders whose entries were never stored, or were deleted by an earlier release.
     pub(crate) fn remove_unused_holders(&self, partition: i32, unused: StoredHolders, now_ms: i64) {
-        let tombstones: Vec<_> = unused.principals.keys().map(|id| holder_record(id, None, now_ms)).collect();
+        let tombstones: Vec<_> =
+            unused.principals.keys().map(|id| holder_record(id, HolderValue::Tombstone, now_ms)).collect();
         for batch in tombstones.chunks(TOMBSTONES_PER_BATCH) {
             // If this fails, the next load finds the same records and tries again.
             let _ = self.log.append(partition, batch);
@@ -255,9 +262,19 @@ fn needs_holder_record(limit: SharedLimit, held_count: u64) -> bool {
     held_count >= limit.little() / STORED_FROM_DIVISOR
 }
 
-fn holder_record(id: &str, principal: Option<&str>, timestamp: i64) -> NewRecord {
+/// The value of a holder record.
+enum HolderValue<'a> {
+    Principal(&'a str),
+    Tombstone,
+}
+
+fn holder_record(id: &str, value: HolderValue<'_>, timestamp: i64) -> NewRecord {
     let key = Some([&KEY_VERSION, id.as_bytes()].concat().into());
-    NewRecord { key, value: principal.map(|principal| Bytes::copy_from_slice(principal.as_bytes())), timestamp }
+    let value = match value {
+        HolderValue::Principal(principal) => Some(Bytes::copy_from_slice(principal.as_bytes())),
+        HolderValue::Tombstone => None,
+    };
+    NewRecord { key, value, timestamp }
 }
 
 /// The holders in the records of a partition, by id.

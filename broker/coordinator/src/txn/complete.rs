@@ -3,6 +3,8 @@
 //! 1. Wait until the decision is durable.
 //! 2. Write a commit or abort *marker* to each partition of the transaction.
 //! 3. Store that the transaction is complete, and wake the requests that wait for that.
+//!
+//! `entry.latest` has the last appended state of a transactional id, and a future, `durable`, that waits for that append.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use lockgate_log::EndMarker;
 use uuid::Uuid;
 
 use super::coordinator::TransactionCoordinator;
-use super::handle::TransactionEntry;
+use super::handle::{DurableFuture, TransactionEntry};
 use super::state::{Transaction, TransactionStatus};
 
 /// Markers of one transaction that are written at the same time.
@@ -43,6 +45,16 @@ pub(super) enum DecisionSource {
     Load,
 }
 
+/// The outcome of one attempt to append that a transaction is complete.
+enum CompletionAttempt {
+    Appended(DurableFuture),
+    /// The log takes no appends at the moment.
+    Rejected,
+    Failed,
+    /// The state has changed while the markers were written.
+    Outdated,
+}
+
 impl TransactionCoordinator {
     /// Completes a decided transaction in the background.
     pub(super) fn spawn_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>, source: DecisionSource) {
@@ -54,53 +66,76 @@ impl TransactionCoordinator {
     /// Writes the markers, and then stores the completion. The lock is not held for the markers, because no request changes a
     /// decided transaction.
     async fn complete_transaction(self: &Arc<Self>, entry: &Arc<TransactionEntry>, source: DecisionSource) {
-        let (transaction, decision_write) = {
-            let mut latest = entry.latest.lock().await;
-            if !latest.transaction.status.is_prepared() {
-                return;
-            }
-            if source == DecisionSource::Load {
-                // The loaded decision may so far be only in a journal on other brokers. It has to reach the bucket first, or the
-                // loss of that journal would leave markers without their decision.
-                latest.durable = self.persist_after(entry, latest.durable.clone());
-            }
-            (latest.transaction.clone(), latest.durable.clone())
-        };
-        if decision_write.await.is_err() {
-            return;
-        }
-
+        let Some(transaction) = self.wait_for_durable_decision(entry, source).await else { return };
         self.write_markers(entry, &transaction).await;
         self.store_completion(entry, &transaction).await;
     }
 
-    /// Stores that a transaction is complete, unless its state has changed. Retries while the log rejects the append.
-    async fn store_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>, transaction: &Transaction) {
-        let append_result = loop {
-            let mut latest = entry.latest.lock().await;
-            if latest.transaction != *transaction {
-                return;
-            }
-            let completed_state = latest.transaction.completed(self.clock.now_ms());
-            let result = self.append_state(entry, &mut latest, completed_state);
-            drop(latest);
-
-            match result {
-                Err(ResponseError::CoordinatorNotAvailable) if !self.runtime.tasks.is_closed() => {
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
-                result => break result,
-            }
-        };
-
-        // The next transaction may begin before the completion is durable. Its states come later in the log, so a crash that
-        // loses the completion loses them too.
-        entry.completed.notify_waiters();
-
-        // A failure can be ignored, because the next load of the partition completes the transaction again.
-        if let Ok(completion_write) = append_result {
-            let _ = completion_write.await;
+    /// Returns the decided transaction, or `None` if there is no decision, or it could not be stored.
+    async fn wait_for_durable_decision(
+        self: &Arc<Self>,
+        entry: &Arc<TransactionEntry>,
+        source: DecisionSource,
+    ) -> Option<Transaction> {
+        let mut latest = entry.latest.lock().await;
+        let is_decided = latest.transaction.status.is_prepared();
+        if !is_decided {
+            return None;
         }
+        if source == DecisionSource::Load {
+            // The loaded decision may so far be only in a journal on other brokers. It has to reach the bucket first, or the
+            // loss of that journal would leave markers without their decision.
+            latest.durable = self.persist_after(entry, latest.durable.clone());
+        }
+        let transaction = latest.transaction.clone();
+        let decision_write = latest.durable.clone();
+        drop(latest);
+
+        decision_write.await.ok()?;
+        Some(transaction)
+    }
+
+    /// Stores that a transaction is complete, unless its state has changed. Retries while the log rejects the append.
+    /// Other failures are ignored, because the next load of the partition completes the transaction again.
+    async fn store_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>, transaction: &Transaction) {
+        let mut attempt = self.append_completion(entry, transaction).await;
+        while matches!(attempt, CompletionAttempt::Rejected) && !self.is_stopping() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            attempt = self.append_completion(entry, transaction).await;
+        }
+
+        match attempt {
+            CompletionAttempt::Appended(completion_write) => {
+                // The next transaction may begin before the completion is durable. Its states come later in the log, so a
+                // crash that loses the completion loses them too.
+                entry.completed.notify_waiters();
+                let _ = completion_write.await;
+            }
+            CompletionAttempt::Rejected | CompletionAttempt::Failed => entry.completed.notify_waiters(),
+            CompletionAttempt::Outdated => {}
+        }
+    }
+
+    async fn append_completion(
+        self: &Arc<Self>,
+        entry: &Arc<TransactionEntry>,
+        transaction: &Transaction,
+    ) -> CompletionAttempt {
+        let mut latest = entry.latest.lock().await;
+        if latest.transaction != *transaction {
+            return CompletionAttempt::Outdated;
+        }
+
+        let completed_state = latest.transaction.completed(self.clock.now_ms());
+        match self.append_state(entry, &mut latest, completed_state) {
+            Ok(completion_write) => CompletionAttempt::Appended(completion_write),
+            Err(ResponseError::CoordinatorNotAvailable) => CompletionAttempt::Rejected,
+            Err(_) => CompletionAttempt::Failed,
+        }
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.runtime.tasks.is_closed()
     }
 
     async fn write_markers(&self, entry: &TransactionEntry, transaction: &Transaction) {
@@ -134,7 +169,7 @@ impl TransactionCoordinator {
     async fn write_marker(&self, topic: &str, index: i32, marker: EndMarker) {
         loop {
             let is_done = self.markers.write(topic, index, marker).await;
-            if is_done || self.runtime.tasks.is_closed() {
+            if is_done || self.is_stopping() {
                 return;
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

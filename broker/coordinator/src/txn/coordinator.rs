@@ -1,7 +1,8 @@
 //! The transaction coordinator's requests. Each finds its transactional id, changes the transaction under its lock and
 //! returns when the new state is durable.
 //!
-//! A transaction is *decided* once its commit or abort is stored, and *complete* once all its markers are written too.
+//! A transaction is *decided* (in Kafka's terms, *prepared*) once its commit or abort is stored, and *complete* once all its
+//! markers are written too.
 //!
 //! The lock guards the *latest* state, which is appended but may not be durable yet. A request releases the lock before it waits,
 //! so that the next state can share the flush. In a cluster, durable can mean that a *journal* on other brokers has the state.
@@ -69,6 +70,12 @@ pub struct TransactionCoordinator {
     pub(super) id_added: tokio::sync::Notify,
 }
 
+/// The outcome of one attempt to initialize a producer.
+enum InitOutcome {
+    Initialized(ProducerIdAndEpoch),
+    AbortedOpenTransaction,
+}
+
 impl TransactionCoordinator {
     pub fn new(
         settings: TransactionCoordinatorSettings,
@@ -120,27 +127,39 @@ impl TransactionCoordinator {
         current: Option<ProducerIdAndEpoch>,
     ) -> Result<ProducerIdAndEpoch, ResponseError> {
         loop {
-            let mut latest = self.lock_completed(&entry).await?;
-            let now_ms = self.clock.now_ms();
-            match latest.transaction.init(current, timeout_ms, now_ms)? {
-                InitAction::Unchanged => {}
-                InitAction::Store(next_state) => self.append_without_waiting(&entry, &mut latest, next_state)?,
-                InitAction::ReplaceProducerId => {
-                    let producer_id = self.producer_ids.next().await?;
-                    let next_state = latest.transaction.with_new_producer_id(producer_id, timeout_ms, now_ms);
-                    self.append_without_waiting(&entry, &mut latest, next_state)?;
-                }
-                InitAction::Abort(decision) => {
-                    self.decide(&entry, latest, decision).await?;
-                    // In the next round, `lock_completed` waits for the markers of this abort.
-                    continue;
-                }
+            match self.init_or_abort(&entry, timeout_ms, current).await? {
+                InitOutcome::Initialized(producer) => return Ok(producer),
+                // The next attempt begins by waiting for the markers of this abort.
+                InitOutcome::AbortedOpenTransaction => {}
             }
-
-            let producer = latest.transaction.producer();
-            unlock_and_wait_until_durable(latest).await?;
-            return Ok(producer);
         }
+    }
+
+    async fn init_or_abort(
+        self: &Arc<Self>,
+        entry: &Arc<TransactionEntry>,
+        timeout_ms: i32,
+        current: Option<ProducerIdAndEpoch>,
+    ) -> Result<InitOutcome, ResponseError> {
+        let mut latest = self.lock_completed(entry).await?;
+        let now_ms = self.clock.now_ms();
+        match latest.transaction.init(current, timeout_ms, now_ms)? {
+            InitAction::Unchanged => {}
+            InitAction::Store(next_state) => self.append_without_waiting(entry, &mut latest, next_state)?,
+            InitAction::ReplaceProducerId => {
+                let producer_id = self.producer_ids.next().await?;
+                let next_state = latest.transaction.with_new_producer_id(producer_id, timeout_ms, now_ms);
+                self.append_without_waiting(entry, &mut latest, next_state)?;
+            }
+            InitAction::Abort(decision) => {
+                self.decide(entry, latest, decision).await?;
+                return Ok(InitOutcome::AbortedOpenTransaction);
+            }
+        }
+
+        let producer = latest.transaction.producer();
+        unlock_and_wait_until_durable(latest).await?;
+        Ok(InitOutcome::Initialized(producer))
     }
 
     /// Adds partitions to the producer's transaction, and begins one if none is open. `client_version` is the client's
@@ -323,17 +342,17 @@ impl TransactionCoordinator {
     ) -> Result<DurableFuture, ResponseError> {
         let append = self.append_record(entry, Some(encode_value(&next)))?;
 
-        latest.needs_bucket = self.transaction_needs_bucket(&next, latest.needs_bucket);
-
+        let topics_need_bucket = self.transaction_needs_bucket(&next, latest.needs_bucket);
         // InitProducerId always waits for the bucket. If its state were lost, a second producer would get the same epoch,
         // and its records would look like duplicates.
         let is_init = next.status == TransactionStatus::Empty;
-        latest.durable = if latest.needs_bucket || is_init { self.persist_after(entry, append) } else { append };
+        latest.durable = if topics_need_bucket || is_init { self.persist_after(entry, append) } else { append };
+        latest.needs_bucket = topics_need_bucket;
 
         // The timeout starts when a transaction begins. Adding partitions to an open one does not extend it.
-        if latest.transaction.status != TransactionStatus::Ongoing {
-            let full_timeout = next.time_left(next.started_ms);
-            latest.times_out_at = Instant::now() + full_timeout;
+        let was_open = latest.transaction.status == TransactionStatus::Ongoing;
+        if !was_open {
+            latest.times_out_at = Instant::now() + next.full_timeout();
         }
         latest.transaction = next;
         Ok(latest.durable.clone())

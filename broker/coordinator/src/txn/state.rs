@@ -54,6 +54,7 @@ pub enum TransactionStatus {
     PrepareAbort = 3,
     CompleteCommit = 4,
     CompleteAbort = 5,
+    /// The id has expired, or was deleted.
     Dead = 6,
     PrepareEpochFence = 7,
 }
@@ -137,9 +138,9 @@ pub(super) enum InitAction {
 enum InitSender {
     /// It has the current id and epoch.
     Current,
-    /// It has the id or epoch that was replaced last, so it may be repeating the request that replaced them.
+    /// It has the id or epoch that was replaced last, and no transaction is open. So it repeats the request that replaced them.
     Retrying,
-    /// It has any other id or epoch.
+    /// Any other sender.
     Fenced,
 }
 
@@ -203,30 +204,21 @@ impl Transaction {
         if is_initialized && let Some(producer) = current {
             match self.classify_init_sender(producer) {
                 InitSender::Current => {}
-                InitSender::Retrying => return self.answer_init_retry(),
+                InitSender::Retrying => return Ok(InitAction::Unchanged),
                 InitSender::Fenced => return Err(ResponseError::ProducerFenced),
             }
         }
 
         let sender_epoch = current.map_or(NO_EPOCH, |(_, epoch)| epoch);
         if self.status == TransactionStatus::Ongoing {
-            let mut decision = self.prepared_abort(now_ms);
-            decision.epoch = self.epoch.saturating_add(1);
-            decision.last_epoch = sender_epoch;
+            let decision = Self { last_epoch: sender_epoch, ..self.prepared_abort_with_bump(now_ms) };
             return Ok(InitAction::Abort(decision));
         }
         if self.are_epochs_exhausted() {
             return Ok(InitAction::ReplaceProducerId);
         }
-        Ok(InitAction::Store(self.initialized(self.epoch + 1, sender_epoch, timeout_ms, now_ms)))
-    }
-
-    fn answer_init_retry(&self) -> Result<InitAction, ResponseError> {
-        if self.status == TransactionStatus::Ongoing {
-            // A transaction has begun since the first request, so this cannot be a retry of it.
-            return Err(ResponseError::ProducerFenced);
-        }
-        Ok(InitAction::Unchanged)
+        let next = Self { epoch: self.epoch + 1, last_epoch: sender_epoch, ..self.initialized(timeout_ms, now_ms) };
+        Ok(InitAction::Store(next))
     }
 
     fn are_epochs_exhausted(&self) -> bool {
@@ -238,25 +230,21 @@ impl Transaction {
         self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH
     }
 
-    fn classify_init_sender(&self, (id, epoch): ProducerIdAndEpoch) -> InitSender {
-        if self.is_exhausted_predecessor((id, epoch)) {
-            InitSender::Retrying
-        } else if id != self.producer_id {
-            InitSender::Fenced
-        } else if epoch == self.epoch {
-            InitSender::Current
-        } else if epoch == self.last_epoch {
-            InitSender::Retrying
-        } else {
-            InitSender::Fenced
+    fn classify_init_sender(&self, sender: ProducerIdAndEpoch) -> InitSender {
+        let has_replaced_id = self.is_exhausted_predecessor(sender);
+        if !has_replaced_id && sender == self.producer() {
+            return InitSender::Current;
         }
+
+        let has_replaced_epoch = sender == (self.producer_id, self.last_epoch);
+        // If a transaction has begun since the first request, this cannot be a retry of it.
+        let may_retry = self.status != TransactionStatus::Ongoing;
+        if may_retry && (has_replaced_id || has_replaced_epoch) { InitSender::Retrying } else { InitSender::Fenced }
     }
 
-    /// Returns the state after an InitProducerId.
-    fn initialized(&self, epoch: i16, last_epoch: i16, timeout_ms: i32, now_ms: i64) -> Self {
+    /// Returns the state after an InitProducerId, except for the epochs, which the caller sets.
+    fn initialized(&self, timeout_ms: i32, now_ms: i64) -> Self {
         Self {
-            epoch,
-            last_epoch,
             timeout_ms,
             status: TransactionStatus::Empty,
             partitions: TransactionPartitions::new(),
@@ -268,7 +256,13 @@ impl Transaction {
 
     pub(super) fn with_new_producer_id(&self, producer_id: i64, timeout_ms: i32, now_ms: i64) -> Self {
         let previous_producer_id = Some(self.producer_id);
-        Self { producer_id, previous_producer_id, ..self.initialized(0, NO_EPOCH, timeout_ms, now_ms) }
+        Self {
+            producer_id,
+            previous_producer_id,
+            epoch: 0,
+            last_epoch: NO_EPOCH,
+            ..self.initialized(timeout_ms, now_ms)
+        }
     }
 
     /// Returns the state with these partitions; `None` if the open transaction has them all.
@@ -347,11 +341,14 @@ impl Transaction {
     fn end_with_epoch_bump(&self, producer: ProducerIdAndEpoch, commit: bool) -> Result<EndAction, ResponseError> {
         if self.is_ended(producer) {
             // The sender's transaction is over. This is a valid retry only if it asks for the same outcome.
-            return match self.status {
+            let was_committed = self.status == TransactionStatus::CompleteCommit;
+            return if commit == was_committed {
+                Ok(EndAction::AlreadyEnded)
+            } else if was_committed {
+                Err(ResponseError::InvalidTxnState)
+            } else {
                 // The transaction has timed out. Kafka Streams recovers from this error, but not from an invalid state.
-                TransactionStatus::CompleteAbort if commit => Err(ResponseError::ProducerFenced),
-                TransactionStatus::CompleteCommit if !commit => Err(ResponseError::InvalidTxnState),
-                _ => Ok(EndAction::AlreadyEnded),
+                Err(ResponseError::ProducerFenced)
             };
         }
 
@@ -403,6 +400,10 @@ impl Transaction {
         Self { status: TransactionStatus::PrepareAbort, updated_ms: now_ms, ..self.clone() }
     }
 
+    fn prepared_abort_with_bump(&self, now_ms: i64) -> Self {
+        Self { epoch: self.epoch.saturating_add(1), ..self.prepared_abort(now_ms) }
+    }
+
     /// Like [`Self::prepared`], from [`TRANSACTION_VERSION_2`] on: with the epoch for the next transaction, or a new
     /// producer id if the epochs are exhausted.
     pub(super) fn prepared_with_bump(
@@ -445,6 +446,10 @@ impl Transaction {
         }
     }
 
+    pub(super) fn full_timeout(&self) -> Duration {
+        Duration::from_millis(u64::try_from(self.timeout_ms).unwrap_or(0))
+    }
+
     /// Time until an open transaction times out, by the wall clock. If the clock was set back since the start, the full
     /// timeout.
     pub(super) fn time_left(&self, now_ms: i64) -> Duration {
@@ -456,7 +461,7 @@ impl Transaction {
 
     /// The decision to abort after a timeout. The higher epoch fences the producer.
     pub(super) fn aborted_by_timeout(&self, now_ms: i64) -> Self {
-        Self { epoch: self.epoch.saturating_add(1), last_epoch: NO_EPOCH, ..self.prepared_abort(now_ms) }
+        Self { last_epoch: NO_EPOCH, ..self.prepared_abort_with_bump(now_ms) }
     }
 
     /// The state in a restored cluster. The producer may have reached any later epoch since the backup, and could commit

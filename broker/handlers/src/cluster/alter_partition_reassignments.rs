@@ -1,8 +1,10 @@
 //! AlterPartitionReassignments: moves each partition to a shard of the first broker in its list of replicas. The other brokers
 //! in the list only have to exist, because Lockgate's partitions have no replicas.
+//!
+//! A *shard* is a database in the bucket that stores many partitions, and that one broker owns.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -32,6 +34,9 @@ struct Refusal {
     code: ResponseError,
     message: String,
 }
+
+/// A result for each partition, in the order of the request.
+type PartitionResults = Vec<Result<(), Refusal>>;
 
 #[derive(Clone, Copy)]
 struct Reassignment {
@@ -89,7 +94,7 @@ fn audit(
     services: &Services,
     context: &RequestContext,
     request: &AlterPartitionReassignmentsRequest,
-    outcome: &Result<Vec<Result<(), Refusal>>, MoveError>,
+    outcome: &Result<PartitionResults, MoveError>,
 ) {
     let partitions =
         request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)));
@@ -147,15 +152,16 @@ async fn reassign(
     services: &Services,
     context: &RequestContext,
     reassignments: &[Result<Reassignment, Refusal>],
-) -> Result<Vec<Result<(), Refusal>>, MoveError> {
-    let valid_reassignments = reassignments.iter().filter_map(|reassignment| reassignment.as_ref().ok());
-    let target_brokers = valid_reassignments
-        .clone()
-        .filter_map(|reassignment| match reassignment.action {
-            Action::MoveTo(broker) => Some(broker),
-            Action::CancelMove => None,
-        })
-        .collect();
+) -> Result<PartitionResults, MoveError> {
+    let mut partitions = Vec::new();
+    let mut target_brokers = BTreeSet::new();
+    for valid_reassignment in reassignments.iter().flatten() {
+        partitions.push(valid_reassignment.partition);
+        if let Action::MoveTo(broker) = valid_reassignment.action {
+            target_brokers.insert(broker);
+        }
+    }
+
     // A target broker may have no shard yet. This adds shards for such brokers, and waits a limited time for them.
     let view = services.cluster.provide_shards(&target_brokers).await?;
 
@@ -163,26 +169,23 @@ async fn reassign(
     let reason = format!("requested by {principal}");
 
     // Look for damage now, because the closure below cannot wait. `start_move` adds a move to a plan, unless its partition is damaged.
-    let partitions = valid_reassignments.map(|reassignment| reassignment.partition).collect();
     let start_move = services.cluster.admit_moves(partitions).await;
     let damage_by_shard = damage::offline_shards(services, &view).await;
 
+    // `plan_moves` stores what the closure adds to `plan`. It calls the closure again if another catalog change comes first.
     let planning = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {
-        reassignments
-            .iter()
-            .map(|reassignment| {
-                let Reassignment { partition, action } = reassignment.clone()?;
-                let reason = reason.clone();
-                match action {
-                    Action::CancelMove => plan.cancel(partition, reason).map_err(refusal),
-                    Action::MoveTo(broker) => {
-                        let to = target_shard(image, &view, &damage_by_shard, partition, broker)?;
-                        let request = MoveRequest { partition, to, cause: MoveCause::Reassignment, reason };
-                        start_move(plan, &request).map_err(refusal)
-                    }
+        let mut add_to_plan = |Reassignment { partition, action }: Reassignment| -> Result<(), Refusal> {
+            let reason = reason.clone();
+            match action {
+                Action::CancelMove => plan.cancel(partition, reason).map_err(refusal),
+                Action::MoveTo(broker) => {
+                    let to = target_shard(image, &view, &damage_by_shard, partition, broker)?;
+                    let request = MoveRequest { partition, to, cause: MoveCause::Reassignment, reason };
+                    start_move(plan, &request).map_err(refusal)
                 }
-            })
-            .collect()
+            }
+        };
+        reassignments.iter().map(|checked| add_to_plan(checked.clone()?)).collect()
     });
     planning.await
 }
@@ -208,11 +211,11 @@ fn target_shard(
 /// Chooses one of the broker's shards: the one that the partition is in or is moving to, or else the fullest one.
 /// Partitions are kept together because every busy shard costs requests to the bucket.
 fn choose_shard(image: &CatalogImage, view: &View, partition: PartitionId, broker: BrokerId) -> Option<u32> {
-    let current = image.moves.running.get(&partition).map(|running| running.to).or_else(|| image.shard_of(partition));
-    if let Some(current) = current
-        && view.shards.get(&current).is_some_and(|shard| shard.owner == broker)
+    let running_move_target = image.moves.running.get(&partition).map(|running| running.to);
+    if let Some(preferred_shard) = running_move_target.or_else(|| image.shard_of(partition))
+        && view.shards.get(&preferred_shard).is_some_and(|shard| shard.owner == broker)
     {
-        return Some(current);
+        return Some(preferred_shard);
     }
 
     // Among equally full shards, the lowest number wins.

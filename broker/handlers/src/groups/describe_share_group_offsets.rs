@@ -11,6 +11,7 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
 use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::CatalogImage;
 use lockgate_coordinator::group::ShareOffset;
 use lockgate_log::store::PartitionId;
 use lockgate_messages::describe_share_group_offsets_response::{
@@ -29,6 +30,8 @@ use crate::{RequestContext, RequestHandler};
 /// The start offset of a partition from which the group has not fetched.
 const NO_OFFSET: i64 = -1;
 
+type OffsetsByPartition<'a> = HashMap<PartitionId, &'a ShareOffset>;
+
 impl RequestHandler for DescribeShareGroupOffsetsRequest {
     async fn handle(
         services: &Services,
@@ -40,7 +43,7 @@ impl RequestHandler for DescribeShareGroupOffsetsRequest {
             denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
         let mut groups: Vec<_> = denied_groups.collect();
 
-        let mut denied_topics: HashMap<_, _> = denied.topics.into_iter().collect();
+        let mut denied_topics_by_group: HashMap<_, _> = denied.topics.into_iter().collect();
         let mut seen = HashSet::new();
         for group in request.groups {
             let is_first_mention = seen.insert(group.group_id.clone());
@@ -51,8 +54,8 @@ impl RequestHandler for DescribeShareGroupOffsetsRequest {
             let id = group.group_id.clone();
             groups.push(match describe(services, context, &access, group).await {
                 Ok(mut topics) => {
-                    if let Some(denied) = denied_topics.remove(&id) {
-                        topics.extend(denied.into_iter().map(denied_topic));
+                    if let Some(denied_topics) = denied_topics_by_group.remove(&id) {
+                        topics.extend(denied_topics.into_iter().map(denied_topic));
                     }
                     ResponseGroup::default().with_group_id(id).with_topics(topics)
                 }
@@ -76,17 +79,28 @@ async fn describe(
 ) -> Result<Vec<ResponseTopic>, ResponseError> {
     let id = &group.group_id;
     let image = access.image();
+    // This fails unless this broker is the group's coordinator, both before and after the read.
     let offsets = services
         .cluster
         .as_coordinator(CoordinatorKey::Group(id), &context.leases, services.groups.share_offsets(id))
         .await?;
     let topics = group.topics.unwrap_or_else(|| visible_topics(&offsets, access));
-    let offsets_by_partition: HashMap<_, _> =
+    let offsets_by_partition: OffsetsByPartition<'_> =
         offsets.iter().map(|offset| (PartitionId { topic: offset.topic, index: offset.partition }, offset)).collect();
 
-    // Only partitions that have a start offset have a lag, so only their end offsets are looked up.
+    let partitions = partitions_with_start_offset(&topics, &offsets_by_partition, image);
+    let high_watermarks = end_offsets(&services.cluster, image, context, partitions).await;
+    Ok(topics.into_iter().map(|topic| topic_response(topic, &offsets_by_partition, &high_watermarks, image)).collect())
+}
+
+/// The requested partitions that have a start offset. Only those have a lag.
+fn partitions_with_start_offset(
+    topics: &[DescribeShareGroupOffsetsRequestTopic],
+    offsets_by_partition: &OffsetsByPartition<'_>,
+    image: &CatalogImage,
+) -> BTreeSet<PartitionId> {
     let mut started_partitions = BTreeSet::new();
-    for requested_topic in &topics {
+    for requested_topic in topics {
         let Some(topic) = image.topic(&requested_topic.topic_name) else { continue };
         for &index in &requested_topic.partitions {
             let partition = PartitionId { topic: topic.id, index };
@@ -95,24 +109,28 @@ async fn describe(
             }
         }
     }
-    let high_watermarks = end_offsets(&services.cluster, image, context, started_partitions).await;
-
-    let topic_responses = topics.into_iter().map(|topic| {
-        // An unknown topic gets the nil id, for which no offsets are found.
-        let topic_id = image.topic(&topic.topic_name).map(|catalog_topic| catalog_topic.id).unwrap_or_default();
-        let partitions = topic.partitions.iter().map(|&index| {
-            let partition = PartitionId { topic: topic_id, index };
-            partition_response(partition, offsets_by_partition.get(&partition).copied(), &high_watermarks)
-        });
-        ResponseTopic::default()
-            .with_partitions(partitions.collect())
-            .with_topic_name(topic.topic_name)
-            .with_topic_id(topic_id)
-    });
-    Ok(topic_responses.collect())
+    started_partitions
 }
 
-/// The group's topics that the client may see. They are described if the request lists no topics.
+fn topic_response(
+    topic: DescribeShareGroupOffsetsRequestTopic,
+    offsets_by_partition: &OffsetsByPartition<'_>,
+    high_watermarks: &EndOffsets,
+    image: &CatalogImage,
+) -> ResponseTopic {
+    // An unknown topic gets the nil id, for which no offsets are found.
+    let topic_id = image.topic(&topic.topic_name).map(|catalog_topic| catalog_topic.id).unwrap_or_default();
+    let partitions = topic.partitions.iter().map(|&index| {
+        let partition = PartitionId { topic: topic_id, index };
+        partition_response(partition, offsets_by_partition.get(&partition).copied(), high_watermarks)
+    });
+    ResponseTopic::default()
+        .with_partitions(partitions.collect())
+        .with_topic_name(topic.topic_name)
+        .with_topic_id(topic_id)
+}
+
+/// The group's topics that the client may see. They are described if the request lists no topics. `offsets` is sorted by topic.
 fn visible_topics(offsets: &[ShareOffset], access: &Access) -> Vec<DescribeShareGroupOffsetsRequestTopic> {
     let mut topics = Vec::new();
     for topic_offsets in offsets.chunk_by(|a, b| a.topic == b.topic) {

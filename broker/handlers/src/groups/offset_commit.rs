@@ -8,6 +8,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
+use lockgate_auth::audit::PendingChange;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_coordinator::group::OffsetCommitValue;
@@ -43,6 +44,7 @@ pub(crate) struct CheckedPartition {
 }
 
 impl RequestHandler for OffsetCommitRequest {
+    // Decodes and encodes the newest version too, which the crate `kafka_protocol` lacks.
     newest_codec!();
 
     async fn handle(
@@ -64,37 +66,25 @@ impl RequestHandler for OffsetCommitRequest {
         // Tools reset offsets by a commit without a generation, so such commits are audited. But consumers that assign partitions
         // themselves commit in the same way all the time, so these audit entries are rate-limited.
         let may_be_reset = generation < 0 && !offsets.is_empty();
-        let mut audit_entry = None;
-        if may_be_reset {
-            // This call counts against the rate limit.
-            let is_audited = services.audit().is_routine_change_due(&context.session, &request.group_id);
-            if is_audited {
-                let resource = audited_resource(&committer.group, &offsets);
-                audit_entry = Some(services.audit().begin(&context.session, "OffsetCommit", resource));
-            }
-        }
+        let audit_entry = if may_be_reset { begin_audit(services, context, &committer.group, &offsets) } else { None };
 
         let commit = async {
-            services.groups.check_commit_version(&committer, context.version >= MEMBER_EPOCHS)?;
+            let has_member_epochs = context.version >= MEMBER_EPOCHS;
+            services.groups.check_commit_version(&committer, has_member_epochs)?;
             if offsets.is_empty() {
                 Ok(())
             } else {
                 services.groups.commit_offsets(&requester, &committer, offsets).await
             }
         };
+        // This runs the commit, and checks before and after it that this broker is the group's coordinator.
         let outcome =
             services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), &context.leases, commit).await;
         if let Some(entry) = audit_entry {
             entry.end(outcome.err());
         }
 
-        let allowed_topics = checked_topics.into_iter().map(|CheckedTopic { name, id, partitions }| {
-            // A partition keeps the error of its own check, and otherwise gets the outcome of the commit.
-            let partitions = partitions
-                .into_iter()
-                .map(|partition| partition_response(partition.index, partition.check_result.and(outcome)));
-            OffsetCommitResponseTopic::default().with_name(name).with_topic_id(id).with_partitions(partitions.collect())
-        });
+        let allowed_topics = checked_topics.into_iter().map(|topic| topic_response(topic, outcome));
         let denied_topics = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
         OffsetCommitResponse::default().with_topics(allowed_topics.chain(denied_topics).collect())
     }
@@ -132,6 +122,7 @@ fn check_topics(
                     metadata: owned_str(partition.committed_metadata.as_deref().unwrap_or_default()),
                     commit_timestamp: now_ms,
                     expire_timestamp,
+                    // The coordinator fills this in.
                     second_of_first_hour: None,
                     topic_id: catalog_topic.map(|topic| topic.id),
                 };
@@ -143,6 +134,21 @@ fn check_topics(
         checked_topics.push(CheckedTopic { name: topic.name, id: topic.topic_id, partitions });
     }
     (checked_topics, offsets)
+}
+
+/// Counts a commit against the audit log's rate limit, and begins its entry if it is within that limit.
+fn begin_audit<'a>(
+    services: &'a Services,
+    context: &'a RequestContext,
+    group: &str,
+    offsets: &[PartitionOffset],
+) -> Option<PendingChange<'a>> {
+    let audit = services.audit();
+    let is_within_limit = audit.is_routine_change_due(&context.session, group);
+    if !is_within_limit {
+        return None;
+    }
+    Some(audit.begin(&context.session, "OffsetCommit", audited_resource(group, offsets)))
 }
 
 fn audited_resource(group: &str, offsets: &[PartitionOffset]) -> String {
@@ -162,6 +168,15 @@ pub(crate) fn check_partition(topic: Option<&Topic>, index: i32, metadata: Optio
         return Err(ResponseError::OffsetMetadataTooLarge);
     }
     Ok(())
+}
+
+/// A partition keeps the error of its own check, and otherwise gets the outcome of the commit.
+fn topic_response(topic: CheckedTopic, commit_outcome: Result<(), ResponseError>) -> OffsetCommitResponseTopic {
+    let CheckedTopic { name, id, partitions } = topic;
+    let partitions = partitions
+        .into_iter()
+        .map(|partition| partition_response(partition.index, partition.check_result.and(commit_outcome)));
+    OffsetCommitResponseTopic::default().with_name(name).with_topic_id(id).with_partitions(partitions.collect())
 }
 
 fn partition_response(index: i32, result: Result<(), ResponseError>) -> OffsetCommitResponsePartition {

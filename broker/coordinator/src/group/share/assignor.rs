@@ -24,6 +24,9 @@ use crate::group::modern::Assignment;
 
 pub(super) const NAME: &str = "simple";
 
+/// A partition, as an index into its pool.
+type Position = usize;
+
 pub(super) struct MemberSpec<'a> {
     /// Ids of the subscribed topics that exist.
     pub(super) topics: Vec<Uuid>,
@@ -72,41 +75,32 @@ fn pools_by_subscribers(
 
 /// Distributes a pool among the members that have these previous assignments. Returns the positions in `pool` of each
 /// member's partitions.
-fn balance(previous: &[&Assignment], pool: &[PartitionKey]) -> Vec<Vec<usize>> {
+fn balance(previous: &[&Assignment], pool: &[PartitionKey]) -> Vec<Vec<Position>> {
     let member_count = previous.len();
     let mut seating = Seating::new(member_count, pool);
 
-    // Each member gets `quota` seats. Each extra seat goes to a different member.
     let total_seats = seating.seats_per_partition * pool.len();
     let quota = total_seats / member_count;
-    let mut extra_seats = total_seats % member_count;
+    let extra_seats = total_seats % member_count;
 
-    // Members keep their previous partitions up to the quota.
-    for (member, assignment) in previous.iter().enumerate() {
-        seating.keep_previous(member, assignment, quota);
-    }
+    seating.keep_up_to_quota(previous, quota);
+    seating.keep_as_extra_seats(previous, quota, extra_seats);
 
-    // While there are extra seats, members keep one partition more.
-    for (member, assignment) in previous.iter().enumerate() {
-        if extra_seats > 0 && seating.seat_count(member) == quota {
-            seating.keep_previous(member, assignment, quota + 1);
-            if seating.seat_count(member) > quota {
-                extra_seats -= 1;
-            }
-        }
-    }
-
-    seating.fill_free_seats(quota)
+    let mut vacancies = list_vacancies(seating.free_seats);
+    let mut seats_by_member = seating.taken;
+    fill_up_to_quota(&mut seats_by_member, quota, &mut vacancies);
+    hand_out_extra_seats(&mut seats_by_member, quota, vacancies);
+    seats_by_member
 }
 
-/// The seats of one pool. A partition is identified by its position in the pool.
+/// The seats of one pool, while members take those in their previous partitions.
 struct Seating {
     seats_per_partition: usize,
-    positions: HashMap<PartitionKey, usize>,
+    positions: HashMap<PartitionKey, Position>,
     /// The number of free seats of each partition.
     free_seats: Vec<usize>,
     /// For each member, the partitions in which it has a seat.
-    taken: Vec<Vec<usize>>,
+    taken: Vec<Vec<Position>>,
 }
 
 impl Seating {
@@ -122,6 +116,31 @@ impl Seating {
 
     fn seat_count(&self, member: usize) -> usize {
         self.taken[member].len()
+    }
+
+    fn keep_up_to_quota(&mut self, previous: &[&Assignment], quota: usize) {
+        for (member, assignment) in previous.iter().enumerate() {
+            self.keep_previous(member, assignment, quota);
+        }
+    }
+
+    /// Lets up to `extra_seats` members keep one partition more than the quota.
+    fn keep_as_extra_seats(&mut self, previous: &[&Assignment], quota: usize, mut extra_seats: usize) {
+        for (member, assignment) in previous.iter().enumerate() {
+            if extra_seats == 0 {
+                return;
+            }
+            if self.seat_count(member) < quota {
+                // The member has already kept all that it can.
+                continue;
+            }
+
+            self.keep_previous(member, assignment, quota + 1);
+            let has_extra_seat = self.seat_count(member) > quota;
+            if has_extra_seat {
+                extra_seats -= 1;
+            }
+        }
     }
 
     /// Gives a member free seats in its previous partitions, until it has `max_seats`.
@@ -145,30 +164,39 @@ impl Seating {
             member_seats.push(position);
         }
     }
+}
 
-    /// Brings all members up to the quota, and gives each seat that is left to a different member. Returns each member's seats.
-    fn fill_free_seats(self, quota: usize) -> Vec<Vec<usize>> {
-        let Self { taken: mut seats_by_member, free_seats, .. } = self;
-        // Yields each partition's position once for each of its free seats.
-        let mut vacancies =
-            free_seats.into_iter().enumerate().flat_map(|(position, seats)| std::iter::repeat_n(position, seats));
+/// Yields each partition once for each of its free seats: the counts `[2, 0, 1]` become the positions `0, 0, 2`.
+fn list_vacancies(free_seats: Vec<usize>) -> impl Iterator<Item = Position> {
+    free_seats.into_iter().enumerate().flat_map(|(position, seats)| std::iter::repeat_n(position, seats))
+}
 
-        // No member gets a partition twice here: if partitions have several seats, the quota is 1.
-        for positions in seats_by_member.iter_mut() {
-            let missing = quota.saturating_sub(positions.len());
-            positions.extend(vacancies.by_ref().take(missing));
+/// Gives free seats to the members below the quota. None gets a partition twice: if partitions have several seats, the
+/// quota is 1.
+fn fill_up_to_quota(
+    seats_by_member: &mut [Vec<Position>],
+    quota: usize,
+    vacancies: &mut impl Iterator<Item = Position>,
+) {
+    for positions in seats_by_member {
+        let missing = quota.saturating_sub(positions.len());
+        positions.extend(vacancies.by_ref().take(missing));
+    }
+}
+
+/// Gives each free seat to a member that has neither an extra seat nor a seat in that partition.
+fn hand_out_extra_seats(
+    seats_by_member: &mut [Vec<Position>],
+    quota: usize,
+    vacancies: impl Iterator<Item = Position>,
+) {
+    for position in vacancies {
+        let member_with_room =
+            seats_by_member.iter_mut().find(|positions| positions.len() == quota && !positions.contains(&position));
+        debug_assert!(member_with_room.is_some(), "more members have room than share one partition");
+        if let Some(positions) = member_with_room {
+            positions.push(position);
         }
-
-        // Only extra seats are left. A member that is still at the quota has not got one yet.
-        for position in vacancies {
-            let member_with_room =
-                seats_by_member.iter_mut().find(|positions| positions.len() == quota && !positions.contains(&position));
-            debug_assert!(member_with_room.is_some(), "more members have room than share one partition");
-            if let Some(positions) = member_with_room {
-                positions.push(position);
-            }
-        }
-        seats_by_member
     }
 }
 

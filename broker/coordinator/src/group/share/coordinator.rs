@@ -1,7 +1,11 @@
 //! Heartbeats and timeouts of share groups, and how all their changes are stored.
 //!
-//! Changes go through [`GroupCoordinator::change_share_group`]. A *plan* reads the group and returns records, which are
-//! then checked against the limits, appended and applied. A *state* is the group's delivery state for one partition.
+//! Each change begins with a *plan*, which reads the group and returns records. These are checked against the limits, appended
+//! and applied: by `create_share_group` for a group's first change, and by `change_existing_share_group` for all later ones.
+//! A *state* is the group's delivery state for one partition.
+//!
+//! In the functions here, `entry` has a group's id and lock, `group` is what that lock guards, and `share` is the part that only
+//! share groups have. `requester` is the client whose memory limit applies to the change, if there is one.
 
 use std::sync::Arc;
 
@@ -90,6 +94,7 @@ impl GroupCoordinator {
             })?,
         };
 
+        // The closure runs under the group's lock. The wait for its records comes after the lock is released.
         let (response, durability) = self.with_group_for(Some(requester), &entry, |group, now| {
             // Read the catalog under the lock, so that no heartbeat uses an older version than the one before it.
             let image = self.catalog.image();
@@ -117,6 +122,7 @@ impl GroupCoordinator {
 
         let config = self.settings.share.of(&entry.id, image);
         let share = group.as_share()?;
+        // Later heartbeats need not look for changed topics while the catalog has this version.
         share.checked_image_version = Some(image.version);
         share.set_deadline(&request.member, now.at + config.session_timeout);
 
@@ -152,7 +158,7 @@ impl GroupCoordinator {
         let share = group.as_share()?;
         let records = share.plan_heartbeat(request, image, max_size)?;
         let assignment_change = share.assignment_change(&request.member, &records);
-        self.change_existing_share_group(Some(requester), entry, group, now, |_| Ok(records))?;
+        self.change_existing_share_group(Some(requester), entry, group, now, records)?;
         Ok(assignment_change)
     }
 
@@ -165,13 +171,13 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let member = Arc::clone(&request.member);
-        self.change_existing_share_group(None, entry, group, now, |share| {
-            if share.members.contains_key(&member) {
-                Ok(share.plan_removal(std::slice::from_ref(&member), image))
-            } else {
-                Err(unknown_member(&member, &entry.id))
-            }
-        })?;
+        let share = group.as_share()?;
+        if !share.members.contains_key(&member) {
+            return Err(unknown_member(&member, &entry.id));
+        }
+
+        let records = share.plan_removal(std::slice::from_ref(&member), image);
+        self.change_existing_share_group(/* requester */ None, entry, group, now, records)?;
         Ok(ConsumerHeartbeatResponse { member, epoch: LEAVE_EPOCH, heartbeat_interval: None, assignment: None })
     }
 
@@ -199,9 +205,8 @@ impl GroupCoordinator {
         }
 
         let image = self.catalog.image();
-        let result =
-            self.change_existing_share_group(None, entry, group, now, |share| Ok(share.plan_removal(&expired, &image)));
-        match result {
+        let records = share.plan_removal(&expired, &image);
+        match self.change_existing_share_group(/* requester */ None, entry, group, now, records) {
             Ok(()) => {
                 for member in &expired {
                     tracing::info!(group = %entry.id, ?member, why = "session timeout", "group member removed");
@@ -246,28 +251,29 @@ impl GroupCoordinator {
         if may_create && group.is_unused() {
             self.create_share_group(requester, entry, group, now, plan)
         } else {
-            self.change_existing_share_group(requester, entry, group, now, plan)
+            let records = plan(group.as_share()?)?;
+            self.change_existing_share_group(requester, entry, group, now, records)
         }
     }
 
-    /// Like [`Self::change_share_group`], but fails unless the group is a share group already.
+    /// Checks, appends and applies planned records. Fails unless the group is a share group already.
     fn change_existing_share_group(
         self: &Arc<Self>,
         requester: Option<&Requester>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
         now: CurrentTime,
-        plan: impl FnOnce(&ShareGroup) -> Result<Vec<ShareRecord>, GroupError>,
+        records: Vec<ShareRecord>,
     ) -> Result<(), GroupError> {
         let share = group.as_share()?;
-        let records = plan(share)?;
         if records.is_empty() {
             return Ok(());
         }
 
-        let new_state_count = self.check_share_limits(requester, share, &records)?;
+        let growth = share.growth(&records);
+        self.check_share_limits(requester, share, &growth)?;
         self.append_planned_records(entry, group, &records, now)?;
-        group.as_share()?.apply_planned_records(records, new_state_count);
+        group.as_share()?.apply_planned_records(records, growth.states);
         Ok(())
     }
 
@@ -283,10 +289,11 @@ impl GroupCoordinator {
         let (share, mut records) = ShareGroup::create();
         records.extend(plan(&share)?);
 
-        let new_state_count = self.check_share_limits(requester, &share, &records)?;
+        let growth = share.growth(&records);
+        self.check_share_limits(requester, &share, &growth)?;
         self.append_planned_records(entry, group, &records, now)?;
         group.kind = GroupKind::Share(Box::new(share));
-        group.as_share()?.apply_planned_records(records, new_state_count);
+        group.as_share()?.apply_planned_records(records, growth.states);
         Ok(())
     }
 
@@ -303,14 +310,14 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Checks that the group may grow by these records. Returns the number of states that they add.
+    /// Checks that the group may grow by this many states and bytes.
     fn check_share_limits(
         &self,
         requester: Option<&Requester>,
         share: &ShareGroup,
-        records: &[ShareRecord],
-    ) -> Result<usize, GroupError> {
-        let ShareGrowth { states, bytes } = share.growth(records);
+        growth: &ShareGrowth,
+    ) -> Result<(), GroupError> {
+        let ShareGrowth { states, bytes } = *growth;
         if states > 0 && share.states.len() + states > MAX_OFFSETS_PER_GROUP {
             let message = format!("A share group can have at most {MAX_OFFSETS_PER_GROUP} partitions.");
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
@@ -319,7 +326,7 @@ impl GroupCoordinator {
             let message = "The groups of this broker have reached their memory limit; delete unused groups.";
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
         }
-        Ok(states)
+        Ok(())
     }
 
     /// Changes delivery states with [`Self::change_share_group`], and waits until the change is durable.

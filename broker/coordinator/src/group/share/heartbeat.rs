@@ -3,7 +3,7 @@
 //!
 //! The functions here only *plan*: they return records, and the caller appends and applies them. A change of subscriptions or
 //! topics raises the group epoch, and each group epoch gets a *target* assignment for all members. A member's next heartbeat
-//! makes its target its *current* assignment.
+//! makes its target its *current* assignment. A record with the value `None` is a tombstone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,6 +88,8 @@ struct Subscriber<'a> {
 
 /// The target assignment after a heartbeat.
 struct PlannedTarget {
+    /// The records that lead to it.
+    records: Vec<ShareRecord>,
     epoch: i32,
     /// The partitions of the heartbeat's sender, if the heartbeat has computed a new assignment.
     new_partitions: Option<Assignment>,
@@ -115,15 +117,15 @@ impl ShareGroup {
 
         let subscription_changed = metadata.names != member.metadata.names;
         let catalog_changed = self.checked_image_version != Some(image.version);
-        let target_is_behind = self.target_epoch < self.epoch.epoch;
+        let GroupEpoch { epoch: group_epoch, .. } = self.epoch;
+        let target_is_behind = self.target_epoch < group_epoch;
         let target_may_be_outdated = subscription_changed || catalog_changed || target_is_behind;
 
-        let mut records = Vec::new();
-        let PlannedTarget { epoch, new_partitions } = if target_may_be_outdated {
+        let PlannedTarget { mut records, epoch, new_partitions } = if target_may_be_outdated {
             let sender = Subscriber { id, names: &metadata.names, target: &member.target };
-            self.plan_target(sender, subscription_changed, image, &mut records)
+            self.plan_target(sender, subscription_changed, image)
         } else {
-            PlannedTarget { epoch: self.target_epoch, new_partitions: None }
+            PlannedTarget { records: Vec::new(), epoch: self.target_epoch, new_partitions: None }
         };
 
         if epoch != member.current.epoch {
@@ -139,29 +141,25 @@ impl ShareGroup {
         Ok(records)
     }
 
-    /// Adds the records that bring the group epoch, the delivery states and the target assignment up to date.
-    fn plan_target(
-        &self,
-        sender: Subscriber<'_>,
-        subscription_changed: bool,
-        image: &CatalogImage,
-        records: &mut Vec<ShareRecord>,
-    ) -> PlannedTarget {
+    /// Plans the records that bring the group epoch, the delivery states and the target assignment up to date.
+    fn plan_target(&self, sender: Subscriber<'_>, subscription_changed: bool, image: &CatalogImage) -> PlannedTarget {
         // The group does not have the sender's new subscription yet, so it is inserted here, in the order of member ids.
         let mut subscribers = self.subscribers(|other| other != sender.id);
         let sender_index = subscribers.partition_point(|other| other.id < sender.id);
         subscribers.insert(sender_index, sender);
         let topics = existing_topics(&subscribers, image);
 
-        let metadata_hash = metadata_hash(&topics);
-        let mut epoch = self.epoch.epoch;
-        if subscription_changed || metadata_hash != self.epoch.metadata_hash {
-            epoch += 1;
-            records.push(ShareRecord::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
+        let mut records = Vec::new();
+        let raised_epoch = self.raised_epoch(subscription_changed, &topics);
+        if let Some(raised_epoch) = raised_epoch {
+            records.push(ShareRecord::GroupEpoch(Some(raised_epoch)));
         }
         records.extend(topics.iter().flat_map(|topic| self.missing_states(topic)));
-        if epoch <= self.target_epoch {
-            return PlannedTarget { epoch, new_partitions: None };
+
+        let GroupEpoch { epoch, .. } = raised_epoch.unwrap_or(self.epoch);
+        let is_target_up_to_date = epoch <= self.target_epoch;
+        if is_target_up_to_date {
+            return PlannedTarget { records, epoch, new_partitions: None };
         }
 
         let mut targets = assign(&subscribers, &topics);
@@ -171,7 +169,19 @@ impl ShareGroup {
             }
         }
         records.push(ShareRecord::TargetEpoch(Some(epoch)));
-        PlannedTarget { epoch, new_partitions: Some(targets.swap_remove(sender_index)) }
+        let sender_target = targets.swap_remove(sender_index);
+        PlannedTarget { records, epoch, new_partitions: Some(sender_target) }
+    }
+
+    /// The next group epoch, if a subscription or the subscribed `topics` have changed. Each epoch has a hash of its topics.
+    fn raised_epoch(&self, subscription_changed: bool, topics: &[&Topic]) -> Option<GroupEpoch> {
+        let GroupEpoch { epoch, metadata_hash: old_hash } = self.epoch;
+        let new_hash = metadata_hash(topics);
+        if subscription_changed || new_hash != old_hash {
+            Some(GroupEpoch { epoch: epoch + 1, metadata_hash: new_hash })
+        } else {
+            None
+        }
     }
 
     /// Checks the epoch of a known member, or that a new member may join. Returns the member, or `None` if it is new.
@@ -228,6 +238,7 @@ impl ShareGroup {
     /// that was added to a topic which the group knows starts at offset 0, so that its first records are not missed.
     fn missing_states(&self, topic: &Topic) -> Vec<ShareRecord> {
         let knows_topic = self.states_of(topic.id).next().is_some();
+        // Without a snapshot, the partition's leader chooses the start offset by `share.auto.offset.reset`.
         let snapshot = if knows_topic { Some(Snapshot::at(0)) } else { None };
         let state = StoredState { snapshot, ..StoredState::default() };
 
@@ -242,12 +253,11 @@ impl ShareGroup {
 /// Kafka's error for a heartbeat whose epoch is neither the member's current nor its previous one.
 fn fenced_epoch_error(sent_epoch: i32, current: &MemberAssignment) -> GroupError {
     let MemberAssignment { epoch, previous_epoch, .. } = current;
-    let mut comparison = "greater";
-    let mut remark = String::new();
-    if sent_epoch < *epoch {
-        comparison = "smaller";
-        remark = format!(", and it does not match the previous member epoch ({previous_epoch})");
-    }
+    let (comparison, remark) = if sent_epoch < *epoch {
+        ("smaller", format!(", and it does not match the previous member epoch ({previous_epoch})"))
+    } else {
+        ("greater", String::new())
+    };
 
     let message = format!(
         "The share group member has a {comparison} member epoch ({sent_epoch}) than the one known by the group coordinator \

@@ -6,6 +6,9 @@
 //!
 //! A *mirror* copies topics, and the start offsets of their groups, from another cluster. It stops overwriting a group's
 //! offsets once the group is used in this cluster.
+//!
+//! Requests go through `change_share_states`. Its closure reads the locked group and returns the records to store, in which
+//! `None` deletes a state. They are stored as durably as the topics that the caller names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +26,7 @@ use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{CommittedOffset, GroupError, MirroredOffset};
 use crate::runtime::Requester;
 
-/// The value of `changed_ms` that marks a state as copied by a mirror.
+/// A state's `changed_ms` is the time of its last change in this cluster. A mirror's copy has had none, and gets this value.
 const COPIED_MS: i64 = 0;
 
 /// The position of a share group in a partition.
@@ -42,6 +45,16 @@ pub(in crate::group) struct StateOrigin {
     pub(in crate::group) is_copy: bool,
 }
 
+impl StoredState {
+    fn counts_as_copy(&self) -> bool {
+        self.changed_ms == COPIED_MS
+    }
+
+    fn was_changed_here_since(&self, since_ms: i64) -> bool {
+        self.changed_ms > COPIED_MS && self.changed_ms >= since_ms
+    }
+}
+
 impl ShareGroup {
     pub(in crate::group) fn start_offset(&self, partition: PartitionKey) -> Option<i64> {
         let snapshot = self.states.get(&partition)?.snapshot.as_ref()?;
@@ -50,7 +63,7 @@ impl ShareGroup {
 
     /// Returns one item for each state, so a topic appears once for each of its partitions.
     pub(in crate::group) fn topics(&self) -> impl Iterator<Item = StateOrigin> {
-        self.states.iter().map(|(&(topic, _), state)| StateOrigin { topic, is_copy: state.changed_ms == COPIED_MS })
+        self.states.iter().map(|(&(topic, _), state)| StateOrigin { topic, is_copy: state.counts_as_copy() })
     }
 
     /// Returns the group's positions. A partition without a state starts at offset 0, which the next heartbeat will store,
@@ -116,8 +129,17 @@ impl ShareGroup {
 
     /// Whether the group has members, or a state that has changed since `since_ms`. A mirror's copies do not count.
     pub(in crate::group) fn is_used_since(&self, since_ms: i64) -> bool {
-        !self.is_empty()
-            || self.states.values().any(|state| state.changed_ms > COPIED_MS && state.changed_ms >= since_ms)
+        !self.is_empty() || self.states.values().any(|state| state.was_changed_here_since(since_ms))
+    }
+
+    fn topics_with_states(&self, topics: &[Uuid]) -> BTreeSet<Uuid> {
+        let mut found = BTreeSet::new();
+        for &topic in topics {
+            if self.states_of(topic).next().is_some() {
+                found.insert(topic);
+            }
+        }
+        found
     }
 
     fn check_empty(&self) -> Result<(), GroupError> {
@@ -216,10 +238,11 @@ impl GroupCoordinator {
         check_group_id(id)?;
         let entry = self.find_share_group(id)?;
 
+        // The closure sets this, because only it sees the group before the deletion.
         let mut deleted_topics = BTreeSet::new();
         self.change_share_states(requester, &entry, /* may_create */ false, topics, |share, _| {
             share.check_empty()?;
-            deleted_topics.extend(topics.iter().filter(|topic| share.states_of(**topic).next().is_some()));
+            deleted_topics = share.topics_with_states(topics);
             let states = deleted_topics.iter().flat_map(|topic| share.states_of(*topic));
             Ok(states.map(|(key, _)| ShareRecord::State(*key, None)).collect())
         })
@@ -244,16 +267,25 @@ impl GroupCoordinator {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
 
-        let entry = self.find_or_create(id, None)?;
+        let entry = self.find_or_create(id, /* requester */ None)?;
         let result = self
-            .change_share_states(None, &entry, /* may_create */ true, &[], |share, _| {
-                self.plan_mirrored_states(share, mirror_created_ms, offsets)
-            })
+            .change_share_states(
+                /* requester */ None,
+                &entry,
+                /* may_create */ true,
+                /* topics */ &[],
+                |share, _| {
+                    if share.is_used_since(mirror_created_ms) {
+                        return Err(ResponseError::NonEmptyGroup.into());
+                    }
+                    self.plan_mirrored_states(share, offsets)
+                },
+            )
             .await;
 
         match result.map_err(|error| error.code) {
             Ok(()) => Ok(true),
-            // The group is in use here.
+            // The closure above has found the group in use.
             Err(ResponseError::NonEmptyGroup) => Ok(false),
             // The group is of another kind.
             Err(ResponseError::GroupIdNotFound) => Ok(false),
@@ -266,13 +298,8 @@ impl GroupCoordinator {
     fn plan_mirrored_states(
         &self,
         share: &ShareGroup,
-        mirror_created_ms: i64,
         offsets: Vec<MirroredOffset>,
     ) -> Result<Vec<ShareRecord>, GroupError> {
-        if share.is_used_since(mirror_created_ms) {
-            return Err(ResponseError::NonEmptyGroup.into());
-        }
-
         let image = self.catalog.image();
         let mut records = Vec::new();
         for MirroredOffset { topic, partition, offset, .. } in offsets {

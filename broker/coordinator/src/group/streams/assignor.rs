@@ -29,6 +29,11 @@ pub(super) const NAME: &str = "sticky";
 /// [`Process::load`] multiplies an average by this, to keep its fraction in an integer.
 const LOAD_SCALE: u64 = 1 << 20;
 
+/// A position in the `members` of [`assign`].
+type MemberIndex = usize;
+/// A position in [`Loads::processes`].
+type ProcessIndex = usize;
+
 pub(super) struct MemberSpec<'a> {
     pub(super) process: &'a str,
     /// Its values of the tags in `streams.rack.aware.assignment.tags`.
@@ -55,7 +60,7 @@ struct Task<'a> {
     /// The state that members have on disk, the newest first.
     stored: Vec<StoredCopy>,
     /// The members that have a copy in the new assignment, the active one first.
-    copies: Vec<usize>,
+    copies: Vec<MemberIndex>,
 }
 
 impl Task<'_> {
@@ -71,14 +76,14 @@ impl Task<'_> {
 
 struct PreviousCopy {
     role: Role,
-    member: usize,
+    member: MemberIndex,
 }
 
 /// The state of a task on a member's disk.
 struct StoredCopy {
     /// The changelog offset that the state has reached. Higher is newer.
     offset: i64,
-    member: usize,
+    member: MemberIndex,
 }
 
 /// Returns the tasks of each member.
@@ -105,23 +110,8 @@ pub(super) fn assign(members: &[MemberSpec], subtopologies: &[SubtopologySpec]) 
 /// Lists all tasks, sorted by partition. A member above its quota loses its last tasks in this order, so it gives up some of
 /// each subtopology, and not all of one.
 fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Vec<Task<'a>> {
-    // The keys of both maps are a subtopology id and a partition.
-    let mut previous_by_task: BTreeMap<_, Vec<PreviousCopy>> = BTreeMap::new();
-    let mut stored_by_task: BTreeMap<_, Vec<StoredCopy>> = BTreeMap::new();
-    for (index, member) in members.iter().enumerate() {
-        for task in member.offsets {
-            stored_by_task
-                .entry((task.subtopology_id.as_str(), task.partition))
-                .or_default()
-                .push(StoredCopy { offset: task.offset, member: index });
-        }
-        for (key, partition) in member.previous.partitions() {
-            previous_by_task
-                .entry((key.subtopology, partition))
-                .or_default()
-                .push(PreviousCopy { role: key.role, member: index });
-        }
-    }
+    let mut previous_by_task = previous_copies(members);
+    let mut stored_by_task = stored_copies(members);
 
     let mut tasks = Vec::new();
     for subtopology in subtopologies {
@@ -138,6 +128,31 @@ fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Ve
     tasks
 }
 
+/// The copies in the previous assignment, by subtopology id and partition.
+fn previous_copies(members: &[MemberSpec]) -> BTreeMap<(Arc<str>, i32), Vec<PreviousCopy>> {
+    let mut by_task: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (index, member) in members.iter().enumerate() {
+        for (key, partition) in member.previous.partitions() {
+            let copy = PreviousCopy { role: key.role, member: index };
+            by_task.entry((key.subtopology, partition)).or_default().push(copy);
+        }
+    }
+    by_task
+}
+
+/// The states on the members' disks, by subtopology id and partition.
+fn stored_copies<'a>(members: &[MemberSpec<'a>]) -> BTreeMap<(&'a str, i32), Vec<StoredCopy>> {
+    let mut by_task: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (index, member) in members.iter().enumerate() {
+        for task in member.offsets {
+            let copy = StoredCopy { offset: task.offset, member: index };
+            by_task.entry((task.subtopology_id.as_str(), task.partition)).or_default().push(copy);
+        }
+    }
+    by_task
+}
+
+/// Steps 1 to 3.
 fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
     let mut quota = Quota::new(tasks.len(), &loads.of_members);
     assign_to_previous_members(tasks, loads, &mut quota);
@@ -145,13 +160,15 @@ fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
     assign_to_least_loaded(tasks, loads);
 }
 
-/// Leaves each task with the member that runs it, or else gives it to one that has its standby.
+/// Step 1: leaves each task with the member that runs it, or else gives it to one that has its standby.
 fn assign_to_previous_members(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
     for role in [Role::Active, Role::Standby] {
         for task in tasks.iter_mut().filter(|task| task.is_unassigned()) {
             let candidates = task.previous.iter().filter(|copy| copy.role == role).map(|copy| copy.member);
-            if let Some(member) = candidates.min_by_key(|member| loads.of_members[*member]) {
-                quota.assign_if_allowed(task, member, loads);
+            if let Some(member) = candidates.min_by_key(|member| loads.of_members[*member])
+                && quota.has_room(member, loads)
+            {
+                quota.assign(task, member, loads);
             }
         }
     }
@@ -164,37 +181,38 @@ enum AcceptedState {
     Any,
 }
 
-/// Gives unassigned tasks to processes that have their state on disk.
+/// Step 2: gives unassigned tasks to processes that have their state on disk.
 fn assign_to_stored_state(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
     // The first round considers only the newest copies, so that an outdated one does not take their place.
     for accepted_state in [AcceptedState::Newest, AcceptedState::Any] {
         for task in tasks.iter_mut().filter(|task| task.is_unassigned()) {
-            for StoredCopy { member, .. } in candidates_with_state(task, accepted_state, loads) {
-                let is_assigned = quota.assign_if_allowed(task, member, loads);
-                if is_assigned {
-                    break;
-                }
+            if let Some(member) = best_member_with_state(task, accepted_state, loads, quota) {
+                quota.assign(task, member, loads);
             }
         }
     }
 }
 
-/// Returns the least loaded member of each process that has the task's state on disk. The newest state comes first, and among
-/// equally new states the least loaded member.
-fn candidates_with_state(task: &Task, accepted_state: AcceptedState, loads: &Loads) -> Vec<StoredCopy> {
-    let Some(newest) = task.stored.first() else { return Vec::new() };
-    let mut candidates: Vec<_> = task
-        .stored
-        .iter()
-        .filter(|copy| match accepted_state {
-            AcceptedState::Newest => copy.offset == newest.offset,
-            AcceptedState::Any => true,
-        })
-        .map(|copy| StoredCopy { offset: copy.offset, member: loads.least_loaded_beside(copy.member) })
-        .collect();
+/// Chooses among the members that have room, and whose process has the task's state on disk: by the newest state, and then
+/// by the lowest load.
+fn best_member_with_state(
+    task: &Task,
+    accepted_state: AcceptedState,
+    loads: &Loads,
+    quota: &Quota,
+) -> Option<MemberIndex> {
+    let newest = task.stored.first()?;
+    let accepted_copies = task.stored.iter().filter(|copy| match accepted_state {
+        AcceptedState::Newest => copy.offset == newest.offset,
+        AcceptedState::Any => true,
+    });
 
-    candidates.sort_by_key(|copy| (Reverse(copy.offset), loads.of_members[copy.member]));
-    candidates
+    // All members of a process can use the state on its disk, so the least loaded one stands for the process.
+    let (_, best_member) = accepted_copies
+        .map(|copy| (copy.offset, loads.least_loaded_beside(copy.member)))
+        .filter(|&(_, member)| quota.has_room(member, loads))
+        .min_by_key(|&(offset, member)| (Reverse(offset), loads.of_members[member]))?;
+    Some(best_member)
 }
 
 /// A member in the queue for the next task. The smallest candidate is next: by `load`, then by `turn`, then by `member`.
@@ -204,10 +222,10 @@ struct Candidate {
     /// The member's position in its process, so that among equally loaded members the processes take turns. With members
     /// A1 and A2 in one process and B1 in another, the order is A1, B1, A2.
     turn: usize,
-    member: usize,
+    member: MemberIndex,
 }
 
-/// Assigns the remaining tasks, one subtopology after the other, so that each subtopology is spread over the members.
+/// Step 3: assigns the remaining tasks, one subtopology after the other, so that each subtopology is spread over the members.
 fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
     let mut unassigned_tasks: Vec<_> = tasks.iter_mut().filter(|task| task.is_unassigned()).collect();
     unassigned_tasks.sort_by_key(|task| &task.subtopology.id);
@@ -228,12 +246,13 @@ fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
     }
 }
 
+/// Steps 4 and 5.
 fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
     assign_standbys_to_members_with_state(tasks, loads);
     assign_missing_standbys(tasks, loads);
 }
 
-/// Gives standbys to the members that already have a task's state, unless another process would spread the copies better.
+/// Step 4: gives standbys to the members that already have a task's state, unless another process would spread the copies better.
 fn assign_standbys_to_members_with_state(tasks: &mut [Task], loads: &mut Loads) {
     let process_count = loads.processes.len();
     let copy_count = tasks.iter().map(|task| task.wanted_copies(process_count)).sum();
@@ -250,14 +269,15 @@ fn assign_standbys_to_members_with_state(tasks: &mut [Task], loads: &mut Loads) 
                 break;
             }
             let process = loads.process_of[member];
-            if !loads.has_copy(task, process) && loads.is_most_diverse(task, process) {
-                quota.assign_if_allowed(task, member, loads);
+            let is_suitable = !loads.has_copy(task, process) && loads.is_most_diverse(task, process);
+            if is_suitable && quota.has_room(member, loads) {
+                quota.assign(task, member, loads);
             }
         }
     }
 }
 
-/// Gives each copy that is still missing to the least loaded member of the best process.
+/// Step 5: gives each copy that is still missing to the least loaded member of the best process.
 fn assign_missing_standbys(tasks: &mut [Task], loads: &mut Loads) {
     let process_count = loads.processes.len();
     for task in tasks {
@@ -293,22 +313,18 @@ impl Quota {
         Self { share, remainder: remainder.saturating_sub(members_above_share) }
     }
 
-    /// Gives a member a copy of the task, unless it has reached its quota. Returns whether the member got the copy.
-    fn assign_if_allowed(&mut self, task: &mut Task, member: usize, loads: &mut Loads) -> bool {
-        let load = loads.of_members[member];
-        if load > self.share {
-            return false;
-        }
-        if load == self.share {
-            // One more copy puts the member above the share, which uses up one of the remainder.
-            if self.remainder == 0 {
-                return false;
-            }
+    /// Whether a member may get one more copy.
+    fn has_room(&self, member: MemberIndex, loads: &Loads) -> bool {
+        let max_load = if self.remainder > 0 { self.share + 1 } else { self.share };
+        loads.of_members[member] < max_load
+    }
+
+    /// Gives a copy of the task to a member that [has room](Self::has_room).
+    fn assign(&mut self, task: &mut Task, member: MemberIndex, loads: &mut Loads) {
+        loads.add(task, member);
+        if loads.of_members[member] > self.share {
             self.remainder -= 1;
         }
-
-        loads.add(task, member);
-        true
     }
 }
 
@@ -316,14 +332,14 @@ impl Quota {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct MemberLoad {
     load: usize,
-    member: usize,
+    member: MemberIndex,
 }
 
 /// A process in a set that is ordered by [`Process::load`].
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ProcessLoad {
     load: u64,
-    process: usize,
+    process: ProcessIndex,
 }
 
 #[derive(Default)]
@@ -341,7 +357,7 @@ impl Process<'_> {
         self.tasks as u64 * LOAD_SCALE / self.members.len() as u64
     }
 
-    fn least_loaded_member(&self) -> Option<usize> {
+    fn least_loaded_member(&self) -> Option<MemberIndex> {
         self.members.first().map(|least_loaded| least_loaded.member)
     }
 }
@@ -351,7 +367,7 @@ struct Loads<'a> {
     /// The load of each member.
     of_members: Vec<usize>,
     /// The process of each member.
-    process_of: Vec<usize>,
+    process_of: Vec<ProcessIndex>,
     processes: Vec<Process<'a>>,
     /// The processes of each rack, the least loaded one first.
     racks: BTreeMap<&'a [Option<&'a str>], BTreeSet<ProcessLoad>>,
@@ -380,7 +396,7 @@ impl<'a> Loads<'a> {
     }
 
     /// Gives a member a copy of the task, and updates the loads.
-    fn add(&mut self, task: &mut Task, member: usize) {
+    fn add(&mut self, task: &mut Task, member: MemberIndex) {
         let index = self.process_of[member];
         let load = self.of_members[member];
         let process = &mut self.processes[index];
@@ -398,19 +414,19 @@ impl<'a> Loads<'a> {
     }
 
     /// Returns the least loaded member of the process that `member` belongs to.
-    fn least_loaded_beside(&self, member: usize) -> usize {
+    fn least_loaded_beside(&self, member: MemberIndex) -> MemberIndex {
         let process = &self.processes[self.process_of[member]];
         process.least_loaded_member().unwrap_or(member)
     }
 
-    fn has_copy(&self, task: &Task, process: usize) -> bool {
+    fn has_copy(&self, task: &Task, process: ProcessIndex) -> bool {
         task.copies.iter().any(|member| self.process_of[*member] == process)
     }
 
     /// The number of rack tags in which a process differs from all processes that have a copy of the task.
     ///
     /// With one copy in `[zone-a, cluster-1]`, it is 1 for `[zone-b, cluster-1]`, and 2 for `[zone-b, cluster-2]`.
-    fn diversity(&self, task: &Task, process: usize) -> usize {
+    fn diversity(&self, task: &Task, process: ProcessIndex) -> usize {
         let mut different_tags = 0;
         for (tag_index, value) in self.processes[process].rack.iter().enumerate() {
             if task.copies.iter().all(|member| self.rack_of(*member).get(tag_index) != Some(value)) {
@@ -420,17 +436,17 @@ impl<'a> Loads<'a> {
         different_tags
     }
 
-    fn rack_of(&self, member: usize) -> &'a [Option<&'a str>] {
+    fn rack_of(&self, member: MemberIndex) -> &'a [Option<&'a str>] {
         self.processes[self.process_of[member]].rack
     }
 
     /// Whether a process spreads the copies of a task as well as the best process would.
-    fn is_most_diverse(&self, task: &Task, process: usize) -> bool {
+    fn is_most_diverse(&self, task: &Task, process: ProcessIndex) -> bool {
         self.best_process(task).is_some_and(|best| self.diversity(task, process) >= self.diversity(task, best))
     }
 
     /// Chooses the process for a task's next copy among those without one: by highest diversity, and then by lowest load.
-    fn best_process(&self, task: &Task) -> Option<usize> {
+    fn best_process(&self, task: &Task) -> Option<ProcessIndex> {
         // The processes of a rack are equally diverse, so each rack has only one candidate.
         let candidates = self.racks.values().filter_map(|rack| self.least_loaded_without_copy(task, rack));
         let best = candidates.min_by_key(|candidate| {

@@ -64,6 +64,13 @@ pub struct StreamsHeartbeatResult {
     pub missing_topics: Vec<TopicInfo>,
 }
 
+/// What a heartbeat's metadata means for the group's target assignment.
+#[derive(PartialEq, Eq)]
+enum MetadataEffect {
+    KeepsAssignment,
+    NeedsRebalance,
+}
+
 impl<'a> StreamsHeartbeat<'a> {
     /// Makes the checks that do not depend on the group's state, and copies the values that the group stores.
     pub fn new(
@@ -248,7 +255,8 @@ impl StreamsGroup {
         now: CurrentTime,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
         let request = heartbeat.request;
-        let owned_tasks = heartbeat.owned.as_ref().map(|reported| self.with_promotions(id, reported));
+        let reported_tasks = heartbeat.owned.as_ref();
+        let owned_tasks = reported_tasks.map(|reported| self.with_promotions(id, reported));
         let config = StreamsConfig::of(&self.id, image);
         let instance = heartbeat.reported.instance.as_ref();
 
@@ -265,28 +273,27 @@ impl StreamsGroup {
             // The first member starts the delay. It becomes part of the group only when its metadata is stored below.
             self.protocol.delayed_until = Some(now.at + config.initial_rebalance_delay);
         }
-        let needs_rebalance = self.store_metadata(id, heartbeat, old_member.as_ref().map(|member| &member.metadata))?;
+        let old_metadata = old_member.as_ref().map(|member| &member.metadata);
+        let effect = self.store_metadata(id, heartbeat, old_metadata)?;
         self.note_task_offsets(id, heartbeat, room);
 
-        // Steps 2 and 3: the group epoch and the target assignment.
-        self.update_epoch(needs_rebalance, image);
-        let initial_delay_left = self.initial_delay_left(now);
-        // A large assignment is followed by a pause, which ends at `next_assignment_at`.
-        let is_assignment_due = self.next_assignment_at.is_none_or(|at| at <= now.at);
-        if initial_delay_left.is_none() && is_assignment_due {
+        // Step 2: the group epoch. It also rises if topics or the assignor's configs have changed.
+        let members_changed = effect == MetadataEffect::NeedsRebalance;
+        self.update_epoch(members_changed, image);
+
+        // Step 3: the target assignment.
+        if self.is_task_assignment_due(now) {
             self.update_target_assignment(&config, now);
         }
 
         // Step 4: `keep_member` moves the member's tasks towards its target, and renews its session.
         let current = self.keep_member(id, owned_tasks.as_ref(), image, now)?;
 
-        // The tasks are sent if they have changed. They are also sent if the member reports another epoch or other tasks,
-        // because it may have missed a response.
-        let sends_tasks = request.member_epoch != current.epoch
-            || old_member.is_none_or(|old_member| old_member.current.assigned != current.assigned)
-            || heartbeat.owned.as_ref().is_some_and(|owned| *owned != current.assigned);
-        let mut response = self.response_without_tasks(id, heartbeat, current.epoch, &config, initial_delay_left);
-        if sends_tasks {
+        let tasks_changed = old_member.is_none_or(|old_member| old_member.current.assigned != current.assigned);
+        let may_have_missed_response = request.member_epoch != current.epoch
+            || reported_tasks.is_some_and(|reported| *reported != current.assigned);
+        let mut response = self.response_without_tasks(id, heartbeat, current.epoch, &config, now);
+        if tasks_changed || may_have_missed_response {
             response.active_tasks = Some(current.assigned.ids(Role::Active));
             response.standby_tasks = Some(current.assigned.ids(Role::Standby));
             response.warmup_tasks = Some(Vec::new());
@@ -307,34 +314,47 @@ impl StreamsGroup {
         }
     }
 
+    fn is_task_assignment_due(&self, now: CurrentTime) -> bool {
+        let group_epoch = self.epoch.epoch;
+        let is_target_outdated = self.target_assignment_epoch < group_epoch;
+        let waits_for_members = self.initial_delay_left(now).is_some();
+        let pauses_after_large_assignment = self.next_assignment_at.is_some_and(|at| now.at < at);
+        is_target_outdated && !waits_for_members && !pauses_after_large_assignment
+    }
+
     /// Returns the time that is left of the initial rebalance delay, or `None` if it is over.
     fn initial_delay_left(&self, now: CurrentTime) -> Option<Duration> {
         let until = self.protocol.delayed_until?;
         if now.at < until { Some(until - now.at) } else { None }
     }
 
-    /// Stores the member's metadata if it has changed. Returns whether the change needs a new assignment.
+    /// Stores the member's metadata if it has changed.
     fn store_metadata(
         &mut self,
         id: &Arc<str>,
         heartbeat: &StreamsHeartbeat,
         before: Option<&MemberMetadata>,
-    ) -> Result<bool, GroupError> {
+    ) -> Result<MetadataEffect, GroupError> {
         let metadata = heartbeat.updated_metadata(before);
         if before == Some(&metadata) {
-            return Ok(false);
+            return Ok(MetadataEffect::KeepsAssignment);
         }
 
         // A static member that returns from another address causes no rebalance.
         let is_static = heartbeat.reported.instance.is_some();
-        let keeps_tasks = is_static && before.is_some_and(|before| before.is_assigned_like(&metadata));
+        let is_same_for_assignor = before.is_some_and(|before| before.is_assigned_like(&metadata));
+        let effect = if is_static && is_same_for_assignor {
+            MetadataEffect::KeepsAssignment
+        } else {
+            MetadataEffect::NeedsRebalance
+        };
 
         self.put(StreamsRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
         // Task offsets do not count here, because they are not stored and have a limit of their own.
         if self.bytes() - self.protocol.task_offset_bytes() > MAX_GROUP_BYTES {
             return Err(ResponseError::GroupMaxSizeReached.into());
         }
-        Ok(!keeps_tasks)
+        Ok(effect)
     }
 
     /// Builds a response whose task lists are null, which tells the member that its tasks have not changed.
@@ -344,14 +364,17 @@ impl StreamsGroup {
         heartbeat: &StreamsHeartbeat,
         member_epoch: i32,
         config: &StreamsConfig,
-        initial_delay_left: Option<Duration>,
+        now: CurrentTime,
     ) -> StreamsGroupHeartbeatResponse {
         let request = heartbeat.request;
+        let initial_delay_left = self.initial_delay_left(now);
         let interval = match initial_delay_left {
             // The member should come back as soon as the delay ends.
             Some(delay) => delay.max(MIN_HEARTBEAT_INTERVAL).min(config.times.heartbeat_interval),
             None => config.times.heartbeat_interval,
         };
+
+        // The members' endpoints for interactive queries have an epoch of their own, and are sent only when it differs.
         let endpoint_epoch = self.endpoint_epoch();
         let has_new_endpoints = endpoint_epoch != request.endpoint_information_epoch;
 
@@ -418,16 +441,13 @@ impl StreamsGroup {
             }
         }
 
-        self.put(StreamsRecord::Protocol(Some(Arc::clone(topology))));
+        let topology_record = StreamsRecord::Protocol(Some(Arc::clone(topology)));
+        self.put(topology_record);
         Ok(())
     }
 
     /// Computes the target assignment for the current group epoch. It is empty while the group is not ready.
     fn update_target_assignment(&mut self, config: &StreamsConfig, now: CurrentTime) {
-        if self.epoch.epoch <= self.target_assignment_epoch {
-            return;
-        }
-
         let subtopologies = self.assignable_subtopologies(config);
         let no_tasks = Tasks::default();
         let members = self.members.iter().map(|(id, member)| MemberSpec {

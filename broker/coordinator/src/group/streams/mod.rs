@@ -66,14 +66,13 @@ impl StreamsProtocol {
     }
 }
 
-/// The right to a copy of a task. The group may have only one active copy. A process may have only one copy of any
-/// role, because its threads share their state folder.
+/// The right to a copy of a task, which only one member can have at a time.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct TaskClaim {
-    /// The process whose copy this is, or `None` for the group's active copy.
-    process: Option<Arc<str>>,
-    subtopology: Arc<str>,
-    partition: i32,
+pub(super) enum TaskClaim {
+    /// The group may have only one active copy.
+    ActiveCopy { subtopology: Arc<str>, partition: i32 },
+    /// A process may have only one copy of any role, because its threads share their state folder.
+    CopyInProcess { process: Arc<str>, subtopology: Arc<str>, partition: i32 },
 }
 
 impl Protocol for StreamsProtocol {
@@ -83,6 +82,7 @@ impl Protocol for StreamsProtocol {
     /// The topology, or `None` for its tombstone.
     type Record = Option<Arc<StoredTopology>>;
     const NAME: &str = "streams";
+    /// A member that has to give up tasks twice in a row gets a higher epoch in between.
     const RAISES_EPOCH_AFTER_REVOCATION: bool = true;
 
     fn group(kind: &mut GroupKind) -> Option<&mut StreamsGroup> {
@@ -100,14 +100,15 @@ impl Protocol for StreamsProtocol {
         StreamsConfig::of(&group.id, image).times
     }
 
+    /// Returns the claims that a member needs in order to get a task.
     fn claims(member: &MemberMetadata, key: TaskKey, partition: i32) -> impl Iterator<Item = TaskClaim> {
-        let process_claim = TaskClaim {
-            process: Some(Arc::clone(&member.process)),
+        let process_claim = TaskClaim::CopyInProcess {
+            process: Arc::clone(&member.process),
             subtopology: Arc::clone(&key.subtopology),
             partition,
         };
         let group_claim = match key.role {
-            Role::Active => Some(TaskClaim { process: None, subtopology: key.subtopology, partition }),
+            Role::Active => Some(TaskClaim::ActiveCopy { subtopology: key.subtopology, partition }),
             Role::Standby => None,
         };
         std::iter::once(process_claim).chain(group_claim)
@@ -122,8 +123,8 @@ impl Protocol for StreamsProtocol {
 
     /// Returns the key of the active tasks that read a topic.
     fn key_of(&self, topic: &str, _: &OffsetCommitValue) -> Option<TaskKey> {
-        let subtopology = Arc::clone(self.topology.as_ref()?.readers.get(topic)?);
-        Some(TaskKey { role: Role::Active, subtopology })
+        let reading_subtopology = self.topology.as_ref()?.readers.get(topic)?;
+        Some(TaskKey { role: Role::Active, subtopology: Arc::clone(reading_subtopology) })
     }
 
     /// Replaces the topology, and returns the previous one.
@@ -190,15 +191,17 @@ impl StreamsGroup {
     /// Increases the group epoch if members, topics or the configs of the assignor have changed. Also derives the topology's
     /// topics again if they may be outdated.
     fn update_epoch(&mut self, members_changed: bool, image: &CatalogImage) {
-        let mut hash = self.epoch.metadata_hash;
-        let may_be_outdated = self.hashed_image_version != Some(image.version) || self.protocol.topics.is_none();
-        if may_be_outdated && let Some(topology) = &self.protocol.topology {
-            let names = topology.subtopologies().flat_map(|subtopology| subtopology.topics());
-            let topics: Vec<_> = names.filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
-            hash = metadata_hash(&topics) ^ assignor_config_hash(&StreamsConfig::of(&self.id, image));
-            self.protocol.topics = Some(ConfiguredTopics::new(topology, image));
-        }
+        let catalog_changed = self.hashed_image_version != Some(image.version);
+        let topology_changed = self.protocol.topics.is_none();
+        let hash = match &self.protocol.topology {
+            Some(topology) if catalog_changed || topology_changed => {
+                self.protocol.topics = Some(ConfiguredTopics::new(topology, image));
+                topics_hash(topology, image) ^ assignor_config_hash(&StreamsConfig::of(&self.id, image))
+            }
+            _ => self.epoch.metadata_hash,
+        };
 
+        // This raises the epoch if the members or the hash have changed, and updates `hashed_image_version`.
         self.set_metadata_hash(members_changed, hash, image);
     }
 
@@ -223,6 +226,13 @@ impl StreamsGroup {
             offsets.retain(|member| self.members.contains_key(member));
         }
     }
+}
+
+/// A hash of those of the topology's topics that exist.
+fn topics_hash(topology: &StoredTopology, image: &CatalogImage) -> i64 {
+    let names = topology.subtopologies().flat_map(|subtopology| subtopology.topics());
+    let topics: Vec<_> = names.filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
+    metadata_hash(&topics)
 }
 
 /// A polynomial hash of the configs that the assignor uses. It is part of the stored metadata hash.

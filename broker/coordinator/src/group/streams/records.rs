@@ -34,6 +34,11 @@ const TOPOLOGY: i16 = 23;
 /// Version 0 as an encoded `i16`, with which the value of a topology begins.
 const VALUE_VERSION: [u8; 2] = [0, 0];
 
+// The first byte of a nullable structure.
+const PRESENT: i8 = 1;
+const ABSENT: i8 = -1;
+
+/// A record of a streams group. Its variant `Protocol` has the topology. A value of `None` is a tombstone.
 pub(in crate::group) type StreamsRecord = GroupRecord<TaskKey, MemberMetadata, Option<Arc<StoredTopology>>>;
 
 impl StreamsRecord {
@@ -71,6 +76,7 @@ impl StreamsRecord {
             MEMBER => Self::MemberMetadata(key.read_string()?, read_value(value, read_metadata)?),
             TARGET_EPOCH => Self::TargetAssignmentEpoch(read_value(value, RecordReader::read_i32)?),
             TARGET => Self::TargetAssignment(key.read_string()?, read_value(value, read_target)?),
+            // Unlike `read_value`, `decode_value` leaves the tagged fields to its closure.
             CURRENT => Self::CurrentAssignment(
                 key.read_string()?,
                 decode_value(value, |reader| read_current(reader, read_tasks))?,
@@ -103,8 +109,7 @@ fn put_metadata(value: &mut RecordWriter, metadata: &MemberMetadata) {
     value.put_i32(metadata.topology_epoch);
     value.put_string(&metadata.process);
 
-    // The endpoint is a nullable structure: its first byte is -1 if it is absent.
-    value.put_i8(if metadata.endpoint.is_some() { 1 } else { -1 });
+    value.put_i8(if metadata.endpoint.is_some() { PRESENT } else { ABSENT });
     if let Some((host, port)) = &metadata.endpoint {
         value.put_string(host);
         value.put_i16(port.cast_signed());
@@ -134,7 +139,8 @@ fn read_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, RecordErro
 }
 
 fn read_endpoint(reader: &mut RecordReader) -> Result<Option<(Arc<str>, u16)>, RecordError> {
-    if reader.read_i8()? < 0 {
+    let is_absent = reader.read_i8()? < 0;
+    if is_absent {
         return Ok(None);
     }
     let host = reader.read_string()?;
@@ -161,14 +167,15 @@ fn put_tasks(value: &mut RecordWriter, tasks: &Tasks, current: Option<&CurrentAs
             put_partitions(value, &key, partitions, current);
         }
     }
-    value.put_array_len(0);
+    let warmup_count = 0;
+    value.put_array_len(warmup_count);
 }
 
 /// Reads the three lists of [`put_tasks`], and adds the epochs in which the member got the tasks to `epochs`.
 fn read_tasks(reader: &mut RecordReader, epochs: &mut AssignmentEpochs<TaskKey>) -> Result<Tasks, RecordError> {
     let mut tasks = Tasks::default();
-    // The third list has the warm-up tasks, which are treated as standbys.
-    for role in [Role::Active, Role::Standby, Role::Standby] {
+    let role_of_warmups = Role::Standby;
+    for role in [Role::Active, Role::Standby, role_of_warmups] {
         let list = read_partitions(reader, epochs, |reader| Ok(TaskKey { role, subtopology: reader.read_string()? }))?;
         tasks.extend(list.partitions());
     }
@@ -176,11 +183,12 @@ fn read_tasks(reader: &mut RecordReader, epochs: &mut AssignmentEpochs<TaskKey>)
 }
 
 fn put_target(value: &mut RecordWriter, tasks: &Tasks) {
-    put_tasks(value, tasks, None);
+    put_tasks(value, tasks, /* current */ None);
 }
 
 fn read_target(reader: &mut RecordReader) -> Result<Tasks, RecordError> {
-    read_tasks(reader, &mut AssignmentEpochs::new())
+    let mut unused_epochs = AssignmentEpochs::new();
+    read_tasks(reader, &mut unused_epochs)
 }
 
 fn put_current(value: &mut RecordWriter, current: &CurrentAssignment<TaskKey>) {

@@ -86,9 +86,10 @@ impl ConfiguredTopics {
             }
         }
 
-        // Step 3: this adds the changelogs to `counts`, and compares all internal topics with those that exist.
-        let missing = missing_internal_topics(topology, &mut counts, image)?;
+        // Step 3: the counts of changelogs.
+        add_changelog_counts(topology, &mut counts);
 
+        let missing = missing_internal_topics(topology, &counts, image)?;
         let problem = summary(missing.keys().copied())
             .map(|names| StreamsStatus::MissingInternalTopics.with(format!("Internal topics are missing: {names}")));
         let partitions = counts.into_iter().map(|(name, count)| (name.to_owned(), count)).collect();
@@ -114,21 +115,29 @@ fn existing_count(image: &CatalogImage, name: &str) -> Option<i32> {
     image.topic(name).map(|topic| topic.partitions)
 }
 
-/// Returns the internal topics that have to be created, and adds the changelogs to `counts`. Fails if an internal topic
-/// exists with another number of partitions.
+/// Gives each changelog one partition for each task of its subtopology. After this, every internal topic has a count.
+fn add_changelog_counts<'a>(topology: &'a StoredTopology, counts: &mut Counts<'a>) {
+    for subtopology in topology.subtopologies() {
+        let task_count = subtopology.inputs().filter_map(|name| counts.get(name.as_str())).copied().max().unwrap_or(0);
+        for topic in internal_topics(subtopology) {
+            // Repartition topics keep the counts that they have, and so does a source topic that also serves as a changelog.
+            counts.entry(topic.name.as_str()).or_insert(task_count);
+        }
+    }
+}
+
+/// Returns the internal topics that have to be created. Fails if one exists with another number of partitions than in
+/// `counts`, which has them all.
 fn missing_internal_topics<'a>(
     topology: &'a StoredTopology,
-    counts: &mut Counts<'a>,
+    counts: &Counts<'a>,
     image: &CatalogImage,
 ) -> Result<BTreeMap<&'a str, TopicInfo>, Status> {
     let mut missing = BTreeMap::new();
     for subtopology in topology.subtopologies() {
-        let task_count = subtopology.inputs().filter_map(|name| counts.get(name.as_str())).copied().max().unwrap_or(0);
         for topic in internal_topics(subtopology) {
-            // Repartition topics have their counts already, and so has a source topic that also serves as a changelog. Any
-            // other changelog gets one partition for each task.
             let name = &topic.name;
-            let partitions = *counts.entry(&topic.name).or_insert(task_count);
+            let partitions = counts[name.as_str()];
 
             let Some(found) = existing_count(image, name) else {
                 missing.insert(name.as_str(), TopicInfo { partitions, ..topic.clone() });
@@ -179,8 +188,19 @@ pub(super) fn repartition_counts<'a>(
         }
     }
 
-    // Pass the counts downstream, the largest first. So the first count that reaches a topic is its largest, even if the
-    // topology has a cycle.
+    pass_counts_downstream(subtopologies, inputs, waiting_readers, &mut counts);
+    counts
+}
+
+/// Follows the topology from the known `inputs`, and adds a count for each topic of `waiting_readers` that it reaches.
+///
+/// The largest input is always followed next. So the first count that reaches a topic is its largest, even in a cycle.
+fn pass_counts_downstream<'a>(
+    subtopologies: &'a [Subtopology],
+    mut inputs: BinaryHeap<KnownInput>,
+    mut waiting_readers: HashMap<&'a str, usize>,
+    counts: &mut Counts<'a>,
+) {
     let mut has_passed_count_on = vec![false; subtopologies.len()];
     while let Some(KnownInput { count, reader }) = inputs.pop() {
         if has_passed_count_on[reader] {
@@ -198,7 +218,6 @@ pub(super) fn repartition_counts<'a>(
             inputs.push(KnownInput { count, reader: next_reader });
         }
     }
-    counts
 }
 
 /// The topics of a copartition group.
@@ -228,7 +247,8 @@ fn joined_topics<'a>(subtopology: &'a Subtopology, group: &CopartitionGroup) -> 
     JoinedTopics { fixed_names, flexible_names }
 }
 
-/// Gives the flexible topics of a join the partition count of its fixed topics. Fails if the fixed topics differ.
+/// Gives the flexible topics of a join the partition count of its fixed topics, or without those the largest count among
+/// themselves. Fails if the fixed topics differ.
 fn copartition<'a>(
     subtopology: &'a Subtopology,
     group: &CopartitionGroup,
@@ -237,18 +257,17 @@ fn copartition<'a>(
 ) -> Result<(), Status> {
     let JoinedTopics { fixed_names, flexible_names } = joined_topics(subtopology, group);
 
-    // If no topic has a fixed count, the largest of the flexible ones decides.
-    let common_count = match common_fixed_count(fixed_names, counts)? {
-        Some(count) => Some(count),
-        None => flexible_names
-            .iter()
-            .filter_map(|name| existing_count(image, name).or_else(|| counts.get(name).copied()))
-            .max(),
-    };
+    let fixed_count = common_fixed_count(fixed_names, counts)?;
+    let common_count = fixed_count.or_else(|| largest_count(&flexible_names, counts, image));
     if let Some(count) = common_count {
         counts.extend(flexible_names.into_iter().map(|name| (name, count)));
     }
     Ok(())
+}
+
+/// The largest partition count of these topics. If a topic exists, its real count is used instead of the derived one.
+fn largest_count(names: &[&str], counts: &Counts<'_>, image: &CatalogImage) -> Option<i32> {
+    names.iter().filter_map(|&name| existing_count(image, name).or_else(|| counts.get(name).copied())).max()
 }
 
 /// The partition count that all these topics have, or `None` if none of them has a count. Fails if their counts differ.
