@@ -39,12 +39,16 @@ pub(super) struct PlacementCandidate {
 impl PlacementCandidate {
     /// Whether this broker is the controller and has no data shard. Shard 0 causes almost no work.
     fn is_idle_controller(&self) -> bool {
-        self.is_controller_with(0)
+        self.is_controller() && self.data_shard_count() == 0
     }
 
-    /// Whether this broker is the controller, and has exactly this many shards beside shard 0.
-    fn is_controller_with(&self, data_shards: usize) -> bool {
-        self.shards.len() == data_shards + 1 && self.shards.contains(&CATALOG_SHARD)
+    fn is_controller(&self) -> bool {
+        self.shards.contains(&CATALOG_SHARD)
+    }
+
+    /// The number of shards beside shard 0.
+    fn data_shard_count(&self) -> usize {
+        if self.is_controller() { self.shards.len() - 1 } else { self.shards.len() }
     }
 }
 
@@ -62,8 +66,8 @@ fn zone_loads(candidates: &[PlacementCandidate]) -> BTreeMap<&str, usize> {
 struct BrokerRank {
     is_avoided: bool,
     load: usize,
-    /// False only for an idle controller, which so comes first among equally loaded brokers.
-    is_ordinary_broker: bool,
+    /// An idle controller comes first among equally loaded brokers.
+    is_idle_controller: Reverse<bool>,
     zone_load: usize,
     id: BrokerId,
 }
@@ -74,7 +78,7 @@ pub(super) fn choose_broker(candidates: &[PlacementCandidate], avoid: Option<Inc
     let best = candidates.iter().min_by_key(|candidate| BrokerRank {
         is_avoided: Some(candidate.incarnation) == avoid || candidate.failed_recently,
         load: candidate.shards.len(),
-        is_ordinary_broker: !candidate.is_idle_controller(),
+        is_idle_controller: Reverse(candidate.is_idle_controller()),
         zone_load: zones.get(&*candidate.zone).copied().unwrap_or(0),
         id: candidate.id,
     })?;
@@ -188,8 +192,10 @@ fn best_pair_of_brokers<'a>(
     for from in givers {
         for to in brokers.iter().filter(|to| to.broker.settled) {
             let rank = rank_move(from, to);
-            let is_useful = rank.evens_out_brokers || is_useful_swap(from.broker, to.broker, rank);
-            if is_useful && best.as_ref().is_none_or(|best| rank > best.rank) {
+            if !is_useful_move(from.broker, to.broker, rank) {
+                continue;
+            }
+            if best.as_ref().is_none_or(|best| rank > best.rank) {
                 best = Some(RankedMove { rank, from: from.broker, to: to.broker.incarnation });
             }
         }
@@ -197,14 +203,15 @@ fn best_pair_of_brokers<'a>(
     best
 }
 
-/// Whether a move between brokers that differ by one shard is useful. It only swaps their loads, so it needs another reason.
-fn is_useful_swap(from: &PlacementCandidate, to: &PlacementCandidate, rank: MoveRank) -> bool {
-    if rank.shard_difference != 1 {
-        return false;
+fn is_useful_move(from: &PlacementCandidate, to: &PlacementCandidate, rank: MoveRank) -> bool {
+    let swaps_loads = rank.shard_difference == 1;
+    if !swaps_loads {
+        return rank.evens_out_brokers;
     }
 
+    // A swap leaves the brokers as even as they were, so it needs another reason.
     let fills_idle_controller = to.is_idle_controller();
-    let leaves_controller_idle = from.is_controller_with(1);
+    let leaves_controller_idle = from.is_controller() && from.data_shard_count() == 1;
     let evens_out_zones = rank.zone_difference >= MIN_UNEVEN_DIFFERENCE && !leaves_controller_idle;
     fills_idle_controller || evens_out_zones
 }

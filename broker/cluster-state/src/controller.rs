@@ -1,9 +1,12 @@
 //! The controller's state, which exists while this broker is the controller: registers brokers, assigns shards,
 //! confirms their owners, and answers heartbeats.
 //!
-//! A *proof* is a request to the bucket which shows that this broker still owned shard 0 when the request began. Leases
-//! count from the newest proof. The *predecessor* is the previous controller. [`super::assignment`] explains orders, claims
-//! and confirmations.
+//! The controller *orders* a broker to open a shard, which raises the shard's *epoch*. The broker then *claims* the shard in
+//! its heartbeats, and the controller *confirms* the claim by granting a lease. A claim is *active* once the broker serves it.
+//!
+//! The controller is the owner of shard 0, and the *predecessor* is the previous controller. A *proof* is a request to the
+//! bucket which shows that this broker still owned shard 0 when the request began. Leases count from the newest proof.
+//! All waits are measured in `at.active_time`, the time for which this process has been running.
 //!
 //! The work has three steps. [`ControllerState::heartbeat`] records what a broker reports. [`ControllerState::tick`] decides
 //! who owns which shard, and renews the *view*, the list of brokers and owners that clients get. [`ControllerState::answer`]
@@ -96,7 +99,8 @@ pub(super) struct ControllerState {
     previous_view: Arc<View>,
     /// The previous controller, if `previous_view` is its view.
     predecessor: Option<Incarnation>,
-    /// The time by which all leases have expired that the predecessor got before it became controller.
+    /// The time by which all leases have expired that the predecessor got before it became controller. Its shards need not
+    /// wait longer, because the leases that it gave itself afterwards expire before a new owner starts to serve.
     predecessor_leases_end: ActiveTime,
 
     /// The number of the last order that this controller has given.
@@ -186,20 +190,23 @@ impl ControllerState {
         self.features = self.features.union(heartbeat.active_flags);
         self.postpone_unsupported_features(at, heartbeat.broker.features.supported);
 
-        let outcome = self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features);
-        if outcome == HeartbeatOutcome::Outdated {
-            return;
+        match self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features) {
+            HeartbeatOutcome::Outdated | HeartbeatOutcome::TooManyBrokers => return,
+            HeartbeatOutcome::Left => self.free_shards_of(at, incarnation),
+            HeartbeatOutcome::Known | HeartbeatOutcome::Registered => self.prepare_answer(at, incarnation, effects),
         }
         if incarnation != self.controller.incarnation {
             self.had_followers = true;
         }
-        if outcome == HeartbeatOutcome::Left {
-            for assignment in self.assignments.values_mut() {
-                assignment.broker_left(at, incarnation);
-            }
-            return;
-        }
+    }
 
+    fn free_shards_of(&mut self, at: &Moment, incarnation: Incarnation) {
+        for assignment in self.assignments.values_mut() {
+            assignment.broker_left(at, incarnation);
+        }
+    }
+
+    fn prepare_answer(&mut self, at: &Moment, incarnation: Incarnation, effects: &mut Vec<Effect>) {
         self.answers_due.insert(incarnation);
         if self.registry.get(incarnation).is_some_and(has_unconfirmed_claim) {
             // The broker has just opened a shard. Confirming it takes a proof from after that opening, so one is requested now.
@@ -248,17 +255,18 @@ impl ControllerState {
         let Some(epoch) = epoch else { return };
 
         for (shard, assignment) in &mut self.assignments {
-            if assignment.reading.is_some_and(|read| read.request == request) {
-                assignment.reading = None;
-
-                let predecessor_ownership = match self.previous_view.shards.get(shard) {
-                    Some(last_owner) if Some(last_owner.incarnation) == self.predecessor => {
-                        Some(PredecessorOwnership { epoch: last_owner.epoch, leases_end: self.predecessor_leases_end })
-                    }
-                    _ => None,
-                };
-                assignment.epoch_read(at, epoch, predecessor_ownership);
+            let is_requested_shard = assignment.reading.is_some_and(|read| read.request == request);
+            if !is_requested_shard {
+                continue;
             }
+            assignment.reading = None;
+
+            // If the predecessor was the last owner, the shard can be assigned without waiting for a claim.
+            let last_owner = self.previous_view.shards.get(shard);
+            let predecessor_ownership = last_owner
+                .filter(|owner| Some(owner.incarnation) == self.predecessor)
+                .map(|owner| PredecessorOwnership { epoch: owner.epoch, leases_end: self.predecessor_leases_end });
+            assignment.epoch_read(at, epoch, predecessor_ownership);
         }
     }
 
@@ -275,7 +283,8 @@ impl ControllerState {
         }
         self.registry.expire(at, &self.timing);
         self.act_on_suspicions(at, effects);
-        self.update_assignments(at, last_request_id, effects);
+        self.update_assignments(at);
+        self.read_unknown_epochs(at, last_request_id, effects);
 
         let knows_enough_brokers = at.active_time >= self.place_shards_at || self.knows_all_owners(at);
         if self.is_proven(at) && knows_enough_brokers {
@@ -284,11 +293,12 @@ impl ControllerState {
         }
 
         self.advance_replication(at, effects);
+        self.activate_features(at);
         self.renew_view(at, effects);
     }
 
-    /// Updates each shard's assignment from the heartbeats, and starts to read the epochs that are unknown.
-    fn update_assignments(&mut self, at: &Moment, last_request_id: &mut u64, effects: &mut Vec<Effect>) {
+    /// Updates each shard's assignment from the heartbeats.
+    fn update_assignments(&mut self, at: &Moment) {
         for (shard, assignment) in &mut self.assignments {
             assignment.update(at, *shard, &self.registry, &self.timing);
 
@@ -298,7 +308,13 @@ impl ControllerState {
             {
                 self.answers_due.insert(owner);
             }
+        }
+    }
 
+    /// Asks the bucket for each epoch that is unknown. The results arrive in [`Self::epoch_read`].
+    fn read_unknown_epochs(&mut self, at: &Moment, last_request_id: &mut u64, effects: &mut Vec<Effect>) {
+        for (shard, assignment) in &mut self.assignments {
+            // The timeout is longer on a slow bucket.
             let timeout_ms = at.extended(EPOCH_READ_TIMEOUT_MS);
             let is_reading = assignment.reading.is_some_and(|read| at.active_time.since(read.since) < timeout_ms);
             if assignment.epoch.is_none() && !is_reading {
@@ -365,9 +381,8 @@ impl ControllerState {
         self.features = self.features.union(due_features);
     }
 
-    /// Activates the features that are due, builds the view again, and tells all brokers if it has changed.
+    /// Builds the view again, and tells all brokers if it has changed.
     fn renew_view(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        self.activate_features(at);
         let features = self.features;
         debug_assert!(features.includes(self.view.features), "a controller never deactivates a feature");
 
@@ -496,6 +511,7 @@ impl ControllerState {
             // This offset is so long ago that no lease results.
             None => NEVER_MS,
         };
+        // When the broker's catalog was last up to date.
         let catalog_offset_ms =
             self.replication.offset_ms(at, registration.heartbeat.catalog_version, &heartbeat_arrival);
 
@@ -536,45 +552,46 @@ impl ControllerState {
 
     /// Lists the shards that a broker has to open or to release.
     fn orders_for(&mut self, to: Incarnation) -> Vec<Order> {
-        let claims = self.registry.get(to).map(|registration| registration.claims().to_vec()).unwrap_or_default();
-        let mut orders = Vec::new();
-        // The shards that the broker has open although they are not assigned to it. It has to release them.
-        let mut stray_claims = Vec::new();
-
-        for (shard, assignment) in &self.assignments {
-            let claim = claims.iter().find(|claim| claim.shard == *shard);
-            match assignment.phase {
-                AssignmentPhase::Ordered { to: owner, order: id, expected, settle_ms, .. } if owner == to => {
-                    orders.push(Order { id, shard: *shard, action: Action::Own { expected, settle_ms } });
-                }
-                AssignmentPhase::Releasing { by, epoch, order: id, .. } if by == to => {
-                    orders.push(Order { id, shard: *shard, action: Action::Release { epoch } });
-                }
-                // The broker is the rightful owner.
-                AssignmentPhase::Held { by, .. } if by == to => {}
-                // A claim cannot be judged yet.
-                AssignmentPhase::Unknown => {}
-                // The shard belongs to another broker, or to none.
-                AssignmentPhase::Free { .. }
-                | AssignmentPhase::Ordered { .. }
-                | AssignmentPhase::Held { .. }
-                | AssignmentPhase::Releasing { .. } => {
-                    if let Some(claim) = claim {
-                        stray_claims.push((*shard, claim.epoch));
-                    }
-                }
-            }
-        }
-
-        for (shard, epoch) in stray_claims {
+        let mut orders: Vec<Order> =
+            self.assignments.iter().filter_map(|(shard, assignment)| pending_order(*shard, assignment, to)).collect();
+        for (shard, epoch) in self.stray_claims(to) {
             orders.push(Order { id: self.next_order(), shard, action: Action::Release { epoch } });
         }
         orders
     }
 
+    /// The shards that a broker has open although they are not assigned to it, with their epochs.
+    fn stray_claims(&self, broker: Incarnation) -> Vec<(ShardId, Epoch)> {
+        let Some(registration) = self.registry.get(broker) else { return Vec::new() };
+
+        let mut stray_claims = Vec::new();
+        for (&shard, assignment) in &self.assignments {
+            let Some(claim) = registration.claims().iter().find(|claim| claim.shard == shard) else { continue };
+            let can_judge_claim = assignment.phase != AssignmentPhase::Unknown;
+            let is_assigned_to_broker = assignment.holder() == Some(broker);
+            if can_judge_claim && !is_assigned_to_broker {
+                stray_claims.push((shard, claim.epoch));
+            }
+        }
+        stray_claims
+    }
+
     /// Whether all brokers had time to register, so that shards may be moved.
     pub(super) fn is_settled(&self, at: &Moment) -> bool {
         self.is_first || at.active_time >= self.all_registered_at
+    }
+}
+
+/// The order for this shard that `broker` has not carried out yet. Every answer repeats it.
+fn pending_order(shard: ShardId, assignment: &Assignment, broker: Incarnation) -> Option<Order> {
+    match assignment.phase {
+        AssignmentPhase::Ordered { to, order, expected, settle_ms, .. } if to == broker => {
+            Some(Order { id: order, shard, action: Action::Own { expected, settle_ms } })
+        }
+        AssignmentPhase::Releasing { by, epoch, order, .. } if by == broker => {
+            Some(Order { id: order, shard, action: Action::Release { epoch } })
+        }
+        _ => None,
     }
 }
 

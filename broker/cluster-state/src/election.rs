@@ -1,5 +1,8 @@
 //! Election of the controller.
 //!
+//! The controller is the broker that has shard 0, the catalog's shard, open. Each opening raises the shard's *epoch*, which
+//! fences the previous controller. An *incarnation* is one process of a broker.
+//!
 //! The newest *controller object*, an object under `controller/` in the bucket, names the controller. A broker starts a
 //! *pre-vote*, as in Kafka, if the controller has not answered for the failover time or is [suspected](super::suspicion):
 //! the broker asks its peers whether they still hear the controller. If no peer does, the broker opens shard 0 with the
@@ -22,7 +25,10 @@
 //! | 6 s     | `is_due`           | The failover time has passed, so a regular pre-vote starts.              |
 //! | 12 s    | `is_pre_vote_won`  | A broker that reaches only a minority of its peers has waited enough.    |
 //!
-//! A refused connection has the first three consequences at once. `at.extended(limit)` lengthens a limit on a slow bucket.
+//! A refused connection has the first three consequences at once.
+//!
+//! Waits are measured in `at.active_time`, the time for which this process has been running. `at.extended(limit)` lengthens a
+//! limit on a slow bucket.
 
 use std::collections::BTreeMap;
 
@@ -64,6 +70,20 @@ pub(super) enum Candidacy {
     Unconditional,
 }
 
+/// The result of a won pre-vote: the caller has to open shard 0.
+pub(super) struct Takeover {
+    /// The epoch that the shard has before that opening.
+    pub(super) expected_epoch: Epoch,
+}
+
+/// What this process found when it first listed the controller objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FirstList {
+    Pending,
+    Empty,
+    Newest(Epoch),
+}
+
 /// The questions to peers and bucket before this broker opens shard 0.
 #[derive(Debug)]
 struct PreVote {
@@ -81,6 +101,17 @@ struct PreVote {
 }
 
 impl PreVote {
+    /// The number of brokers that miss the controller, including this one.
+    fn votes(&self) -> usize {
+        1 + self.peers.values().filter(|vote| **vote == Vote::MissesController).count()
+    }
+
+    /// Whether at most half of the voters have voted. The voters are this broker and its peers, without the controller.
+    fn is_minority(&self) -> bool {
+        let voters = 1 + self.peers.len();
+        self.votes() * 2 <= voters
+    }
+
     /// Whether it is time to decide: all answers have arrived, or the missing ones have timed out.
     fn is_over(&self, at: &Moment) -> bool {
         let has_bucket_answered = self.listed && self.epoch.is_some();
@@ -133,7 +164,7 @@ pub(super) struct ControllerElection {
 
     /// The newest known controller.
     pub(super) controller: Option<ControllerRef>,
-    /// When this broker learned of `controller`.
+    /// When this broker learned of `controller`. As its successor, it works out from this when older leases end.
     pub(super) known_since: ActiveTime,
     suspicion: ControllerSuspicion,
     /// Addresses of earlier controllers, which are asked while there is no view.
@@ -148,9 +179,7 @@ pub(super) struct ControllerElection {
     not_before: ActiveTime,
     /// When the controller objects are listed again, if the controller is quiet then.
     next_list: ActiveTime,
-    /// The newest controller's epoch when the controller objects were first listed, or 0 if there was no object. It is `None`
-    /// until that list has arrived.
-    first_listed: Option<Epoch>,
+    first_listed: FirstList,
     unannounced: Option<UnannouncedEpoch>,
     /// The number of pre-votes that this broker has started.
     rounds: u64,
@@ -173,7 +202,7 @@ impl ControllerElection {
             step: ElectionStep::Following,
             not_before: ActiveTime::default(),
             next_list: ActiveTime::default(),
-            first_listed: None,
+            first_listed: FirstList::Pending,
             unannounced: None,
             rounds: 0,
             doublings: 0,
@@ -271,8 +300,8 @@ impl ControllerElection {
     /// Takes the controller objects from the bucket, and returns whether one is newer than the known controller.
     pub(super) fn controllers_listed(&mut self, at: &Moment, objects: &[ControllerRef]) -> bool {
         let newest_object = objects.iter().max_by_key(|object| object.epoch);
-        if self.first_listed.is_none() {
-            self.first_listed = Some(newest_object.map_or(0, |object| object.epoch));
+        if self.first_listed == FirstList::Pending {
+            self.first_listed = newest_object.map_or(FirstList::Empty, |object| FirstList::Newest(object.epoch));
         }
         self.earlier_addresses = objects
             .iter()
@@ -325,7 +354,7 @@ impl ControllerElection {
         min_pause_ms + self.random.random_range(0..=min_pause_ms)
     }
 
-    /// Advances the election. If the caller has to open shard 0 now, returns the epoch that the shard has before that opening.
+    /// Advances the election, and returns a takeover if this broker has just won a pre-vote.
     pub(super) fn tick(
         &mut self,
         at: &Moment,
@@ -334,7 +363,7 @@ impl ControllerElection {
         own_address: &Address,
         last_request_id: &mut u64,
         effects: &mut Vec<Effect>,
-    ) -> Option<Epoch> {
+    ) -> Option<Takeover> {
         self.list_if_silent(at, effects);
 
         match &mut self.step {
@@ -395,7 +424,10 @@ impl ControllerElection {
 
         // A controller that was elected after this process started cannot be an earlier process. It is another broker that
         // advertises the same address.
-        let was_elected_earlier = self.first_listed.is_some_and(|first_epoch| controller.epoch <= first_epoch);
+        let was_elected_earlier = match self.first_listed {
+            FirstList::Newest(epoch_at_start) => controller.epoch <= epoch_at_start,
+            FirstList::Pending | FirstList::Empty => false,
+        };
         is_other_process_here && was_elected_earlier
     }
 
@@ -406,8 +438,7 @@ impl ControllerElection {
 
     /// Whether a pre-vote should start now.
     fn is_due(&self, at: &Moment, own_address: &Address, may_be_early: bool) -> bool {
-        let has_listed_controllers = self.first_listed.is_some();
-        if !has_listed_controllers || at.active_time < self.not_before {
+        if self.first_listed == FirstList::Pending || at.active_time < self.not_before {
             return false;
         }
 
@@ -464,9 +495,8 @@ impl ControllerElection {
             .collect()
     }
 
-    /// Ends the pre-vote. Returns the expected epoch of shard 0 if this broker should open it, or `None` to go on waiting.
-    fn decide(&mut self, at: &Moment, candidacy: Candidacy, view: &View, own_address: &Address) -> Option<Epoch> {
-        // Prepare for a lost pre-vote: the broker follows again, and tries later. Only the last lines start a takeover.
+    /// Goes back to following, and schedules the next pre-vote. Returns the pre-vote that was running.
+    fn end_pre_vote(&mut self, at: &Moment) -> Option<PreVote> {
         let ended_step = std::mem::replace(&mut self.step, ElectionStep::Following);
         let ElectionStep::Asking(pre_vote) = ended_step else {
             return None;
@@ -478,6 +508,12 @@ impl ControllerElection {
             let regular_start = self.silent_since + at.extended(self.timing.failover_ms);
             self.not_before = self.not_before.min(regular_start);
         }
+        Some(pre_vote)
+    }
+
+    /// Ends the pre-vote, and starts a takeover if its result allows one.
+    fn decide(&mut self, at: &Moment, candidacy: Candidacy, view: &View, own_address: &Address) -> Option<Takeover> {
+        let pre_vote = self.end_pre_vote(at)?;
 
         // A takeover needs both answers of the bucket: the controller objects and the epoch.
         if !pre_vote.listed || candidacy == Candidacy::None {
@@ -497,7 +533,7 @@ impl ControllerElection {
         }
 
         self.step = ElectionStep::Opening;
-        Some(epoch)
+        Some(Takeover { expected_epoch: epoch })
     }
 
     /// Delays the next pre-vote by a random time, so that brokers do not keep trying at the same moment.
@@ -508,27 +544,24 @@ impl ControllerElection {
 
     /// Whether enough brokers miss the controller, and it has been silent for long enough.
     fn is_pre_vote_won(&self, at: &Moment, pre_vote: &PreVote, candidacy: Candidacy, view: &View) -> bool {
-        // This broker votes too. The silent controller is not among the peers.
-        let votes = 1 + pre_vote.peers.values().filter(|vote| **vote == Vote::MissesController).count();
-        let voters = 1 + pre_vote.peers.len();
-        let is_minority = votes * 2 <= voters;
-
-        if !self.has_waited_enough(at, is_minority) {
+        if !self.has_waited_enough(at, pre_vote) {
             return false;
         }
 
         match candidacy {
             Candidacy::None => false,
-            Candidacy::WithMajority { controller_brokers } => self.has_majority(votes, view, controller_brokers),
+            Candidacy::WithMajority { controller_brokers } => {
+                self.has_majority(pre_vote.votes(), view, controller_brokers)
+            }
             Candidacy::Unconditional => true,
         }
     }
 
     /// Whether the controller has been silent for long enough. A broker in a minority may itself be cut off, so it waits longer,
     /// and never takes over early.
-    fn has_waited_enough(&self, at: &Moment, is_minority: bool) -> bool {
+    fn has_waited_enough(&self, at: &Moment, pre_vote: &PreVote) -> bool {
         let silent_ms = self.silent_ms(at);
-        if is_minority {
+        if pre_vote.is_minority() {
             silent_ms >= self.with_backoff(self.timing.failover_ms * MINORITY_FACTOR)
         } else {
             silent_ms >= self.with_backoff(self.timing.failover_ms) || self.is_early(at)
@@ -536,6 +569,7 @@ impl ControllerElection {
     }
 
     /// Whether this many votes may replace a controller that is alive, and has `controller_brokers` in its own view.
+    /// Unlike in [`PreVote::is_minority`], the whole view counts here, including the controller.
     fn has_majority(&self, votes: usize, view: &View, controller_brokers: usize) -> bool {
         let has_vote_of_peer = votes > 1;
         let is_majority_of_view = !view.brokers.is_empty() && has_vote_of_peer && votes * 2 > view.brokers.len();
@@ -596,6 +630,7 @@ impl ControllerElection {
     /// the controller.
     pub(super) fn object_created(&mut self, at: &Moment, object: &ControllerRef) -> bool {
         let ElectionStep::Creating { object: own_object, .. } = &self.step else {
+            // This broker no longer waits for the result, which may still name a newer controller.
             self.learn_controller(at, object);
             return false;
         };

@@ -4,8 +4,8 @@
 //! writes a request into the bucket, and the controller responds there. An idle cluster pays only for reading the request.
 //! Nothing here affects safety: a lost response causes an election, and a stray one delays it.
 //!
-//! A *response* is that object in the bucket, whereas an *answer* is the controller's reply to a heartbeat over the network.
-//! A broker that gets responses but no answers is *isolated*.
+//! Normally, the controller answers heartbeats over the network. A broker that hears from it only through the bucket is
+//! *isolated*.
 //!
 //! One exchange has these steps. Each read or write is an [`Effect`], whose result arrives in the next method.
 //!
@@ -14,6 +14,9 @@
 //! 3. The controller reads the request (`poll_request`), and writes a new response (`request_read`).
 //! 4. The broker reads the response again. If it has changed, the controller is alive, and the broker writes the next request.
 //!    If it is unchanged after the timeout, the request is *unanswered*, and the broker may take over without a majority.
+//!
+//! Waits are measured in `at.active_time`, the time for which this process has been running. `at.extended(limit)` lengthens a
+//! limit on a slow bucket.
 
 use super::event::Effect;
 use super::message::{Address, Identity, Incarnation, Message};
@@ -66,27 +69,49 @@ impl LastResponse {
     }
 }
 
+/// A request that the bucket has stored, and that waits for a response.
+#[derive(Debug)]
+struct PendingRequest {
+    requested_at: ActiveTime,
+    /// Whether the request had timed out at the last read of the response object.
+    is_unanswered: bool,
+}
+
 /// The requests of a broker while it misses the controller.
 #[derive(Debug, Default)]
 struct Inquiry {
     /// When the response object is read again.
     next_read: ActiveTime,
     response: LastResponse,
-    /// When the pending request was stored; `None` if no request waits for a response.
-    requested_at: Option<ActiveTime>,
-    /// Whether the last read has found that the newest request has timed out.
-    is_unanswered: bool,
+    pending: Option<PendingRequest>,
     /// [`LivenessNote::brokers`] of the newest response; 0 without one.
     brokers: usize,
 }
 
 impl Inquiry {
+    /// Records a read of the response object, and returns whether the response is new. Only a new one shows that the
+    /// controller is alive, and ends the pending request.
+    fn record_response(&mut self, response: Option<LivenessNote>) -> bool {
+        let Some(response) = response else {
+            self.response = LastResponse::Missing;
+            return false;
+        };
+
+        let is_new = self.response.is_followed_by(&response);
+        if is_new {
+            self.pending = None;
+            self.brokers = response.brokers;
+        }
+        self.response = LastResponse::Found(response);
+        is_new
+    }
+
     /// Schedules the next read after `interval_ms`, or at the pending request's deadline if that comes first, because only a
     /// read notices the timeout.
     fn schedule_next_read(&mut self, now: ActiveTime, interval_ms: u64, timeout_ms: u64) {
         self.next_read = now + interval_ms;
-        if let Some(requested_at) = self.requested_at {
-            let deadline = requested_at + timeout_ms;
+        if let Some(pending) = &self.pending {
+            let deadline = pending.requested_at + timeout_ms;
             if now < deadline && deadline < self.next_read {
                 self.next_read = deadline;
             }
@@ -94,16 +119,9 @@ impl Inquiry {
     }
 }
 
-/// Both sides of the exchange, because any broker may become the controller.
-#[derive(Debug)]
-pub(super) struct Liveness {
-    timing: ClusterTiming,
-    /// The note that this broker writes, both as a request and as a response.
-    note: LivenessNote,
-    /// Present while this broker misses the controller.
-    inquiry: Option<Inquiry>,
-
-    // The responding side.
+/// The side of the exchange that responds to requests.
+#[derive(Debug, Default)]
+struct Responder {
     /// When this broker next reads the request object, in order to respond.
     next_poll: ActiveTime,
     /// The request that was read last.
@@ -112,35 +130,60 @@ pub(super) struct Liveness {
     answered_request: Option<LivenessNote>,
     /// No isolated broker is reported before this time.
     next_report: ActiveTime,
+    /// The number of brokers in the view at the last response.
+    brokers: usize,
+}
 
-    // Evidence from the network, which shows in which direction messages get lost.
+impl Responder {
+    /// Reports the writer of a request if it is isolated, at most once in [`REPORT_INTERVAL_MS`].
+    fn report_if_isolated(&mut self, at: &Moment, request: &LivenessNote, effects: &mut Vec<Effect>) {
+        // The first request that this broker reads may be days old, so it is not reported.
+        let is_recent_request = self.answered_request.is_some();
+        if request.isolated && is_recent_request && at.active_time >= self.next_report {
+            self.next_report = at.active_time + REPORT_INTERVAL_MS;
+            effects.push(Effect::PeerIsolated { address: request.address.clone() });
+        }
+    }
+}
+
+/// Shows in which direction the network loses messages.
+#[derive(Debug, Default)]
+struct NetworkEvidence {
     /// When a message of this broker last arrived at the controller's address.
     delivered_at: Option<ActiveTime>,
     /// When a message of any broker last arrived here.
     received_at: ActiveTime,
-    /// When an answer last arrived, even one that was too late to count.
+    /// When the answer to a heartbeat last arrived, even one that was too late to renew leases.
     answer_at: ActiveTime,
+}
+
+/// Both sides of the exchange, because any broker may become the controller.
+#[derive(Debug)]
+pub(super) struct Liveness {
+    timing: ClusterTiming,
+    incarnation: Incarnation,
+    address: Address,
+    written_notes: u64,
+
+    /// Present while this broker misses the controller.
+    inquiry: Option<Inquiry>,
+    /// A new response has arrived although the controller had not answered heartbeats for the failover time.
+    hears_only_through_bucket: bool,
+    responder: Responder,
+    network: NetworkEvidence,
 }
 
 impl Liveness {
     pub(super) fn new(timing: ClusterTiming, own: &Identity) -> Self {
         Self {
             timing,
-            note: LivenessNote {
-                incarnation: own.incarnation,
-                number: 0,
-                address: own.address.clone(),
-                isolated: false,
-                brokers: 0,
-            },
+            incarnation: own.incarnation,
+            address: own.address.clone(),
+            written_notes: 0,
             inquiry: None,
-            next_poll: ActiveTime::default(),
-            read_request: None,
-            answered_request: None,
-            next_report: ActiveTime::default(),
-            delivered_at: None,
-            received_at: ActiveTime::default(),
-            answer_at: ActiveTime::default(),
+            hears_only_through_bucket: false,
+            responder: Responder::default(),
+            network: NetworkEvidence::default(),
         }
     }
 
@@ -167,8 +210,8 @@ impl Liveness {
 
     /// Reads the request object four times per failover time, so that a request gets its response well before it times out.
     fn poll_request(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        if at.active_time >= self.next_poll {
-            self.next_poll = at.active_time + self.timing.failover_ms / 4;
+        if at.active_time >= self.responder.next_poll {
+            self.responder.next_poll = at.active_time + self.timing.failover_ms / 4;
             effects.push(Effect::ReadLiveness(LivenessObject::Request));
         }
     }
@@ -185,7 +228,7 @@ impl Liveness {
 
     /// How long a request waits for its response.
     fn response_timeout_ms(&self, at: &Moment) -> u64 {
-        let timeout_ms = if self.note.isolated {
+        let timeout_ms = if self.hears_only_through_bucket {
             ISOLATED_TIMEOUT_FACTOR * self.timing.failover_ms
         } else {
             // The request times out before an election is due, so that it does not delay the election.
@@ -194,10 +237,17 @@ impl Liveness {
         at.extended(timeout_ms)
     }
 
-    /// Gives this broker's note a new number, and returns the effect that writes it to `object`.
+    /// Returns the effect that writes a new note to `object`.
     fn write(&mut self, object: LivenessObject) -> Effect {
-        self.note.number += 1;
-        Effect::WriteLiveness(object, self.note.clone())
+        self.written_notes += 1;
+        let note = LivenessNote {
+            incarnation: self.incarnation,
+            number: self.written_notes,
+            address: self.address.clone(),
+            isolated: self.hears_only_through_bucket,
+            brokers: self.responder.brokers,
+        };
+        Effect::WriteLiveness(object, note)
     }
 
     /// Takes the response in the bucket, and writes a request if none is pending. `silent_ms` is the time without an
@@ -212,27 +262,15 @@ impl Liveness {
         let response_timeout = self.response_timeout_ms(at);
         let Some(inquiry) = &mut self.inquiry else { return };
 
-        // Only a response that has changed since the last read shows that the controller is alive.
-        if let Some(response) = &response
-            && inquiry.response.is_followed_by(response)
-        {
-            inquiry.requested_at = None;
-            inquiry.brokers = response.brokers;
-            // This broker is isolated if responses still arrive after the failover time without an answer. An earlier response
-            // does not show that, because the controller may have written it just before it failed.
-            if silent_ms >= at.extended(self.timing.failover_ms) {
-                self.note.isolated = true;
-            }
+        let is_new_response = inquiry.record_response(response);
+        // A response within the failover time shows no isolation: the controller may have written it just before it failed.
+        if is_new_response && silent_ms >= at.extended(self.timing.failover_ms) {
+            self.hears_only_through_bucket = true;
         }
 
-        inquiry.response = response.map_or(LastResponse::Missing, LastResponse::Found);
-
-        match inquiry.requested_at {
-            Some(requested_at) => inquiry.is_unanswered = at.active_time.since(requested_at) >= response_timeout,
-            None => {
-                inquiry.is_unanswered = false;
-                effects.push(self.write(LivenessObject::Request));
-            }
+        match &mut inquiry.pending {
+            Some(pending) => pending.is_unanswered = at.active_time.since(pending.requested_at) >= response_timeout,
+            None => effects.push(self.write(LivenessObject::Request)),
         }
     }
 
@@ -245,19 +283,13 @@ impl Liveness {
         effects: &mut Vec<Effect>,
     ) {
         let Some(request) = request else { return };
-        if self.answered_request.as_ref() == Some(&request) {
+        if self.responder.answered_request.as_ref() == Some(&request) {
             return;
         }
 
-        // The first request that this broker reads may be days old, so it is not reported.
-        let is_recent_request = self.answered_request.is_some();
-        if request.isolated && is_recent_request && at.active_time >= self.next_report {
-            self.next_report = at.active_time + REPORT_INTERVAL_MS;
-            effects.push(Effect::PeerIsolated { address: request.address.clone() });
-        }
-
-        self.read_request = Some(request);
-        self.note.brokers = brokers;
+        self.responder.report_if_isolated(at, &request, effects);
+        self.responder.read_request = Some(request);
+        self.responder.brokers = brokers;
         effects.push(self.write(LivenessObject::Response));
     }
 
@@ -266,31 +298,31 @@ impl Liveness {
         match object {
             LivenessObject::Request => {
                 if let Some(inquiry) = &mut self.inquiry
-                    && inquiry.requested_at.is_none()
+                    && inquiry.pending.is_none()
                 {
-                    inquiry.requested_at = Some(at.active_time);
+                    inquiry.pending = Some(PendingRequest { requested_at: at.active_time, is_unanswered: false });
                 }
             }
-            LivenessObject::Response => self.answered_request = self.read_request.clone(),
+            LivenessObject::Response => self.responder.answered_request = self.responder.read_request.clone(),
         }
     }
 
     /// Records that a message of this broker has arrived at the controller's address.
     pub(super) fn delivered(&mut self, at: &Moment) {
-        self.delivered_at = Some(at.active_time);
+        self.network.delivered_at = Some(at.active_time);
     }
 
     /// Records that a message of another broker has arrived here.
     pub(super) fn received(&mut self, at: &Moment, message: &Message) {
-        self.received_at = at.active_time;
+        self.network.received_at = at.active_time;
         if matches!(message, Message::Answer(_)) {
-            self.answer_at = at.active_time;
+            self.network.answer_at = at.active_time;
         }
     }
 
-    /// Ends this broker's isolation.
+    /// Ends this broker's isolation, because the controller has answered a heartbeat.
     pub(super) fn controller_answered(&mut self) {
-        self.note.isolated = false;
+        self.hears_only_through_bucket = false;
     }
 
     /// Whether this broker cannot be reached: its messages arrive at the controller's address, but it receives none.
@@ -298,8 +330,8 @@ impl Liveness {
     /// A controller of release 0.1.0 writes no responses, so the arrival of these messages is the sign that it is alive.
     pub(super) fn is_unreachable(&self, at: &Moment) -> bool {
         let is_recent = |time| at.active_time.since(time) < self.timing.failover_ms / 2;
-        let can_send = self.delivered_at.is_some_and(is_recent);
-        let can_receive = is_recent(self.received_at);
+        let can_send = self.network.delivered_at.is_some_and(is_recent);
+        let can_receive = is_recent(self.network.received_at);
         can_send && !can_receive
     }
 
@@ -310,14 +342,15 @@ impl Liveness {
 
     /// Whether a request has timed out.
     pub(super) fn is_unanswered(&self) -> bool {
-        self.inquiry.as_ref().is_some_and(|inquiry| inquiry.is_unanswered)
+        let Some(inquiry) = &self.inquiry else { return false };
+        inquiry.pending.as_ref().is_some_and(|pending| pending.is_unanswered)
     }
 
     /// Whether the controller is alive, and none of its answers has arrived for the failover time.
     pub(super) fn is_isolated(&self, at: &Moment) -> bool {
-        let lacks_answers = at.active_time.since(self.answer_at) >= self.timing.failover_ms;
+        let lacks_answers = at.active_time.since(self.network.answer_at) >= self.timing.failover_ms;
         // Either sign shows that the controller runs: it responds through the bucket, or its address accepts messages.
-        let is_controller_alive = self.note.isolated || self.is_unreachable(at);
+        let is_controller_alive = self.hears_only_through_bucket || self.is_unreachable(at);
         lacks_answers && is_controller_alive
     }
 }

@@ -8,6 +8,9 @@
 //! * [`super::controller`] assigns shards, while this broker is the controller.
 //!
 //! The *driver* is the caller, which does all I/O. A broker that *drains* hands its shards over and accepts none.
+//!
+//! The controller is the broker that has shard 0, the catalog's shard, open. It announces itself by creating a *controller
+//! object* in the bucket. Its *view* lists the brokers and the owners of shards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,40 +27,56 @@ use super::ownership::ShardOwnership;
 use super::time::{ActiveClock, ActiveTime, ClockReading, Moment};
 use super::timing::ClusterTiming;
 
+/// The shard and epoch under which [`ClusterNode::late_leases`] lists the lease on the catalog. No open shard has epoch 0.
+const CATALOG_LEASE_KEY: (ShardId, Epoch) = (CATALOG_SHARD, 0);
+
 /// The state machine of one broker process. The driver calls [`handle`](Self::handle) for each event and carries out
 /// the returned effects. Its memory is bounded by the number of brokers and shards.
 #[derive(Debug)]
 pub struct ClusterNode {
     pub(super) identity: Identity,
     pub(super) timing: ClusterTiming,
+
+    // Time.
+    /// Watches the wall clock for jumps and skew.
     pub(super) clock: ClockMonitor,
+    /// Measures the time for which this process has been running. Waits count in it, so a pause does not end them.
     active_time: ActiveClock,
+    /// When the wall clock is next compared with the bucket's.
+    pub(super) store_clock_due: ActiveTime,
+    /// Whether the wall clock was compared with the bucket's at least once.
+    pub(super) clock_checked: bool,
+    /// The bucket's latency, by which time limits are extended.
+    bucket_ms: u64,
+
+    // The parts of the state machine.
     pub(super) election: ControllerElection,
     pub(super) liveness: Liveness,
     pub(super) ownership: ShardOwnership,
     /// Present while this broker is the controller.
     pub(super) controller_state: Option<ControllerState>,
-    pub(super) view: Arc<View>,
-    pub(super) id: Option<BrokerId>,
+    /// The id of the last [`Effect::ReadEpoch`].
+    pub(super) requests: u64,
+
+    // Heartbeats.
+    pub(super) heartbeat_due: ActiveTime,
     /// The recent heartbeats, newest last.
     pub(super) sent_heartbeats: VecDeque<SentHeartbeat>,
     /// The number of the last heartbeat that was sent.
     pub(super) sequence: u64,
     /// The number of the newest heartbeat whose answer has arrived.
     pub(super) answered_sequence: u64,
-    /// The number of the last heartbeat that was sent while this broker had shards.
-    pub(super) last_busy_sequence: u64,
-    /// Since when this draining broker has had no shards.
-    pub(super) idle_since: Option<ActiveTime>,
-    /// Since when this controller is draining without a possible successor.
-    pub(super) no_successor_since: Option<ActiveTime>,
-    pub(super) heartbeat_due: ActiveTime,
+
+    // What the controller has answered.
+    pub(super) view: Arc<View>,
+    pub(super) id: Option<BrokerId>,
+    pub(super) refusal: Option<Refusal>,
     /// The lease on the catalog.
     pub(super) broker_lease: Option<Lease>,
     /// The newest lease on the catalog that arrived after the previous one had expired.
     pub(super) late_broker_lease: Option<LateLease>,
-    /// The bucket's latency, by which time limits are extended.
-    bucket_ms: u64,
+
+    // What the driver has reported of the catalog.
     pub(super) catalog_version: u64,
     data_shards: u32,
     shard_sizes: Arc<BTreeMap<ShardId, u64>>,
@@ -65,14 +84,15 @@ pub struct ClusterNode {
     pub(super) stored_features: FeatureSet,
     /// The features that a request in the catalog waits for.
     pub(super) requested_features: FeatureSet,
-    /// The id of the last [`Effect::ReadEpoch`].
-    pub(super) requests: u64,
-    /// When the wall clock is next compared with the bucket's.
-    pub(super) store_clock_due: ActiveTime,
-    /// Whether the wall clock was compared with the bucket's at least once.
-    pub(super) clock_checked: bool,
-    pub(super) refusal: Option<Refusal>,
+
+    // Draining and stopping.
     pub(super) draining: bool,
+    /// The number of the last heartbeat that was sent while this broker had shards.
+    pub(super) last_busy_sequence: u64,
+    /// Since when this draining broker has had no shards.
+    pub(super) idle_since: Option<ActiveTime>,
+    /// Since when this controller is draining without a possible successor.
+    pub(super) no_successor_since: Option<ActiveTime>,
     /// Whether the drain is complete, so that the process may end.
     pub(super) drained: bool,
     pub(super) stopped: bool,
@@ -186,6 +206,11 @@ impl ClusterNode {
         Moment { bucket_ms: self.bucket_ms, ..self.active_time.advance(now) }
     }
 
+    /// Lets the next heartbeat go out at the end of the current event, instead of after the usual interval.
+    pub(super) fn make_heartbeat_due(&mut self, at: &Moment) {
+        self.heartbeat_due = at.active_time;
+    }
+
     fn apply_event(&mut self, at: &Moment, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Tick => {}
@@ -199,7 +224,8 @@ impl ClusterNode {
             },
 
             Event::LivenessRead(LivenessObject::Request, request) => {
-                if self.vouches_for_controller(at) {
+                let may_respond = self.vouches_for_controller(at);
+                if may_respond {
                     self.liveness.request_read(at, request, self.view.brokers.len(), effects);
                 }
             }
@@ -211,13 +237,14 @@ impl ClusterNode {
             Event::ControllersListed(objects) => {
                 let has_newer_controller = self.election.controllers_listed(at, &objects);
                 if has_newer_controller {
-                    self.heartbeat_due = at.active_time;
+                    self.make_heartbeat_due(at);
                 }
             }
             Event::ControllerCreated { object } => self.controller_object_found(at, &object, effects),
             // Both requests are repeated after some time.
             Event::ControllerListFailed | Event::ControllerCreateFailed { .. } => {}
             Event::EpochRead { request, epoch } => {
+                // Both parts read epochs, and each ignores the other's requests.
                 self.election.epoch_read(request, epoch);
                 if let Some(state) = &mut self.controller_state {
                     state.epoch_read(at, request, epoch);
@@ -226,7 +253,7 @@ impl ClusterNode {
 
             Event::CatalogApplied { version } => {
                 self.catalog_version = self.catalog_version.max(version);
-                self.heartbeat_due = at.active_time;
+                self.make_heartbeat_due(at);
             }
             Event::CatalogCommitted { version } => {
                 if let Some(state) = &mut self.controller_state {
@@ -255,12 +282,8 @@ impl ClusterNode {
                 }
             }
 
-            Event::Drain | Event::Resume => {
-                self.draining = event == Event::Drain;
-                self.idle_since = None;
-                self.no_successor_since = None;
-                self.heartbeat_due = at.active_time;
-            }
+            Event::Drain => self.set_draining(at, true),
+            Event::Resume => self.set_draining(at, false),
             Event::Stop => self.stop(at, effects),
 
             Event::ShardOpened { shard, epoch } => self.shard_opened(at, shard, epoch, effects),
@@ -288,6 +311,14 @@ impl ClusterNode {
         }
     }
 
+    /// Starts or ends a drain, resets its waits, and tells the controller.
+    fn set_draining(&mut self, at: &Moment, draining: bool) {
+        self.draining = draining;
+        self.idle_since = None;
+        self.no_successor_since = None;
+        self.make_heartbeat_due(at);
+    }
+
     /// Records that a shard is open. For shard 0, the election goes on to create the controller object.
     fn shard_opened(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, effects: &mut Vec<Effect>) {
         let was_expected = self.ownership.opened(at, shard, epoch, effects);
@@ -307,7 +338,7 @@ impl ClusterNode {
             && state.controller.epoch == epoch
         {
             state.proved(began);
-            self.heartbeat_due = at.active_time;
+            self.make_heartbeat_due(at);
         }
     }
 
@@ -322,7 +353,11 @@ impl ClusterNode {
         let is_elected = self.election.object_created(at, object);
         if is_elected {
             self.become_controller(at, object, predecessor, effects);
-        } else if was_creating && self.ownership.epoch(CATALOG_SHARD) == Some(object.epoch) {
+            return;
+        }
+
+        let has_lost_election = was_creating && self.ownership.epoch(CATALOG_SHARD) == Some(object.epoch);
+        if has_lost_election {
             // Another broker has the controller object for this epoch, so this one gives up shard 0.
             self.ownership.handle_failed(CATALOG_SHARD, object.epoch, effects);
             self.step_down(at, effects);
@@ -342,7 +377,7 @@ impl ClusterNode {
         let mut state = ControllerState::new(at, timing, object.clone(), view, predecessor, self.data_shards);
         state.shard_sizes = self.shard_sizes.clone();
         self.controller_state = Some(state);
-        self.heartbeat_due = at.active_time;
+        self.make_heartbeat_due(at);
 
         effects.push(Effect::BecameController { epoch: object.epoch });
         for broker in self.view.brokers.values() {
@@ -355,11 +390,13 @@ impl ClusterNode {
 
     /// Ends the work as controller, after shard 0 was lost or released.
     pub(super) fn step_down(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let state = self.controller_state.take();
-        let had_followers = state.as_ref().is_none_or(|state| state.had_followers);
-        self.election.stepped_down(at, had_followers);
-        if let Some(state) = state {
-            effects.push(Effect::SteppedDown { epoch: state.controller.epoch });
+        match self.controller_state.take() {
+            Some(state) => {
+                self.election.stepped_down(at, state.had_followers);
+                effects.push(Effect::SteppedDown { epoch: state.controller.epoch });
+            }
+            // Only a controller that no broker has followed waits longer in the next election. This broker was no controller.
+            None => self.election.stepped_down(at, /* had_followers */ true),
         }
     }
 
@@ -469,8 +506,7 @@ impl ClusterNode {
         let mut leases = Vec::new();
         if !self.stopped {
             if let Some(late_lease) = self.late_broker_lease {
-                let catalog_key = (CATALOG_SHARD, 0);
-                leases.push((catalog_key, late_lease));
+                leases.push((CATALOG_LEASE_KEY, late_lease));
             }
             leases.extend(self.ownership.late_leases());
         }

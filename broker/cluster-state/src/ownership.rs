@@ -3,7 +3,7 @@
 //! A data shard goes through these steps:
 //!
 //! 1. *Opening*: the controller has ordered this broker to open the shard, and the opening is under way.
-//! 2. *Open*: earlier owners are fenced. The broker *claims* the shard, which means that its heartbeats list it.
+//! 2. *Claimed*: the shard is open in a new *epoch*, which fences earlier owners. The broker's heartbeats list it.
 //! 3. *Confirmed*: the controller has answered a claim by granting a lease.
 //! 4. *Active*: the broker serves the shard. For that, it has to be confirmed, and must also have *settled*: it has waited
 //!    until the leases that earlier owners gave themselves have expired.
@@ -52,6 +52,41 @@ enum ShardHandle {
     },
 }
 
+/// The steps 2 to 5 of the module's description, in which a shard is open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Claimed,
+    Confirmed,
+    Active,
+    /// An [`Effect::StopWrites`] is under way. The shard is served until that has ended.
+    Stopping,
+}
+
+/// The leases for reads of one shard.
+#[derive(Debug, Default)]
+struct ShardLeases {
+    /// The lease that the controller has granted.
+    granted: Option<Lease>,
+    /// The lease from this broker's own proofs.
+    proven: Option<Lease>,
+    /// The newest lease, from either source, that arrived while the shard had no valid one.
+    late: Option<LateLease>,
+}
+
+impl ShardLeases {
+    /// The valid lease with the most remaining time.
+    fn longest(&self, now: ClockReading) -> Option<Lease> {
+        let leases = [self.granted, self.proven].into_iter().flatten();
+        leases.filter(|lease| lease.holds(now)).max_by_key(|lease| lease.remaining_ms(now))
+    }
+
+    fn remove_expired(&mut self, now: ClockReading) {
+        self.granted = self.granted.filter(|lease| lease.holds(now));
+        self.proven = self.proven.filter(|lease| lease.holds(now));
+        self.late = self.late.filter(|late| late.is_recent(now));
+    }
+}
+
 /// A shard from the end of its opening until it is stopped.
 #[derive(Debug)]
 struct OpenShard {
@@ -62,18 +97,8 @@ struct OpenShard {
     opened: ClockReading,
     /// The time at which this owner has settled. It does not serve the shard before.
     settled: ActiveTime,
-    /// Whether a controller has confirmed this owner.
-    confirmed: bool,
-    /// Whether this broker serves the shard.
-    active: bool,
-    /// Whether an [`Effect::StopWrites`] is under way.
-    stopping: bool,
-    /// The lease that the controller has granted.
-    granted: Option<Lease>,
-    /// The lease from this broker's own proofs.
-    proven: Option<Lease>,
-    /// The newest lease, from either source, that arrived while the shard had no valid one.
-    late: Option<LateLease>,
+    stage: Stage,
+    leases: ShardLeases,
     /// The time at which this broker last requested a proof.
     proof_asked: Option<ActiveTime>,
     /// The start of the oldest write that is not durable yet.
@@ -89,40 +114,46 @@ impl OpenShard {
             order,
             opened: at.now,
             settled: at.active_time + settle_ms,
-            confirmed: false,
-            active: false,
-            stopping: false,
-            granted: None,
-            proven: None,
-            late: None,
+            stage: Stage::Claimed,
+            leases: ShardLeases::default(),
             proof_asked: None,
             undurable_since: None,
             journal_copies: 0,
         }
     }
 
+    fn is_served(&self) -> bool {
+        matches!(self.stage, Stage::Active | Stage::Stopping)
+    }
+
+    fn confirm(&mut self) {
+        if self.stage == Stage::Claimed {
+            self.stage = Stage::Confirmed;
+        }
+    }
+
     /// Adds a lease from the controller, and keeps the longer of the old and the new one.
     fn add_granted_lease(&mut self, lease: Lease, now: ClockReading) {
         self.note_if_late(lease, now);
-        self.granted = Lease::longer(self.granted, lease, now);
+        self.leases.granted = Lease::longer(self.leases.granted, lease, now);
     }
 
     /// Adds a lease from this broker's own proof, and keeps the longer of the old and the new one.
     fn add_proven_lease(&mut self, lease: Lease, now: ClockReading) {
         self.note_if_late(lease, now);
-        self.proven = Lease::longer(self.proven, lease, now);
+        self.leases.proven = Lease::longer(self.leases.proven, lease, now);
     }
 
     /// Remembers an arriving lease as late if the shard is served and all its earlier leases have expired.
     fn note_if_late(&mut self, lease: Lease, now: ClockReading) {
-        if self.active && self.lease_left_ms(now) == 0 {
-            LateLease::update(&mut self.late, lease, now);
+        if self.is_served() && self.lease_left_ms(now) == 0 {
+            LateLease::update(&mut self.leases.late, lease, now);
         }
     }
 
     /// The remaining time of the longer lease; 0 without a valid one.
     fn lease_left_ms(&self, now: ClockReading) -> u64 {
-        [self.granted, self.proven].into_iter().flatten().map(|lease| lease.remaining_ms(now)).max().unwrap_or(0)
+        self.leases.longest(now).map_or(0, |lease| lease.remaining_ms(now))
     }
 
     /// The age of the oldest write that is not durable yet; 0 if there is none.
@@ -133,7 +164,7 @@ impl OpenShard {
     /// Whether the broker should start to serve the shard now.
     fn is_ready_to_activate(&self, at: &Moment) -> bool {
         let has_settled = at.active_time >= self.settled;
-        self.confirmed && has_settled && !self.active
+        self.stage == Stage::Confirmed && has_settled
     }
 }
 
@@ -147,12 +178,21 @@ pub(super) struct ShardOwnership {
     /// The last order for each shard that this broker could not carry out. Heartbeats report them.
     failed: BTreeMap<ShardId, OrderId>,
     /// Whether the controller should get a heartbeat immediately.
-    pub(super) has_news: bool,
+    has_news: bool,
 }
 
 impl ShardOwnership {
     pub(super) fn new(timing: ClusterTiming) -> Self {
         Self { timing, handles: BTreeMap::new(), followed: BTreeMap::new(), failed: BTreeMap::new(), has_news: false }
+    }
+
+    /// Returns whether a shard has changed since the last call in a way that the controller should learn at once.
+    pub(super) fn take_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_news)
+    }
+
+    fn is_opening(&self, shard: ShardId) -> bool {
+        matches!(self.handles.get(&shard), Some(ShardHandle::Opening { .. }))
     }
 
     /// Opens shard 0 in order to become controller.
@@ -176,6 +216,11 @@ impl ShardOwnership {
 
     /// Removes a handle and closes its shard.
     fn drop_handle(&mut self, shard: ShardId, effects: &mut Vec<Effect>) {
+        // An opening cannot be cancelled, so its handle stays until it ends.
+        if self.is_opening(shard) {
+            return;
+        }
+
         match self.handles.remove(&shard) {
             Some(ShardHandle::Open(open)) => {
                 self.has_news = true;
@@ -184,17 +229,13 @@ impl ShardOwnership {
                 if let Some(order) = open.order {
                     self.failed.insert(shard, order);
                 }
-                if open.active {
+                if open.is_served() {
                     effects.push(Effect::ShardLost { shard, epoch: open.epoch });
                 }
                 effects.push(Effect::CloseShard { shard, epoch: open.epoch });
             }
             Some(ShardHandle::Stopped { epoch, .. }) => effects.push(Effect::CloseShard { shard, epoch }),
-            // An opening cannot be cancelled, so its handle stays until it ends.
-            Some(opening @ ShardHandle::Opening { .. }) => {
-                self.handles.insert(shard, opening);
-            }
-            None => {}
+            Some(ShardHandle::Opening { .. }) | None => {}
         }
     }
 
@@ -223,8 +264,7 @@ impl ShardOwnership {
         }
 
         // An opening cannot be interrupted. Skipping the order does no harm, because the controller repeats it.
-        let is_opening = matches!(self.handles.get(&order.shard), Some(ShardHandle::Opening { .. }));
-        !is_opening
+        !self.is_opening(order.shard)
     }
 
     fn follow_order_to_own(
@@ -258,14 +298,18 @@ impl ShardOwnership {
             return;
         }
 
-        if !open.active {
-            // The shard was never served, so there are no writes to stop.
-            let stopped_handle = ShardHandle::Stopped { epoch: open.epoch, since: at.active_time };
-            self.handles.insert(shard, stopped_handle);
-            self.has_news = true;
-        } else if !open.stopping {
-            open.stopping = true;
-            effects.push(Effect::StopWrites { shard, epoch: open.epoch });
+        match open.stage {
+            Stage::Claimed | Stage::Confirmed => {
+                // The shard was never served, so there are no writes to stop.
+                let stopped_handle = ShardHandle::Stopped { epoch: open.epoch, since: at.active_time };
+                self.handles.insert(shard, stopped_handle);
+                self.has_news = true;
+            }
+            Stage::Active => {
+                open.stage = Stage::Stopping;
+                effects.push(Effect::StopWrites { shard, epoch: open.epoch });
+            }
+            Stage::Stopping => {}
         }
     }
 
@@ -324,7 +368,7 @@ impl ShardOwnership {
 
     /// Completes the release of a stopping shard, whose writes are all durable now.
     pub(super) fn writes_stopped(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, effects: &mut Vec<Effect>) {
-        if self.open_mut(shard, epoch).is_some_and(|open| open.stopping) {
+        if self.open_mut(shard, epoch).is_some_and(|open| open.stage == Stage::Stopping) {
             effects.push(Effect::ShardLost { shard, epoch });
             self.handles.insert(shard, ShardHandle::Stopped { epoch, since: at.active_time });
             self.has_news = true;
@@ -365,7 +409,7 @@ impl ShardOwnership {
             // The controller may have been replaced since its proof. So the grant confirms this owner only if the proof
             // shows that the controller was still in charge when the shard was opened.
             if proof_start.monotonic > open.opened.monotonic {
-                open.confirmed = true;
+                open.confirm();
             }
         }
     }
@@ -373,7 +417,7 @@ impl ShardOwnership {
     /// Confirms this broker as the owner of shard 0, after it has created the controller object.
     pub(super) fn confirm_catalog(&mut self) {
         if let Some(ShardHandle::Open(open)) = self.handles.get_mut(&CATALOG_SHARD) {
-            open.confirmed = true;
+            open.confirm();
         }
     }
 
@@ -383,13 +427,9 @@ impl ShardOwnership {
         for handle in self.handles.values_mut() {
             let ShardHandle::Open(open) = handle else { continue };
             if clock_was_set_back {
-                open.granted = None;
-                open.late = None;
-                open.proven = None;
+                open.leases = ShardLeases::default();
             } else {
-                open.granted = open.granted.filter(|lease| lease.holds(now));
-                open.late = open.late.filter(|late| late.is_recent(now));
-                open.proven = open.proven.filter(|lease| lease.holds(now));
+                open.leases.remove_expired(now);
             }
         }
     }
@@ -439,7 +479,7 @@ impl ShardOwnership {
                 claims.push(Claim {
                     shard,
                     epoch: open.epoch,
-                    active: open.active,
+                    active: open.is_served(),
                     undurable_ms: open.undurable_ms(at),
                     journal_copies: open.journal_copies,
                 });
@@ -462,14 +502,14 @@ impl ShardOwnership {
 
     /// The shards that are being opened.
     pub(super) fn opening(&self) -> Vec<ShardId> {
-        self.shards().filter(|shard| matches!(self.handles[shard], ShardHandle::Opening { .. })).collect()
+        self.shards().filter(|shard| self.is_opening(*shard)).collect()
     }
 
     /// The data shards that have recently got a late lease, each with its epoch and that lease.
     pub(super) fn late_leases(&self) -> impl Iterator<Item = ((ShardId, Epoch), LateLease)> {
         self.handles.iter().filter_map(|(&shard, handle)| match handle {
             ShardHandle::Open(open) if shard != CATALOG_SHARD => {
-                let late_lease = open.late?;
+                let late_lease = open.leases.late?;
                 let shard_and_epoch = (shard, open.epoch);
                 Some((shard_and_epoch, late_lease))
             }
@@ -485,7 +525,7 @@ impl ShardOwnership {
     /// The epoch in which the shard is served, if it is.
     pub(super) fn active(&self, shard: ShardId) -> Option<Epoch> {
         match self.handles.get(&shard) {
-            Some(ShardHandle::Open(open)) if open.active => Some(open.epoch),
+            Some(ShardHandle::Open(open)) if open.is_served() => Some(open.epoch),
             _ => None,
         }
     }
@@ -493,11 +533,7 @@ impl ShardOwnership {
     /// The longest valid lease for reads of a shard.
     pub(super) fn lease(&self, shard: ShardId, now: ClockReading) -> Option<Lease> {
         match self.handles.get(&shard) {
-            Some(ShardHandle::Open(open)) if open.active => {
-                debug_assert!(open.confirmed, "only a confirmed owner reads under a lease");
-                let leases = [open.granted, open.proven].into_iter().flatten();
-                leases.filter(|lease| lease.holds(now)).max_by_key(|lease| lease.remaining_ms(now))
-            }
+            Some(ShardHandle::Open(open)) if open.is_served() => open.leases.longest(now),
             _ => None,
         }
     }
@@ -530,7 +566,8 @@ impl ShardOwnership {
 
 /// Starts to serve a shard.
 fn activate(shard: ShardId, open: &mut OpenShard, effects: &mut Vec<Effect>) {
-    open.active = true;
+    debug_assert!(open.stage == Stage::Confirmed, "only a confirmed owner reads under a lease");
+    open.stage = Stage::Active;
     effects.push(Effect::ShardActive { shard, epoch: open.epoch });
 }
 
@@ -543,7 +580,7 @@ fn ask_for_proof(at: &Moment, shard: ShardId, open: &mut OpenShard, timing: &Clu
         // While the controller renews the lease, more than this time remains. If it does not, the owner asks early enough
         // for its own proof to arrive before the lease ends.
         let renew_below_ms = timing.proven_lease_ms / 2;
-        open.active && open.lease_left_ms(at.now) < renew_below_ms
+        open.is_served() && open.lease_left_ms(at.now) < renew_below_ms
     };
 
     let has_just_asked =

@@ -3,7 +3,10 @@
 //!
 //! A move has two steps: the controller orders the owner to release the shard, and then places it like any shard without an
 //! owner. A *candidate* is a broker that accepts shards. A shard has *stalled* if a write takes too long to become durable.
-//! [`super::assignment`] explains a shard's phases, clean stops and settling.
+//!
+//! A moving shard goes through the phases `Held`, `Releasing`, `Free`, `Ordered` and `Held` again. Each opening raises its
+//! *epoch*. A new owner has to *settle*: it waits until the leases of earlier owners have expired. It need not wait after a
+//! *clean* stop, in which a settled owner has reported that it no longer serves the shard.
 
 use std::collections::BTreeSet;
 
@@ -31,17 +34,19 @@ impl ControllerState {
     /// Orders a broker to open the shard if it is free. A shard that has to wait is tried again at the next tick.
     fn place_if_unowned(&mut self, at: &Moment, shard: ShardId) {
         let Some(assignment) = self.assignments.get(&shard) else { return };
-        let AssignmentPhase::Free { clean, avoid } = assignment.phase else { return };
-        let Some(expected) = assignment.epoch else {
+        let AssignmentPhase::Free { clean: cleanly_stopped_epoch, avoid } = assignment.phase else { return };
+        let Some(current_epoch) = assignment.epoch else {
             // The order has to name the shard's epoch, which is still being read.
             return;
         };
-        if !assignment.may_be_placed(at) {
+        let pauses_after_failures = !assignment.may_be_placed(at);
+        if pauses_after_failures {
             return;
         }
 
         let mut candidates = self.candidates(at);
         if let Some(assignment) = self.assignments.get_mut(&shard) {
+            // After repeated failures, the brokers that were tried already are left out.
             assignment.narrow_candidates(&mut candidates);
         }
         let Some(to) = balance::choose_broker(&candidates, avoid) else {
@@ -50,12 +55,18 @@ impl ControllerState {
         };
 
         // After a clean stop of the last owner, none of its leases is in use, so the new owner need not wait.
-        let last_stop_was_clean = clean == Some(expected);
+        let last_stop_was_clean = cleanly_stopped_epoch == Some(current_epoch);
         let settle_ms = if last_stop_was_clean { 0 } else { self.timing.settle_ms };
         let order = self.next_order();
         if let Some(assignment) = self.assignments.get_mut(&shard) {
-            assignment.phase =
-                AssignmentPhase::Ordered { to, order, expected, settle_ms, clean, since: at.active_time };
+            assignment.phase = AssignmentPhase::Ordered {
+                to,
+                order,
+                expected: current_epoch,
+                settle_ms,
+                clean: cleanly_stopped_epoch,
+                since: at.active_time,
+            };
             self.answers_due.insert(to);
         }
     }
@@ -66,12 +77,13 @@ impl ControllerState {
             if registration.accepts_shards()
                 && let Some(id) = registration.id()
             {
+                let may_receive_moves = registration.is_settled(at, &self.timing);
                 candidates.push(PlacementCandidate {
                     incarnation,
                     id,
                     zone: registration.heartbeat.broker.zone.clone(),
                     shards: self.shards_of(incarnation),
-                    settled: registration.is_settled(at, &self.timing),
+                    settled: may_receive_moves,
                     failed_recently: registration.failed_recently(at, &self.timing),
                 });
             }
@@ -104,7 +116,8 @@ impl ControllerState {
         }
 
         // Moves for other reasons than draining wait until all brokers have registered, and all shards have an owner.
-        let is_at_rest = running_moves == 0 && self.is_settled(at) && self.is_complete();
+        let brokers_had_time_to_register = self.is_settled(at);
+        let is_at_rest = running_moves == 0 && brokers_had_time_to_register && self.is_complete();
         if !is_at_rest {
             return;
         }
@@ -148,13 +161,13 @@ impl ControllerState {
     /// Finds a stalled shard, provided that another broker's writes are healthy. If no broker can write, the bucket itself has
     /// stalled, and moves would only add load.
     fn next_stalled_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
+        // The limit is longer on a slow bucket.
         let stall_ms = at.extended(self.timing.undurable_limit_ms);
         let healthy_ms = stall_ms / HEALTHY_WRITE_DIVISOR;
         for (&shard, assignment) in &self.assignments {
             let AssignmentPhase::Held { by, .. } = assignment.phase else { continue };
-            let Some(owner) = self.registry.get(by) else { continue };
-            let Some(claim) = owner.claims().iter().find(|claim| claim.shard == shard) else { continue };
-            if claim.undurable_ms <= stall_ms || self.was_moved(at, shard) {
+            let has_stalled = self.oldest_write_in_shard_ms(by, shard) > stall_ms;
+            if !has_stalled || self.was_moved(at, shard) {
                 continue;
             }
 
@@ -166,6 +179,12 @@ impl ControllerState {
             }
         }
         None
+    }
+
+    /// The age of a shard's oldest write that is not durable yet; 0 if its owner reports none.
+    fn oldest_write_in_shard_ms(&self, owner: Incarnation, shard: ShardId) -> u64 {
+        let Some(registration) = self.registry.get(owner) else { return 0 };
+        registration.claims().iter().find(|claim| claim.shard == shard).map_or(0, |claim| claim.undurable_ms)
     }
 
     /// The age of a broker's oldest write that is not durable yet, over all its shards.
@@ -187,8 +206,8 @@ impl ControllerState {
     }
 
     fn is_movable(&self, at: &Moment, shard: ShardId) -> bool {
-        let has_settled = self.assignments.get(&shard).is_some_and(|assignment| assignment.has_settled());
-        shard != CATALOG_SHARD && has_settled && !self.was_moved(at, shard)
+        let would_stop_cleanly = self.assignments.get(&shard).is_some_and(|assignment| assignment.has_settled());
+        shard != CATALOG_SHARD && would_stop_cleanly && !self.was_moved(at, shard)
     }
 
     /// Whether the shard was moved so recently that it should not move again yet.

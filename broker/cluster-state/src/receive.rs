@@ -84,7 +84,7 @@ impl ClusterNode {
         let Some(controller) = controller else { return false };
         let is_newer = self.election.learn_controller(at, &controller);
         if is_newer {
-            self.heartbeat_due = at.active_time;
+            self.make_heartbeat_due(at);
         }
         is_newer
     }
@@ -100,7 +100,7 @@ impl ClusterNode {
         let skew_ms = heartbeat.wall_ms.abs_diff(at.now.wall_ms);
         let skewed = skew_ms > self.timing.max_skew_ms;
         if heartbeat.clock_trusted && !skewed {
-            // This fails only for times that are too far ahead, which `skewed` excludes.
+            // The cluster's time takes this clock into account. That fails only if it is too far ahead, which `skewed` excludes.
             let _ = self.clock.observe(at.now, heartbeat.wall_ms);
         }
         state.heartbeat(at, heartbeat, skewed, effects);
@@ -129,7 +129,8 @@ impl ClusterNode {
 
         // A controller of release 0.1.0 leaves active features that it does not know out of its view. Its answers are ignored,
         // so that it counts as silent and another broker replaces it.
-        let keeps_active_features = answer.view.features.includes(self.view.features.flagged());
+        let features_unknown_to_first_release = self.view.features.flagged();
+        let keeps_active_features = answer.view.features.includes(features_unknown_to_first_release);
         if !keeps_active_features {
             return;
         }
@@ -143,47 +144,56 @@ impl ClusterNode {
 
         // The error means that the controller's time is too far ahead. That time is then not adopted, and a metric shows the skew.
         let _ = self.clock.observe(at.now, answer.cluster_ms);
-        self.renew_leases(at, &answer, self.is_own_answer(&answer));
+
+        if let Some(sent_at) = self.sending_time(answer.sequence) {
+            self.answered_sequence = self.answered_sequence.max(answer.sequence);
+            self.end_silence_if_proof_is_recent(at, proof_start(&answer, sent_at));
+            self.renew_shard_leases(at, &answer, sent_at);
+            self.renew_catalog_lease(at, &answer, sent_at);
+        }
+
         self.apply_registration(at, &answer.registration, effects);
         let accepts_shards = self.accepts_shards();
         self.ownership.follow(at, &answer.orders, accepts_shards, effects);
 
         if is_new_controller {
             // The next heartbeat shows the new controller that its answers arrive.
-            self.heartbeat_due = at.active_time;
+            self.make_heartbeat_due(at);
         }
     }
 
-    /// Records that a heartbeat was answered, and renews the leases on the shards and on the catalog.
-    fn renew_leases(&mut self, at: &Moment, answer: &Answer, is_own_answer: bool) {
-        let Some(heartbeat) = self.sent_heartbeats.iter().find(|heartbeat| heartbeat.sequence == answer.sequence)
-        else {
-            // The heartbeat is so old that its sending time is forgotten, and the leases would count from that time.
-            return;
-        };
-        let sent_at = heartbeat.sent_at;
-        self.answered_sequence = self.answered_sequence.max(answer.sequence);
+    /// When the heartbeat with this number was sent; `None` if it is so old that the time is forgotten.
+    fn sending_time(&self, sequence: u64) -> Option<ClockReading> {
+        let heartbeat = self.sent_heartbeats.iter().find(|heartbeat| heartbeat.sequence == sequence)?;
+        Some(heartbeat.sent_at)
+    }
 
-        // When the controller last proved that it owns shard 0, on this machine's clocks.
-        let proof_start = sent_at.offset(answer.proof_offset_ms);
-        self.end_silence_if_proof_is_recent(at, proof_start);
+    /// A controller gives itself only short leases, because the next controller reassigns its shards immediately.
+    fn lease_length_ms(&self, answer: &Answer, usual_ms: u64) -> u64 {
+        if self.is_own_answer(answer) { self.timing.proven_lease_ms } else { usual_ms }
+    }
 
-        // A controller gives itself only short leases, because the next controller reassigns its shards immediately.
-        let shard_lease_ms = if is_own_answer { self.timing.proven_lease_ms } else { self.timing.shard_lease_ms };
-        let catalog_lease_ms = if is_own_answer { self.timing.proven_lease_ms } else { self.timing.granted_lease_ms };
-        self.ownership.granted(at, &answer.granted, proof_start, answer.lease_from(sent_at), shard_lease_ms);
+    fn renew_shard_leases(&mut self, at: &Moment, answer: &Answer, sent_at: ClockReading) {
+        let lease_start = answer.lease_from(sent_at);
+        let lease_ms = self.lease_length_ms(answer, self.timing.shard_lease_ms);
+        self.ownership.granted(at, &answer.granted, proof_start(answer, sent_at), lease_start, lease_ms);
+    }
 
-        if let RegistrationState::Registered(_) = answer.registration {
-            let lease_start = catalog_lease_start(answer, sent_at);
-            debug_assert!(
-                lease_start.monotonic <= proof_start.monotonic,
-                "a catalog lease never starts after its proof"
-            );
-            self.add_catalog_lease(at, Lease::new(lease_start, catalog_lease_ms));
-            if !is_own_answer {
-                // Another controller has accepted this broker, which resets its back-off in elections.
-                self.election.registered();
-            }
+    /// Renews the lease on the catalog, which only a registered broker gets.
+    fn renew_catalog_lease(&mut self, at: &Moment, answer: &Answer, sent_at: ClockReading) {
+        let RegistrationState::Registered(_) = answer.registration else { return };
+
+        let lease_start = catalog_lease_start(answer, sent_at);
+        debug_assert!(
+            lease_start.monotonic <= proof_start(answer, sent_at).monotonic,
+            "a catalog lease never starts after its proof"
+        );
+        let lease_ms = self.lease_length_ms(answer, self.timing.granted_lease_ms);
+        self.add_catalog_lease(at, Lease::new(lease_start, lease_ms));
+
+        if !self.is_own_answer(answer) {
+            // Another controller has accepted this broker, which resets its back-off in elections.
+            self.election.registered();
         }
     }
 
@@ -238,6 +248,11 @@ impl ClusterNode {
             effects.push(Effect::Refused { reason: reason.clone(), lasting });
         }
     }
+}
+
+/// When the controller last proved that it owns shard 0, on this machine's clocks.
+fn proof_start(answer: &Answer, sent_at: ClockReading) -> ClockReading {
+    sent_at.offset(answer.proof_offset_ms)
 }
 
 /// The lease on the catalog counts from the oldest of three moments: the proof, the last time that this broker's catalog was

@@ -28,6 +28,17 @@ use super::suspicion::{FailureSign, SuspicionCause};
 use super::time::{ActiveTime, Moment};
 use super::timing::ClusterTiming;
 
+/// Whether the controller has lost contact with a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Contact {
+    /// Answers reach the broker, or it is too new to tell.
+    Intact,
+    /// No answer has reached the broker for the failover time.
+    TimedOut,
+    /// The broker is suspected until it has received the answer to a later heartbeat than `suspected_sequence`.
+    Suspected { suspected_sequence: u64 },
+}
+
 #[derive(Debug)]
 pub(super) struct BrokerRegistration {
     /// The newest heartbeat.
@@ -41,14 +52,9 @@ pub(super) struct BrokerRegistration {
     first_sequence: u64,
     /// When a heartbeat last showed that the controller's answers arrive.
     last_reachable: ActiveTime,
-    /// Contact was lost: no answer has reached the broker for the failover time, or the broker is suspected. A new broker has
-    /// not lost contact, but is not [reachable](Self::is_reachable) yet either.
-    is_unreachable: bool,
+    contact: Contact,
     /// The first sign of a failure since the newest heartbeat.
     pub(super) sign: Option<FailureSign>,
-    /// The number of the broker's newest heartbeat when it was suspected. The suspicion ends when the broker has received the
-    /// answer to a later heartbeat.
-    suspected_sequence: Option<u64>,
     /// The broker may have a lease on the catalog until this time.
     pub(super) leased_until: ActiveTime,
     /// When the broker last failed to open a shard.
@@ -65,9 +71,8 @@ impl BrokerRegistration {
             joined: at.active_time,
             first_sequence: heartbeat.sequence,
             last_reachable: at.active_time,
-            is_unreachable: false,
+            contact: Contact::Intact,
             sign: None,
-            suspected_sequence: None,
             leased_until: at.active_time,
             failed: None,
             skewed,
@@ -89,23 +94,39 @@ impl BrokerRegistration {
     /// Whether answers reach the broker. Without them it cannot get shards.
     pub(super) fn is_reachable(&self) -> bool {
         let has_heard_this_controller = self.heartbeat.heard >= self.first_sequence;
-        has_heard_this_controller && !self.is_unreachable
+        has_heard_this_controller && self.contact == Contact::Intact
     }
 
     pub(super) fn is_suspected(&self) -> bool {
-        self.suspected_sequence.is_some()
+        matches!(self.contact, Contact::Suspected { .. })
+    }
+
+    /// Whether the broker's next heartbeat shows that the controller's answers reach it.
+    fn hears_answers(&self, heartbeat: &Heartbeat) -> bool {
+        // A suspected broker must have got the answer to a heartbeat that arrived after the suspicion began. A heartbeat alone
+        // is not enough, because it may be the last one of a killed broker.
+        if let Contact::Suspected { suspected_sequence } = self.contact
+            && heartbeat.heard <= suspected_sequence
+        {
+            return false;
+        }
+
+        let reports_new_answer = heartbeat.heard > self.heartbeat.heard;
+        let was_previous_heartbeat_answered = heartbeat.heard + 1 >= heartbeat.sequence;
+        reports_new_answer || was_previous_heartbeat_answered
     }
 
     /// Records that the controller's answers reach the broker, which also ends a suspicion.
     fn mark_reachable(&mut self, at: &Moment) {
         self.last_reachable = at.active_time;
-        self.is_unreachable = false;
-        self.suspected_sequence = None;
+        self.contact = Contact::Intact;
     }
 
-    /// Records that contact is lost, which frees the broker's id.
-    fn mark_unreachable(&mut self) {
-        self.is_unreachable = true;
+    /// Records that no answer has reached the broker for too long, which frees its id. A suspicion stays.
+    fn mark_timed_out(&mut self) {
+        if self.contact == Contact::Intact {
+            self.contact = Contact::TimedOut;
+        }
         self.state = RegistrationState::Waiting;
     }
 
@@ -131,8 +152,8 @@ impl BrokerRegistration {
     /// Marks the broker as suspected. The registration stays: the broker may have a lease on the catalog, which holds
     /// back catalog changes.
     pub(super) fn suspect(&mut self) {
-        self.suspected_sequence = Some(self.heartbeat.sequence);
-        self.mark_unreachable();
+        self.contact = Contact::Suspected { suspected_sequence: self.heartbeat.sequence };
+        self.state = RegistrationState::Waiting;
     }
 
     /// Time since the newest heartbeat (ms).
@@ -165,8 +186,10 @@ pub(super) struct BrokerRegistry {
 /// Effect of a heartbeat on the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeartbeatOutcome {
-    /// The heartbeat was ignored: a newer one has arrived before, or the limit of brokers is reached.
+    /// The heartbeat was ignored, because it or a newer one has arrived before.
     Outdated,
+    /// The heartbeat of a new broker was ignored, because the registry is full.
+    TooManyBrokers,
     /// The broker's registration was renewed.
     Known,
     /// The broker was added.
@@ -228,16 +251,14 @@ impl BrokerRegistry {
         }
         let is_new = old_registration.is_none();
         if is_new && self.by_incarnation.len() >= PEER_BROKERS {
-            return HeartbeatOutcome::Outdated;
+            return HeartbeatOutcome::TooManyBrokers;
         }
 
         self.supersede(at, &heartbeat.broker);
-        let hears_answers = self.hears_answers(&heartbeat);
-        let was_unreachable = self.get(incarnation).is_some_and(|registration| registration.is_unreachable);
-        let state = if was_unreachable && !hears_answers {
-            RegistrationState::Waiting
-        } else {
-            self.next_state(&heartbeat, may_assign_ids, active_features)
+        let contact = self.update_contact(at, &heartbeat);
+        let state = match contact {
+            Contact::Intact => self.next_state(&heartbeat, may_assign_ids, active_features),
+            Contact::TimedOut | Contact::Suspected { .. } => RegistrationState::Waiting,
         };
 
         let registration =
@@ -245,25 +266,17 @@ impl BrokerRegistry {
         registration.record_heartbeat(at, heartbeat);
         registration.state = state;
         registration.skewed = skewed;
-        if hears_answers {
-            registration.mark_reachable(at);
-        }
 
         if is_new { HeartbeatOutcome::Registered } else { HeartbeatOutcome::Known }
     }
 
-    /// Whether a new heartbeat shows that the controller's answers reach its broker.
-    fn hears_answers(&self, heartbeat: &Heartbeat) -> bool {
-        let registration = self.get(heartbeat.broker.incarnation);
-        let last_heard = registration.map_or(0, |registration| registration.heartbeat.heard);
-        let suspected_sequence = registration.and_then(|registration| registration.suspected_sequence);
-
-        let reports_new_answer = heartbeat.heard > last_heard;
-        let was_previous_heartbeat_answered = heartbeat.heard + 1 >= heartbeat.sequence;
-        // A suspected broker must have got the answer to a heartbeat that arrived after the suspicion began. A heartbeat alone
-        // is not enough, because it may be the last one of a killed broker.
-        let is_clear_of_suspicion = suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence);
-        (reports_new_answer || was_previous_heartbeat_answered) && is_clear_of_suspicion
+    /// Restores the contact with the sender of a heartbeat if that shows that answers arrive. Returns the resulting contact.
+    fn update_contact(&mut self, at: &Moment, heartbeat: &Heartbeat) -> Contact {
+        let Some(registration) = self.get_mut(heartbeat.broker.incarnation) else { return Contact::Intact };
+        if registration.hears_answers(heartbeat) {
+            registration.mark_reachable(at);
+        }
+        registration.contact
     }
 
     /// Frees the ids of other processes at the address of `broker`. For a process that started before `broker`, it also
@@ -339,7 +352,7 @@ impl BrokerRegistry {
         self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < limit_ms);
         for registration in self.by_incarnation.values_mut() {
             if at.active_time.since(registration.last_reachable) >= limit_ms {
-                registration.mark_unreachable();
+                registration.mark_timed_out();
             }
         }
     }

@@ -10,10 +10,10 @@
 //! A controller with a successor hands over shard 0, which holds the catalog, last. It then drains like any other broker.
 
 use super::controller::ControllerState;
-use super::election::Candidacy;
+use super::election::{Candidacy, Takeover};
 use super::event::Effect;
 use super::features::Feature;
-use super::message::{CATALOG_SHARD, Epoch, Heartbeat, Message};
+use super::message::{CATALOG_SHARD, Epoch, Heartbeat, Incarnation, Message};
 use super::node::{ClusterNode, SentHeartbeat};
 use super::time::Moment;
 
@@ -46,21 +46,27 @@ impl ClusterNode {
     /// sends a heartbeat if one is due.
     fn exchange_heartbeats(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         for _ in 0..MAX_ROUNDS_PER_TICK {
-            if let Some(state) = &mut self.controller_state {
-                state.tick(at, &mut self.requests, effects);
-                self.view = state.view().clone();
-            }
-            self.send_answers(at, effects);
+            self.run_controller(at, effects);
             self.ownership.tick(at, &self.view, effects);
 
             // A change of a shard's state is reported at once, without waiting for the regular heartbeat.
-            let has_news = std::mem::take(&mut self.ownership.has_news);
+            let has_news = self.ownership.take_news();
             let is_heartbeat_due = has_news || at.active_time >= self.heartbeat_due;
             if !is_heartbeat_due {
                 break;
             }
             self.send_heartbeat(at, effects);
         }
+    }
+
+    /// Makes the controller's decisions and sends its answers, if this broker is the controller.
+    fn run_controller(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
+        if let Some(state) = &mut self.controller_state {
+            let last_request_id = &mut self.requests;
+            state.tick(at, last_request_id, effects);
+            self.view = state.view().clone();
+        }
+        self.send_answers(at, effects);
     }
 
     /// Compares the wall clock with the bucket's when that is due. A broker with a wrong wall clock releases its
@@ -71,14 +77,10 @@ impl ClusterNode {
             self.release_all_shards(at, effects);
         }
 
-        // When a doubt arises, a check that was scheduled with the long interval is done at once.
         let is_in_doubt = !is_clock_trusted || !self.clock_checked;
-        let latest_recheck = at.active_time + CLOCK_RECHECK_MS;
-        if is_in_doubt && self.store_clock_due > latest_recheck {
-            self.store_clock_due = at.active_time;
-        }
-
-        if at.active_time >= self.store_clock_due {
+        let is_next_check_far_off = self.store_clock_due > at.active_time + CLOCK_RECHECK_MS;
+        let cannot_wait = is_in_doubt && is_next_check_far_off;
+        if cannot_wait || at.active_time >= self.store_clock_due {
             let interval_ms = if is_in_doubt { CLOCK_RECHECK_MS } else { CLOCK_CHECK_MS };
             self.store_clock_due = at.active_time + interval_ms;
             effects.push(Effect::ReadStoreClock);
@@ -123,8 +125,9 @@ impl ClusterNode {
     fn run_election(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let candidacy = self.candidacy(at);
         let address = &self.identity.address;
-        let epoch_to_open = self.election.tick(at, candidacy, &self.view, address, &mut self.requests, effects);
-        if let Some(expected_epoch) = epoch_to_open {
+        let last_request_id = &mut self.requests;
+        let takeover = self.election.tick(at, candidacy, &self.view, address, last_request_id, effects);
+        if let Some(Takeover { expected_epoch }) = takeover {
             // In epoch 0 the shard was never opened, so there is no previous owner whose lease has to expire.
             let settle_ms = if expected_epoch == 0 { 0 } else { self.timing.settle_ms };
             self.ownership.open_catalog(expected_epoch, settle_ms, effects);
@@ -135,16 +138,8 @@ impl ClusterNode {
         self.heartbeat_due = at.active_time + self.timing.heartbeat_ms;
         let Some(controller) = self.election.controller.clone() else { return };
 
-        self.sequence += 1;
-        if !self.ownership.is_idle() {
-            self.last_busy_sequence = self.sequence;
-        }
-        self.sent_heartbeats.push_back(SentHeartbeat { sequence: self.sequence, sent_at: at.now });
-        if self.sent_heartbeats.len() > MAX_SENT_HEARTBEATS {
-            self.sent_heartbeats.pop_front();
-        }
-
-        let heartbeat = self.build_heartbeat(at, controller.epoch);
+        let sequence = self.number_heartbeat(at);
+        let heartbeat = self.build_heartbeat(at, sequence, controller.epoch);
         match &mut self.controller_state {
             // The controller handles its own heartbeat. It is never skewed, because skew is measured against its clock.
             Some(state) => state.heartbeat(at, heartbeat, /* skewed */ false, effects),
@@ -158,14 +153,28 @@ impl ClusterNode {
         }
     }
 
-    fn build_heartbeat(&self, at: &Moment, controller_epoch: Epoch) -> Heartbeat {
+    /// Returns the number of a new heartbeat, and remembers what is needed to interpret its answer.
+    fn number_heartbeat(&mut self, at: &Moment) -> u64 {
+        self.sequence += 1;
+        if !self.ownership.is_idle() {
+            self.last_busy_sequence = self.sequence;
+        }
+        self.sent_heartbeats.push_back(SentHeartbeat { sequence: self.sequence, sent_at: at.now });
+        if self.sent_heartbeats.len() > MAX_SENT_HEARTBEATS {
+            self.sent_heartbeats.pop_front();
+        }
+        self.sequence
+    }
+
+    fn build_heartbeat(&self, at: &Moment, sequence: u64, controller_epoch: Epoch) -> Heartbeat {
         let mut broker = self.identity.clone();
         broker.features.wanted = broker.features.wanted.union(self.requested_features);
+        let active_features = self.view.features.union(self.stored_features);
 
         Heartbeat {
             broker,
             id: self.id,
-            sequence: self.sequence,
+            sequence,
             heard: self.answered_sequence,
             controller: controller_epoch,
             wall_ms: at.now.wall_ms,
@@ -173,7 +182,8 @@ impl ClusterNode {
             draining: self.draining,
             leaving: self.stopped,
             catalog_version: self.catalog_version,
-            active_flags: self.view.features.union(self.stored_features).flagged(),
+            // This leaves out the two oldest features, which have no flag.
+            active_flags: active_features.flagged(),
             shards: self.ownership.claims(at),
             shard_lease_ms: Some(self.timing.shard_lease_ms),
             failed_orders: self.ownership.failed_orders(),
@@ -181,22 +191,28 @@ impl ClusterNode {
         }
     }
 
-    /// Sends the answers that are due, if this broker is the controller. The answer to its own heartbeat is applied directly.
+    /// Sends the answers that are due, if this broker is the controller.
     fn send_answers(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let cluster_ms = self.clock.now_ms(at.now);
-        while let Some(state) = &mut self.controller_state {
-            let Some(to) = state.answers_due.pop_first() else { break };
-            let Some(answer) = state.answer(at, to, cluster_ms) else {
-                // The broker has left the registry.
-                continue;
-            };
+        while let Some(to) = self.take_next_recipient() {
+            self.send_answer(at, to, cluster_ms, effects);
+        }
+    }
 
-            let address = state.registry.get(to).map(|registration| registration.heartbeat.broker.address.clone());
-            if to == self.identity.incarnation {
-                self.apply_answer(at, answer, effects);
-            } else if let Some(address) = address {
-                effects.push(Effect::Send { to: address, message: Message::Answer(Box::new(answer)) });
-            }
+    fn take_next_recipient(&mut self) -> Option<Incarnation> {
+        self.controller_state.as_mut()?.answers_due.pop_first()
+    }
+
+    /// Answers one broker, unless it has left the registry. The controller's answer to itself is applied directly.
+    fn send_answer(&mut self, at: &Moment, to: Incarnation, cluster_ms: i64, effects: &mut Vec<Effect>) {
+        let Some(state) = &mut self.controller_state else { return };
+        let Some(answer) = state.answer(at, to, cluster_ms) else { return };
+
+        if to == self.identity.incarnation {
+            self.apply_answer(at, answer, effects);
+        } else if let Some(registration) = state.registry.get(to) {
+            let address = registration.heartbeat.broker.address.clone();
+            effects.push(Effect::Send { to: address, message: Message::Answer(Box::new(answer)) });
         }
     }
 

@@ -18,13 +18,13 @@ use crate::balancer::placement::zone_positions;
 use crate::balancer::{BrokerId, Cluster, Load, Partition, Reason, ShardId};
 
 /// A position in [`Layout::brokers`]. It is not the broker's id.
-type BrokerPosition = usize;
+pub(crate) type BrokerPosition = usize;
 /// A position in [`Layout::zones`].
-type ZonePosition = usize;
+pub(crate) type ZonePosition = usize;
 /// A position in [`Layout::topics`].
-type TopicPosition = usize;
+pub(crate) type TopicPosition = usize;
 /// A position in [`Layout::partitions`]. It is not the partition's index in its topic.
-type PartitionPosition = usize;
+pub(crate) type PartitionPosition = usize;
 
 #[derive(Clone)]
 pub(crate) struct Layout {
@@ -115,6 +115,20 @@ impl ShardLoad {
     pub(crate) fn is_busy(&self) -> bool {
         self.writes >= BUSY_WRITES
     }
+
+    fn receiving_rank(&self) -> ReceivingRank {
+        ReceivingRank {
+            is_busy: self.is_busy(),
+            is_busy_and_pinned: self.is_busy() && self.has_pinned,
+            partitions: self.partitions,
+        }
+    }
+
+    fn add_partition(&mut self, partition: &Partition, load: &Load) {
+        self.partitions += 1;
+        self.writes += load.writes;
+        self.has_pinned |= partition.is_pinned;
+    }
 }
 
 /// How full a broker is, when partitions of one topic are placed. Values are compared field by field: the broker whose zone has
@@ -173,9 +187,8 @@ impl Measurements {
         for partition in &cluster.partitions {
             let load = history.load(partition.key);
             let shard = shards.get_mut(&partition.shard).expect("every shard of a settled cluster has an owner");
-            shard.partitions += 1;
-            shard.writes += load.writes;
-            shard.has_pinned |= partition.is_pinned;
+            shard.add_partition(partition, &load);
+
             *broker_weight.entry(shard.owner).or_default() += load.weight();
             *broker_partitions.entry(shard.owner).or_default() += 1;
             *topic_bytes.entry(partition.key.topic).or_default() += load.bytes();
@@ -302,7 +315,7 @@ impl Layout {
     /// `counts` has the number of the topic's partitions on each broker.
     pub(crate) fn receiver(&self, topic: TopicPosition, zone: Option<ZonePosition>, counts: &[u32]) -> BrokerPosition {
         let best = (0..self.brokers.len()).min_by_key(|broker| BrokerRank {
-            is_outside_zone: Some(self.brokers[*broker].zone) != zone,
+            is_outside_zone: zone.is_some_and(|zone| self.brokers[*broker].zone != zone),
             fullness: self.fullness(topic, *broker, counts),
         });
         best.expect("a partition has an owner")
@@ -320,19 +333,14 @@ impl Layout {
     }
 }
 
-/// Chooses the receiving shard of each broker that has a shard.
+/// Chooses the receiving shard of each broker that has a shard. Among shards of equal rank, the highest number wins.
 fn receiving_shards(shards: &BTreeMap<ShardId, ShardLoad>) -> BTreeMap<BrokerId, ShardId> {
-    let mut ranked_shards: Vec<_> = shards.iter().collect();
-    ranked_shards.sort_by_key(|(_, shard)| ReceivingRank {
-        is_busy: shard.is_busy(),
-        is_busy_and_pinned: shard.is_busy() && shard.has_pinned,
-        partitions: shard.partitions,
-    });
-
-    // Later entries replace earlier ones, so each broker is left with its shard of the highest rank.
-    let mut shard_by_broker = BTreeMap::new();
-    for (number, shard) in ranked_shards {
-        shard_by_broker.insert(shard.owner, *number);
+    let mut shard_by_broker: BTreeMap<BrokerId, ShardId> = BTreeMap::new();
+    for (&number, shard) in shards {
+        let best_so_far = shard_by_broker.get(&shard.owner).map(|best_number| &shards[best_number]);
+        if best_so_far.is_none_or(|best| shard.receiving_rank() >= best.receiving_rank()) {
+            shard_by_broker.insert(shard.owner, number);
+        }
     }
     shard_by_broker
 }

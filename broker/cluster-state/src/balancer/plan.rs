@@ -2,7 +2,10 @@
 //!
 //! A cluster is *settled* if every shard has an owner and nothing is moving. A shard is *busy* if it is written often
 //! enough for its requests to the bucket to cost money. A broker needs only one busy shard; its others are *surplus*.
-//! The [parent module](super) lists the steps of a plan.
+//!
+//! A plan is made by moving partitions in a [`Layout`], a working copy of the cluster. Surplus shards are emptied first. Then
+//! the zones, the brokers' *weights* (their traffic) and their numbers of partitions are evened out. A *pinned* partition,
+//! which a person has placed or which is still moving, stays where it is.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -67,6 +70,12 @@ pub struct Move {
     pub reason: Reason,
 }
 
+impl Move {
+    fn needs_new_shard(&self) -> bool {
+        self.to_shard.is_none()
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The number of new shards. If there are any, the moves are only a forecast: the plan is made again when they have owners.
@@ -94,6 +103,7 @@ pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
 
     let mut found: Vec<_> =
         weights::overloaded(&layout).into_iter().map(|broker| Finding::Overloaded(layout.brokers[broker].id)).collect();
+    // A *costly* topic is spread unevenly over the zones, and has enough traffic to be worth moves.
     if !zones::costly_topics(&layout).is_empty() {
         found.push(Finding::Zones);
     }
@@ -111,20 +121,23 @@ pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -
     let max_new_shards = room_for_shards(cluster);
     let layout = current_layout(cluster, history);
     let has_uneven_counts = counts::are_uneven(&layout);
-    let mut moves = plan_moves(cluster, layout, trigger);
+    let moves = plan_moves(cluster, layout, trigger);
+    if !moves.iter().any(Move::needs_new_shard) {
+        return Plan { shards_to_add: 0, moves };
+    }
 
     // A new shard is worth its cost only for partitions with traffic, or if the numbers of partitions are uneven.
     let brokers_needing_shard: BTreeSet<_> = moves
         .iter()
-        .filter(|planned| planned.to_shard.is_none())
+        .filter(|planned| planned.needs_new_shard())
         .filter(|planned| planned.bytes > 0 || has_uneven_counts)
         .map(|planned| planned.to_broker)
         .collect();
 
     // If new shards would get only a few idle partitions, the plan is made again without them.
-    if brokers_needing_shard.is_empty() && moves.iter().any(|planned| planned.to_shard.is_none()) {
+    if brokers_needing_shard.is_empty() {
         let layout_without_new_shards = Layout::new(cluster, history, NewShards::Forbidden);
-        moves = plan_moves(cluster, layout_without_new_shards, trigger);
+        return Plan { shards_to_add: 0, moves: plan_moves(cluster, layout_without_new_shards, trigger) };
     }
     Plan { shards_to_add: brokers_needing_shard.len().min(max_new_shards) as u32, moves }
 }
@@ -163,6 +176,7 @@ fn plan_moves(cluster: &Cluster, mut layout: Layout, trigger: Trigger) -> Vec<Mo
 
 /// Evens out the zones, then the weights, and then the numbers of partitions.
 fn even_out(layout: &mut Layout, trigger: Trigger) {
+    // A command spreads every uneven topic, even one whose traffic is not worth the moves.
     let topics = match trigger {
         Trigger::Automatic => zones::costly_topics(layout),
         Trigger::Command => zones::uneven_topics(layout),

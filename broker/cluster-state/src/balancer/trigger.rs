@@ -82,6 +82,46 @@ impl fmt::Display for Wait {
     }
 }
 
+/// Whether the loads of all present brokers are known.
+#[derive(Clone, Copy)]
+enum Measured {
+    /// The balancer waits for a usable poll.
+    NotYet,
+    /// This broker has not reported in the last poll.
+    LacksReport(BrokerId),
+    Completely,
+}
+
+/// Measures how long ago a broker has joined or left.
+struct ChangeClock {
+    /// The measured time since a broker has joined or left.
+    since_change: Duration,
+    /// The part of `since_change` in which some broker had a significant load.
+    loaded_since_change: Duration,
+    /// No broker had a significant load at the last poll.
+    is_quiet: bool,
+}
+
+impl ChangeClock {
+    fn new() -> Self {
+        Self { since_change: Duration::ZERO, loaded_since_change: Duration::ZERO, is_quiet: true }
+    }
+
+    fn advance(&mut self, interval: Duration, is_quiet: bool) {
+        self.is_quiet = is_quiet;
+        self.since_change += interval;
+        if !is_quiet {
+            self.loaded_since_change += interval;
+        }
+    }
+
+    /// In a cluster under load, only the time under load counts. So the change is still recent for a broker that was added
+    /// long before the load arrived.
+    fn elapsed(&self) -> Duration {
+        if self.is_quiet { self.since_change } else { self.loaded_since_change }
+    }
+}
+
 /// The balancer of one controller. The next controller starts with a new one.
 pub struct Balancer {
     timing: BalancerTiming,
@@ -90,18 +130,11 @@ pub struct Balancer {
     brokers: Vec<Broker>,
     owners: BTreeMap<ShardId, BrokerId>,
 
-    /// `Ok` if the loads of all present brokers are known, or else the reason why they are not.
-    measured: Result<(), Unsettled>,
+    measured: Measured,
     /// Whether the cluster has been settled since the last poll. If not, the loads are distorted: clients have paused
     /// or caught up.
     is_undisturbed: bool,
-
-    /// The measured time since a broker has joined or left.
-    since_change: Duration,
-    /// The part of `since_change` in which some broker had a significant load.
-    loaded_since_change: Duration,
-    /// No broker had a significant load at the last poll.
-    is_quiet: bool,
+    change_clock: ChangeClock,
 
     /// The current findings, and how long each has lasted.
     findings: BTreeMap<Finding, Duration>,
@@ -118,11 +151,9 @@ impl Balancer {
             history: LoadHistory::default(),
             brokers: Vec::new(),
             owners: BTreeMap::new(),
-            measured: Err(Unsettled::Measuring),
+            measured: Measured::NotYet,
             is_undisturbed: false,
-            since_change: Duration::ZERO,
-            loaded_since_change: Duration::ZERO,
-            is_quiet: true,
+            change_clock: ChangeClock::new(),
             findings: BTreeMap::new(),
             planned: VecDeque::new(),
             trigger: Trigger::Automatic,
@@ -132,28 +163,29 @@ impl Balancer {
     /// Takes the result of a poll. The brokers have reported for `interval`, the time since the previous poll.
     pub fn record(&mut self, cluster: &Cluster, interval: Duration, reports: &LoadReports) {
         self.follow(cluster);
-        let is_settled = cluster.check_settled().is_ok();
-        let silent_broker = cluster.serving().find(|broker| !reports.contains_key(&broker.id));
-        let was_undisturbed = self.is_undisturbed;
-        self.is_undisturbed = is_settled && silent_broker.is_none();
 
-        if let Some(broker) = silent_broker {
-            self.measured = Err(Unsettled::NoReport(broker.id));
-        } else if self.measured.is_err() {
-            // All brokers have reported, so a missing report is no longer the reason to wait.
-            self.measured = Err(Unsettled::Measuring);
+        if let Some(silent_broker) = cluster.serving().find(|broker| !reports.contains_key(&broker.id)) {
+            self.measured = Measured::LacksReport(silent_broker.id);
+            self.is_undisturbed = false;
+            return;
         }
 
-        // The loads count only if the cluster was undisturbed from the previous poll until this one.
-        let are_loads_usable = was_undisturbed && self.is_undisturbed && !interval.is_zero();
+        let is_settled = cluster.check_settled().is_ok();
+        let are_loads_usable = self.is_undisturbed && is_settled && !interval.is_zero();
         if are_loads_usable {
             self.add_measurement(cluster, interval, reports);
+            self.measured = Measured::Completely;
+        } else if let Measured::LacksReport(_) = self.measured {
+            // All brokers have reported, so a missing report is no longer the reason to wait.
+            self.measured = Measured::NotYet;
         }
+
+        // The interval of the next poll begins here.
+        self.is_undisturbed = is_settled;
     }
 
     /// Adds the reported loads to the history, and updates the findings and their ages.
     fn add_measurement(&mut self, cluster: &Cluster, interval: Duration, reports: &LoadReports) {
-        self.measured = Ok(());
         self.history.add(self.timing.window, interval, reports.values().flatten());
 
         let findings = plan::examine(cluster, &self.history);
@@ -163,11 +195,7 @@ impl Balancer {
             self.findings.insert(finding, age + interval);
         }
 
-        self.is_quiet = findings.is_quiet;
-        self.since_change += interval;
-        if !self.is_quiet {
-            self.loaded_since_change += interval;
-        }
+        self.change_clock.advance(interval, findings.is_quiet);
     }
 
     /// Decides what to do now, and removes the returned moves from the plan. If `is_automatic` is false, the current plan is
@@ -251,7 +279,11 @@ impl Balancer {
     /// Checks that partitions may move: the cluster is settled, and the loads of all brokers are known.
     fn check_ready(&self, cluster: &Cluster) -> Result<(), Unsettled> {
         cluster.check_settled()?;
-        self.measured
+        match self.measured {
+            Measured::NotYet => Err(Unsettled::Measuring),
+            Measured::LacksReport(broker) => Err(Unsettled::NoReport(broker)),
+            Measured::Completely => Ok(()),
+        }
     }
 
     /// Catches up with the cluster: drops the measurements, findings and moves that its changes have made obsolete.
@@ -259,9 +291,8 @@ impl Balancer {
         let has_other_brokers = self.brokers != cluster.brokers;
         if has_other_brokers {
             self.brokers.clone_from(&cluster.brokers);
-            self.measured = Err(Unsettled::Measuring);
-            self.since_change = Duration::ZERO;
-            self.loaded_since_change = Duration::ZERO;
+            self.measured = Measured::NotYet;
+            self.change_clock = ChangeClock::new();
             self.findings.clear();
         }
 
@@ -278,11 +309,9 @@ impl Balancer {
 
     /// How long a finding has to last before partitions move.
     ///
-    /// The delay is shorter for a period after a broker has joined or left. In a cluster under load, only the time under
-    /// load counts towards that period. So a broker that was added before the load arrived also gets partitions quickly.
+    /// The delay is shorter for a period after a broker has joined or left.
     fn delay(&self, cluster: &Cluster) -> Duration {
-        let since_change = if self.is_quiet { self.since_change } else { self.loaded_since_change };
-        let is_change_recent = since_change <= self.timing.change_period;
+        let is_change_recent = self.change_clock.elapsed() <= self.timing.change_period;
         // During an upgrade or a drain, the same brokers will soon serve again, so there is no hurry.
         if is_change_recent && !cluster.is_in_maintenance() { self.timing.change_delay } else { self.timing.delay }
     }

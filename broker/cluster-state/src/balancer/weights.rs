@@ -11,12 +11,13 @@
 //! * A move *fits* for a partition of up to 35 MB/s, which takes neither broker more than 5 % past the mean.
 //! * Moves are *urgent* if the first broker's largest partition is below 30 MB/s, and so cannot explain its excess.
 //!
-//! Partitions, brokers and zones are positions in the lists of the [`Layout`].
+//! The moves are made in a [`Layout`], a working copy of the cluster. It lists the partitions with the heaviest first, and the
+//! brokers of each zone with the lightest first.
 
 use std::collections::BTreeSet;
 
 use crate::balancer::Reason;
-use crate::balancer::layout::Layout;
+use crate::balancer::layout::{BrokerPosition, Layout, PartitionPosition, ZonePosition};
 use crate::balancer::limits::{END_DIFFERENCE, SIGNIFICANT_LOAD, START_DIFFERENCE};
 
 /// After a move, the target must be lighter than the source was before, by at least this share of the partition's weight.
@@ -25,7 +26,7 @@ const MIN_GAIN: f64 = 0.25;
 /// A broker's smallest partitions are not moved while their sum is below this share of its weight. Moving them would take
 /// many moves and gain little.
 const SMALL_SHARE: f64 = 0.05;
-/// The maximum number of passes, which bounds the time for a plan. A few are usual.
+/// How often [`even_out`] repeats its steps at most, which bounds the time for a plan. A few times are usual.
 const MAX_PASSES: usize = 32;
 
 /// A difference between two brokers' weights is worth a move if it exceeds both of these limits.
@@ -44,7 +45,7 @@ const END: Threshold = Threshold { share: END_DIFFERENCE, weight: 0 };
 
 /// A broker to which a partition could move.
 struct Target {
-    broker: usize,
+    broker: BrokerPosition,
     /// The partition's broker is so far above the mean that even its small partitions move.
     is_urgent: bool,
     /// The move takes neither broker far beyond the mean, so it causes no other move.
@@ -95,7 +96,7 @@ impl MoveWeights {
 }
 
 /// The brokers that have a partition which is worth moving away.
-pub(crate) fn overloaded(layout: &Layout) -> BTreeSet<usize> {
+pub(crate) fn overloaded(layout: &Layout) -> BTreeSet<BrokerPosition> {
     let candidates = Pass::new(layout, START).candidates(layout);
     candidates.into_iter().map(|partition| layout.partitions[partition].broker).collect()
 }
@@ -120,7 +121,7 @@ pub(crate) fn even_out(layout: &mut Layout) {
 }
 
 /// Tries to move each partition in `zones` once, the largest first, so that few have to move. Returns whether any moved.
-fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, allowed: AllowedMoves) -> bool {
+fn move_partitions(layout: &mut Layout, zones: &BTreeSet<ZonePosition>, allowed: AllowedMoves) -> bool {
     let mut pass = Pass::new(layout, END);
     let mut has_moved = false;
     for partition in pass.candidates(layout) {
@@ -132,7 +133,7 @@ fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, allowed: Allowe
         // Earlier moves have changed the weights, so a candidate may have another target now, or none.
         let Some(target) = pass.target(layout, partition) else { continue };
         if target.fits || allowed == AllowedMoves::All {
-            pass.largest[target.broker] = pass.largest[target.broker].max(load.weight);
+            pass.note_arrival(target.broker, load.weight);
             layout.relocate(partition, target.broker, Reason::Load);
             has_moved = true;
         }
@@ -160,8 +161,13 @@ impl Pass {
         Self { threshold, mean: weight as f64 / layout.brokers.len() as f64, largest }
     }
 
+    /// Records that a partition of this weight moves to `broker`.
+    fn note_arrival(&mut self, broker: BrokerPosition, weight: u64) {
+        self.largest[broker] = self.largest[broker].max(weight);
+    }
+
     /// The partitions that have a target now, the largest first.
-    fn candidates(&self, layout: &Layout) -> Vec<usize> {
+    fn candidates(&self, layout: &Layout) -> Vec<PartitionPosition> {
         // The walk begins with the smallest partitions, and adds up the movable weight of each broker. Partitions are left
         // out until that sum reaches `SMALL_SHARE` of the broker's weight.
         let mut movable_weight = vec![0; layout.brokers.len()];
@@ -171,7 +177,8 @@ impl Pass {
             let Some(target) = self.target(layout, partition) else { continue };
             movable_weight[load.broker] += load.weight;
             let small_weight_limit = layout.brokers[load.broker].weight as f64 * SMALL_SHARE;
-            if target.is_urgent || movable_weight[load.broker] as f64 >= small_weight_limit {
+            let is_too_small = (movable_weight[load.broker] as f64) < small_weight_limit;
+            if target.is_urgent || !is_too_small {
                 candidates.push(partition);
             }
         }
@@ -181,7 +188,7 @@ impl Pass {
     }
 
     /// The least loaded broker to which a move of the partition is allowed and worthwhile.
-    fn target(&self, layout: &Layout, partition: usize) -> Option<Target> {
+    fn target(&self, layout: &Layout, partition: PartitionPosition) -> Option<Target> {
         let load = &layout.partitions[partition];
         if load.partition.is_pinned || load.weight == 0 {
             return None;
@@ -191,7 +198,7 @@ impl Pass {
         targets.into_iter().flatten().min_by_key(|target| layout.brokers[target.broker].weight)
     }
 
-    fn target_in_own_zone(&self, layout: &Layout, partition: usize) -> Option<Target> {
+    fn target_in_own_zone(&self, layout: &Layout, partition: PartitionPosition) -> Option<Target> {
         let load = &layout.partitions[partition];
         let zone = &layout.zones[layout.brokers[load.broker].zone];
         let lightest = zone.brokers.first()?;
@@ -200,7 +207,7 @@ impl Pass {
     }
 
     /// Looks only at the zones that have fewer partitions of the topic than the partition's own.
-    fn target_in_other_zone(&self, layout: &Layout, partition: usize) -> Option<Target> {
+    fn target_in_other_zone(&self, layout: &Layout, partition: PartitionPosition) -> Option<Target> {
         let load = &layout.partitions[partition];
         let own_zone = layout.brokers[load.broker].zone;
         let partitions_in_zone = &layout.topics[load.topic].in_zone;
@@ -215,7 +222,13 @@ impl Pass {
 
     /// Returns the broker as a target if a move of the partition to it is urgent or worthwhile. `mean` is the weight that both
     /// brokers should approach: the zone's mean for a move within a zone, and otherwise the cluster's.
-    fn judge(&self, layout: &Layout, partition: usize, broker: usize, mean: f64) -> Option<Target> {
+    fn judge(
+        &self,
+        layout: &Layout,
+        partition: PartitionPosition,
+        broker: BrokerPosition,
+        mean: f64,
+    ) -> Option<Target> {
         let load = &layout.partitions[partition];
         let weights = MoveWeights {
             partition: load.weight as f64,

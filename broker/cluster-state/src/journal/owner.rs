@@ -44,16 +44,35 @@ struct Follower {
     held: Sequence,
     /// A failed member gets no more writes. The writes that it holds still count towards acknowledgements.
     failed: bool,
-    /// The current row names the member.
-    is_current: bool,
-    /// The next row names the member.
-    is_next: bool,
+    named_by: NamedBy,
+}
+
+/// The rows that name a follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NamedBy {
+    CurrentRow,
+    NextRow,
+    BothRows,
 }
 
 impl Follower {
     /// A member that the next row, which has the number `row`, names for the first time.
     fn joining(member: JournalMember, row: Sequence) -> Self {
-        Self { member, joined: row, held: row, failed: false, is_current: false, is_next: true }
+        Self { member, joined: row, held: row, failed: false, named_by: NamedBy::NextRow }
+    }
+
+    fn is_current(&self) -> bool {
+        matches!(self.named_by, NamedBy::CurrentRow | NamedBy::BothRows)
+    }
+
+    fn is_next(&self) -> bool {
+        matches!(self.named_by, NamedBy::NextRow | NamedBy::BothRows)
+    }
+
+    fn add_to_next_row(&mut self) {
+        if self.named_by == NamedBy::CurrentRow {
+            self.named_by = NamedBy::BothRows;
+        }
     }
 
     /// Whether this is the membership of `broker` that began with the row `joined`, and it has not failed.
@@ -79,15 +98,11 @@ impl JournalOwner {
     /// A failed member is not named again until a row without it is durable. Joining again discards the writes that the
     /// member keeps, and until then a new owner may need them.
     pub fn next_members(&self, view: &View, shard: ShardId, excluded: &[Incarnation]) -> Option<Vec<JournalMember>> {
+        let failed_followers = self.followers.iter().filter(|follower| follower.failed);
         let mut excluded_brokers = excluded.to_vec();
-        let mut working_members = Vec::new();
-        for follower in &self.followers {
-            if follower.failed {
-                excluded_brokers.push(follower.member.incarnation);
-            } else {
-                working_members.push(follower.member.clone());
-            }
-        }
+        excluded_brokers.extend(failed_followers.map(|follower| follower.member.incarnation));
+
+        let mut working_members: Vec<_> = self.followers().map(|(member, _)| member.clone()).collect();
         let chosen_members = choose_members(view, shard, &working_members, &excluded_brokers);
 
         // The chosen members are sorted too, so the lists can be compared.
@@ -130,7 +145,7 @@ impl JournalOwner {
         self.next_row = Some(row);
         for member in members {
             match self.followers.iter_mut().find(|follower| follower.member.incarnation == member.incarnation) {
-                Some(follower) => follower.is_next = true,
+                Some(follower) => follower.add_to_next_row(),
                 None => {
                     joining.push(member.clone());
                     self.followers.push(Follower::joining(member.clone(), row));
@@ -170,10 +185,9 @@ impl JournalOwner {
     /// Completes a change of members, and drops those that only the old row has named.
     fn make_next_row_current(&mut self) {
         self.next_row = None;
-        self.followers.retain(|follower| follower.is_next);
+        self.followers.retain(Follower::is_next);
         for follower in &mut self.followers {
-            follower.is_current = true;
-            follower.is_next = false;
+            follower.named_by = NamedBy::CurrentRow;
         }
     }
 
@@ -184,20 +198,25 @@ impl JournalOwner {
 
     /// The write up to which all writes are acknowledged. It decreases only after [`close`](Self::close).
     pub fn acknowledged(&self) -> Sequence {
-        // A new owner finds the members through the row in the bucket. Without such members, no copy counts.
-        let bucket_names_members = self.followers.iter().any(|follower| follower.is_current);
-        if !bucket_names_members {
-            return self.durable;
+        match self.acknowledged_by_members() {
+            Some(last_write) => last_write.max(self.durable),
+            None => self.durable,
+        }
+    }
+
+    /// The last write that a new owner could recover from the members; `None` if it would find no members.
+    fn acknowledged_by_members(&self) -> Option<Sequence> {
+        // A new owner finds the members through the row in the bucket.
+        if !self.followers.iter().any(Follower::is_current) {
+            return None;
         }
 
-        let mut held_by_all = self.followers.iter().map(|follower| follower.held).min().unwrap_or(0);
-        // If the next row names no members, only the bucket can acknowledge the writes after that row.
-        if let Some(next_row) = self.next_row
-            && !self.followers.iter().any(|follower| follower.is_next)
-        {
-            held_by_all = held_by_all.min(next_row);
+        let held_by_all = self.followers.iter().map(|follower| follower.held).min()?;
+        match self.next_row {
+            // The next row names no members, so only the bucket can acknowledge the writes after it.
+            Some(next_row) if !self.followers.iter().any(Follower::is_next) => Some(held_by_all.min(next_row)),
+            _ => Some(held_by_all),
         }
-        held_by_all.max(self.durable)
     }
 
     /// Whether the members can acknowledge new writes, so that producers need not wait for the bucket. That takes a durable row
@@ -205,7 +224,7 @@ impl JournalOwner {
     pub fn acknowledges(&self) -> bool {
         self.may_change()
             && !self.followers.is_empty()
-            && self.followers.iter().all(|follower| follower.is_current && !follower.failed)
+            && self.followers.iter().all(|follower| follower.is_current() && !follower.failed)
     }
 }
 

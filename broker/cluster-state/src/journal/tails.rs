@@ -7,7 +7,7 @@
 //! [trims](JournalTails::trim) them when they are *durable*, which means in the bucket. After a failover, the new owner
 //! [seals](JournalTails::seal) the tail, so that the old owner can add nothing, and then [reads](JournalTails::read) it.
 //!
-//! Example for one shard:
+//! In this example for one shard, `newest` is the newest known owner, and `epoch` is the owner whose writes are kept:
 //!
 //! | Call                                  | `newest` | `epoch` | `durable` | Kept writes |
 //! |---------------------------------------|----------|---------|-----------|-------------|
@@ -24,6 +24,9 @@ use thiserror::Error;
 
 use super::Sequence;
 use crate::{Epoch, ShardId};
+
+/// Stands for no owner, and is older than any, because real epochs start at 1.
+const NO_OWNER: Epoch = 0;
 
 /// A write as a member keeps it.
 pub trait JournalWrite: Clone {
@@ -63,7 +66,7 @@ pub struct JournalTails<W> {
 struct ShardTail<W> {
     /// The epoch of the newest owner that this broker has heard of. Older owners are refused.
     newest: Epoch,
-    /// The epoch of the owner whose writes are kept, or 0 before this broker has joined any.
+    /// The epoch of the owner whose writes are kept, or [`NO_OWNER`] before this broker has joined any.
     epoch: Epoch,
     /// Number of the row that named this broker.
     joined: Sequence,
@@ -73,9 +76,8 @@ struct ShardTail<W> {
 }
 
 impl<W: JournalWrite> ShardTail<W> {
-    /// A tail for which this broker has not heard of any owner. Real epochs start at 1.
     fn without_owner() -> Self {
-        Self { newest: 0, epoch: 0, joined: 0, durable: 0, writes: VecDeque::new() }
+        Self { newest: NO_OWNER, epoch: NO_OWNER, joined: 0, durable: 0, writes: VecDeque::new() }
     }
 
     /// Whether the kept writes are those of the owner `epoch`, since its row `joined`.
@@ -90,6 +92,12 @@ impl<W: JournalWrite> ShardTail<W> {
         }
         self.newest = epoch;
         Ok(())
+    }
+
+    /// Like [`Self::accept_owner`], but also fails unless this broker has joined that owner with the row `joined`.
+    fn accept_joined_owner(&mut self, epoch: Epoch, joined: Sequence) -> Result<(), JournalRefusal> {
+        self.accept_owner(epoch)?;
+        if self.has_joined(epoch, joined) { Ok(()) } else { Err(JournalRefusal::NotJoined) }
     }
 
     /// The number of the last kept write, or of the last durable one if none is kept.
@@ -129,7 +137,7 @@ impl<W: JournalWrite> JournalTails<W> {
 
     /// Starts to keep an owner's writes that follow its row `joined`. Discards the writes that were kept for the shard so far.
     pub fn join(&mut self, shard: ShardId, epoch: Epoch, joined: Sequence) -> Result<(), JournalRefusal> {
-        let tail = self.known(shard);
+        let tail = self.shards.entry(shard).or_insert_with(ShardTail::without_owner);
         tail.accept_owner(epoch)?;
 
         debug_assert!(tail.epoch <= epoch, "a journal member never returns to an older owner");
@@ -160,12 +168,11 @@ impl<W: JournalWrite> JournalTails<W> {
         durable: Sequence,
         (sequence, write): (Sequence, W),
     ) -> Result<Sequence, JournalRefusal> {
-        // This also refuses an owner that is outdated, or that this broker has not joined.
-        self.trim(shard, epoch, joined, durable)?;
+        let tail = self.shards.entry(shard).or_insert_with(ShardTail::without_owner);
+        tail.accept_joined_owner(epoch, joined)?;
+        let freed_bytes = tail.trim(durable);
+        self.bytes -= freed_bytes;
 
-        let size = write.size();
-        let exceeds_limit = self.bytes + size > self.max_bytes;
-        let tail = self.known(shard);
         let last_sequence = tail.end();
         if sequence <= last_sequence {
             // The write is kept or durable already.
@@ -174,7 +181,8 @@ impl<W: JournalWrite> JournalTails<W> {
         if sequence != last_sequence + 1 {
             return Err(JournalRefusal::Gap);
         }
-        if exceeds_limit {
+        let size = write.size();
+        if self.bytes + size > self.max_bytes {
             return Err(JournalRefusal::Full);
         }
 
@@ -191,21 +199,17 @@ impl<W: JournalWrite> JournalTails<W> {
         joined: Sequence,
         durable: Sequence,
     ) -> Result<Sequence, JournalRefusal> {
-        let tail = self.known(shard);
-        tail.accept_owner(epoch)?;
-        if !tail.has_joined(epoch, joined) {
-            return Err(JournalRefusal::NotJoined);
-        }
-
+        let tail = self.shards.entry(shard).or_insert_with(ShardTail::without_owner);
+        tail.accept_joined_owner(epoch, joined)?;
         let freed_bytes = tail.trim(durable);
-        let end = tail.end();
         self.bytes -= freed_bytes;
-        Ok(end)
+        Ok(tail.end())
     }
 
     /// Refuses all owners before `epoch` from now on.
     pub fn seal(&mut self, shard: ShardId, epoch: Epoch) -> Result<(), JournalRefusal> {
-        self.known(shard).accept_owner(epoch)
+        let tail = self.shards.entry(shard).or_insert_with(ShardTail::without_owner);
+        tail.accept_owner(epoch)
     }
 
     /// The kept writes of the owner `epoch` after the write `after`, which is the last one in the bucket.
@@ -239,16 +243,11 @@ impl<W: JournalWrite> JournalTails<W> {
     /// The tails as the next process would find them in the journal folder.
     #[cfg(test)]
     pub(crate) fn stored(&self) -> impl Iterator<Item = (ShardId, super::InheritedTail<W>)> {
-        let joined_tails = self.shards.iter().filter(|(_, tail)| tail.epoch > 0);
+        let joined_tails = self.shards.iter().filter(|(_, tail)| tail.epoch != NO_OWNER);
         joined_tails.map(|(shard, tail)| {
             let writes = tail.writes.clone().into();
             (*shard, super::InheritedTail { epoch: tail.epoch, durable: tail.durable, writes })
         })
-    }
-
-    /// Returns the shard's tail. A shard that was unknown so far gets an empty tail without an owner.
-    fn known(&mut self, shard: ShardId) -> &mut ShardTail<W> {
-        self.shards.entry(shard).or_insert_with(ShardTail::without_owner)
     }
 }
 

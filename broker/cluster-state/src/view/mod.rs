@@ -164,7 +164,7 @@ impl Departures {
 
         let at = Instant::now();
         for (id, broker) in &before.brokers {
-            if !broker.draining && !has_broker_at(view, &broker.address) {
+            if is_lost(broker, view) {
                 lost.push(LostBroker { id: *id, address: broker.address.clone(), at });
             }
         }
@@ -204,7 +204,8 @@ impl Membership {
         cluster.view.store(view.clone());
         self.id.store(id.unwrap_or(NO_ID), Ordering::Release);
 
-        log_changes(&before, &view)
+        log_changes(&before, &view);
+        before.brokers.values().filter(|broker| is_lost(broker, &view)).count() as u64
     }
 
     /// This broker's id; -1 until it is registered.
@@ -279,9 +280,9 @@ impl Membership {
 
     /// Whether the shard's lease was confirmed, and this broker still has the shard in the same epoch.
     pub fn is_confirmed(&self, shard: ShardId, leases: &ConfirmedLeases) -> bool {
-        let mut confirmations = leases.shards().iter().filter(|(confirmed_shard, _)| *confirmed_shard == shard);
         // A shard leaves `late_shards` when this broker loses it, and has another epoch if it is opened again.
-        confirmations.any(|shard_and_epoch| self.late_shards().contains(shard_and_epoch))
+        let is_still_owned = |epoch: Epoch| self.late_shards().contains(&(shard, epoch));
+        leases.shards().iter().any(|&(confirmed_shard, epoch)| confirmed_shard == shard && is_still_owned(epoch))
     }
 
     /// Whether the local catalog had all acknowledged changes at the time of the call. Waits if leases arrive late.
@@ -329,6 +330,7 @@ impl Membership {
         let view = cluster.view.load();
         let departures = cluster.departures.load();
         let departed_brokers = departures.listed.iter().map(|(id, departed)| (id, &departed.broker));
+        // The map sorts by id. If an id is in both lists, the view's entry replaces the departed one.
         let brokers: BTreeMap<_, _> = departed_brokers.chain(&view.brokers).collect();
         let mut nodes: Vec<_> = brokers.into_iter().filter_map(|(id, broker)| node_at(*id, broker, listener)).collect();
 
@@ -396,8 +398,13 @@ impl Membership {
     }
 }
 
-/// Logs which brokers have joined and left, and returns how many were lost before they had handed over their shards.
-fn log_changes(before: &View, view: &View) -> u64 {
+/// Whether a broker of the previous view has disappeared from `view` without draining.
+fn is_lost(broker: &BrokerView, view: &View) -> bool {
+    !broker.draining && !has_broker_at(view, &broker.address)
+}
+
+/// Logs which brokers have joined and left, and warns when copies of a journal begin to share a machine.
+fn log_changes(before: &View, view: &View) {
     for (id, broker) in view.brokers.iter().filter(|(_, broker)| !has_broker_at(before, &broker.address)) {
         tracing::info!(id, address = &*broker.address, "broker joined");
     }
@@ -409,16 +416,13 @@ fn log_changes(before: &View, view: &View) -> u64 {
         );
     }
 
-    let mut lost = 0;
     for (id, broker) in before.brokers.iter().filter(|(_, broker)| !has_broker_at(view, &broker.address)) {
         if broker.draining {
             tracing::info!(id, address = &*broker.address, "broker left")
         } else {
             tracing::warn!(id, address = &*broker.address, "broker lost before it handed over its shards");
-            lost += 1;
         }
     }
-    lost
 }
 
 fn has_broker_at(view: &View, address: &Address) -> bool {

@@ -84,20 +84,17 @@ pub fn restore<'a>(
         let point = from.choose(id).await?;
         let target = RestoreTarget::new(to, &point);
 
+        // The check fails if the point cannot be restored into this bucket.
         if let Some(earlier_outcome) = target.check().await? {
             // An earlier run has restored this point already, so its outcome is reported again.
             if options.disable_retention && !earlier_outcome.disable_retention {
                 return Err(target.not_empty("this point, restored without --disable-retention").into());
             }
-            return Ok(RestoreReport {
-                point: earlier_outcome.point,
-                check: Some(earlier_outcome.check),
-                repeated: true,
-                ..RestoreReport::default()
-            });
+            return Ok(repeated_report(earlier_outcome));
         }
 
         if !options.dry_run {
+            // This marks the target as unfinished, which keeps brokers from starting on it.
             target.begin().await?;
         }
         let mut restore = Restore::open(from, &target).await?;
@@ -110,6 +107,7 @@ pub fn restore<'a>(
 
         let partition_ends = restore.partition_ends().await?;
         report.topic_ends = topic_ends(&catalog.image(), &partition_ends);
+        // Only objects without a recorded checksum have to be read.
         report.bytes_to_read = restore.load_checksums(transfers).await?;
         if options.dry_run {
             return Ok(RestoreReport { point: restore.status().await?, ..report });
@@ -119,13 +117,15 @@ pub fn restore<'a>(
         restore.write(&target, epochs_to_skip, transfers).await?;
         let status = restore.status().await?;
 
-        // `missing_shards` lists the shards that lack objects. The restore has verified each object, so the repair
-        // reads only the parts of shards in which the restore found damage.
-        let mut damage_report = DamageReport { shards: point.manifests.len(), ..DamageReport::default() };
-        if !status.missing_shards.is_empty() {
+        let has_damaged_shards = !status.missing_shards.is_empty();
+        let mut damage_report = if has_damaged_shards {
+            // The restore has verified each object, so the repair reads only the parts of shards in which it found damage.
             let task = DamageTask { repair: true, checksums: true };
-            damage_report = damage::run_on_shards(to, task, restore.damaged_scope(), &skip_audit).await?;
-        }
+            damage::run_on_shards(to, task, restore.damaged_scope(), &skip_audit).await?
+        } else {
+            DamageReport { shards: point.manifests.len(), ..DamageReport::default() }
+        };
+        // The restore itself has repaired the catalog, so that damage is only reported.
         if let Some(catalog_damage) = &restore.catalog_damage {
             damage_report.damaged.insert(0, damage::describe(to, catalog_damage, &catalog.image()));
         }
@@ -135,6 +135,10 @@ pub fn restore<'a>(
         target.finish(&outcome).await?;
         Ok(RestoreReport { point: outcome.point, check: Some(outcome.check), copied: transfers.copied(), ..report })
     })
+}
+
+fn repeated_report(outcome: RestoreOutcome) -> RestoreReport {
+    RestoreReport { point: outcome.point, check: Some(outcome.check), repeated: true, ..RestoreReport::default() }
 }
 
 /// Opens the existing catalog partition of the point in `logs`, and loads the catalog from it.
@@ -190,8 +194,7 @@ fn changes(
     options: RestoreOptions,
     now_ms: i64,
 ) -> (Vec<CatalogRecord>, RestoreReport) {
-    let ids_to_skip = i32::try_from(RESTORE_SCHEMA_ID_MARGIN + seconds_since(point, now_ms)).unwrap_or(i32::MAX);
-    let ids = SchemaIds { max_id: image.schema_ids.max_id.saturating_add(ids_to_skip), ..image.schema_ids };
+    let ids = schema_ids_after_restore(image, point, now_ms);
     let restore_details =
         Restored { point: point.id.clone(), at_ms: now_ms, producer_ids_below: image.next_producer_id };
     let mut records = vec![CatalogRecord::Restored(restore_details), ids.record()];
@@ -205,7 +208,8 @@ fn changes(
 
     // Mirrors are paused, because the original cluster may still run them.
     for mirror in image.mirrors.values().filter(|mirror| mirror.is_running()) {
-        records.extend(mirror.cancel_records(image, MirrorState::Paused));
+        let pausing_records = mirror.cancel_records(image, MirrorState::Paused);
+        records.extend(pausing_records);
         report.paused_mirrors.push(mirror.name.clone());
     }
 
@@ -218,16 +222,32 @@ fn changes(
 
     for topic in non_coordinator_topics(&updated_image) {
         report.topics += 1;
-        if options.disable_retention && topic.name.as_str() != SCHEMAS_TOPIC {
-            let mut topic = Topic::clone(topic);
-            let previous_retention = topic.configs.insert("retention.ms".to_owned(), UNLIMITED_RETENTION.to_owned());
-            if previous_retention.as_deref() != Some(UNLIMITED_RETENTION) {
-                report.retention_disabled.push(topic.name.to_string());
-                records.push(CatalogRecord::Topic(topic));
-            }
+        if options.disable_retention
+            && let Some(changed_topic) = with_unlimited_retention(topic)
+        {
+            report.retention_disabled.push(topic.name.to_string());
+            records.push(CatalogRecord::Topic(changed_topic));
         }
     }
     (records, report)
+}
+
+/// Skips the schema ids that may have been used since the point was created.
+fn schema_ids_after_restore(image: &CatalogImage, point: &RestorePoint, now_ms: i64) -> SchemaIds {
+    let ids_to_skip = i32::try_from(RESTORE_SCHEMA_ID_MARGIN + seconds_since(point, now_ms)).unwrap_or(i32::MAX);
+    SchemaIds { max_id: image.schema_ids.max_id.saturating_add(ids_to_skip), ..image.schema_ids }
+}
+
+/// A copy of the topic whose records never expire; `None` if it has that setting already, or is the schema registry's topic.
+fn with_unlimited_retention(topic: &Topic) -> Option<Topic> {
+    let is_unlimited = topic.configs.get("retention.ms").map(String::as_str) == Some(UNLIMITED_RETENTION);
+    if is_unlimited || topic.name.as_str() == SCHEMAS_TOPIC {
+        return None;
+    }
+
+    let mut changed_topic = topic.clone();
+    changed_topic.configs.insert("retention.ms".to_owned(), UNLIMITED_RETENTION.to_owned());
+    Some(changed_topic)
 }
 
 /// Describes each certificate of a PEM bundle in one line. Certificates that cannot be parsed are skipped.
