@@ -3,6 +3,8 @@
 //!
 //! *Batched* versions ask for several groups, *unbatched* ones for one. Kafka's types for the batched versions have plural names,
 //! such as `OffsetFetchResponseTopics` for one topic. Responses are built with those, and converted at the end for older versions.
+//!
+//! Offsets are read through `as_coordinator`, which fails unless this broker coordinates the group before and after the read.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -133,17 +135,18 @@ async fn group_response(
     denied: Vec<OffsetFetchRequestTopics>,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    // Authorization has filled in the name for each known topic id, so the topics without a name are unknown.
-    // They are taken out of the request, and answered with an error.
     let has_ids = context.version >= TOPIC_IDS;
-    let unknown_topics = match &mut group.topics {
-        Some(topics) if has_ids => topics.extract_if(.., |topic| topic.name.is_empty()).map(unknown_topic).collect(),
-        _ => Vec::new(),
-    };
+    let mut unknown_topics = Vec::new();
+    if has_ids && let Some(topics) = &mut group.topics {
+        // Authorization has filled in the name for each known topic id, so the topics without a name are unknown.
+        let removed_topics = topics.extract_if(.., |topic| topic.name.is_empty());
+        unknown_topics.extend(removed_topics.map(unknown_topic));
+    }
 
     let requested_topics = group.topics.map(|topics| topics.into_iter().map(batched_topic_indexes).collect());
     let member = group.member_id.as_deref();
     let read_offsets = async {
+        // A member of a consumer or streams group has to name its current epoch.
         services.groups.check_fetch(&group.group_id, member, group.member_epoch)?;
         fetch_offsets(&services.groups, access, &group.group_id, requested_topics, require_stable).await
     };
@@ -206,28 +209,28 @@ fn all_offsets(
     access: &Access,
     require_stable: bool,
 ) -> Vec<OffsetFetchResponseTopics> {
-    let mut current_offsets = offsets.iter().filter(|offset| offset.value.is_current(image, offset.topic)).peekable();
+    let current_offsets = offsets.iter().filter(|offset| offset.value.is_current(image, offset.topic));
+    let mut remaining_offsets = current_offsets.peekable();
 
     // Offsets are sorted by topic. Each round of this loop takes all offsets of one topic.
     let mut topics = Vec::new();
-    while let Some(&StoredOffset { topic: name, .. }) = current_offsets.peek() {
-        let is_visible = access.sees_topic(name);
+    while let Some(&StoredOffset { topic: name, .. }) = remaining_offsets.peek() {
+        let offsets_of_topic = std::iter::from_fn(|| remaining_offsets.next_if(|offset| offset.topic == name));
+        if !access.sees_topic(name) {
+            // Skip to the next topic.
+            offsets_of_topic.for_each(drop);
+            continue;
+        }
 
         let mut partitions = Vec::new();
-        while let Some(offset) = current_offsets.next_if(|offset| offset.topic == name) {
-            if !is_visible {
-                continue;
-            }
+        for offset in offsets_of_topic {
             if require_stable && offsets.is_unstable(name, offset.partition) {
                 partitions.push(unstable_partition(offset.partition));
             } else {
                 partitions.push(partition_response(offset.partition, Some(offset.value)));
             }
         }
-
-        if is_visible {
-            topics.push(topic_response(wire_topic(name), partitions));
-        }
+        topics.push(topic_response(wire_topic(name), partitions));
     }
     topics
 }

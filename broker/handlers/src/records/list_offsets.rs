@@ -62,16 +62,7 @@ impl RequestHandler for ListOffsetsRequest {
                     find_offset(&services.cluster, context, access.image(), &topic.name, requested, is_read_committed)
                         .await
                 };
-
-                let index = requested.partition_index;
-                partitions.push(match lookup {
-                    Ok(Some(record)) if context.version >= LEADER_EPOCH => partition_response(index, NO_ERROR, record),
-                    Ok(Some(record)) => {
-                        partition_response(index, NO_ERROR, TimestampOffset { leader_epoch: NO_LEADER_EPOCH, ..record })
-                    }
-                    Ok(None) => partition_response(index, NO_ERROR, NOT_FOUND),
-                    Err(error) => partition_response(index, error.code(), NOT_FOUND),
-                });
+                partitions.push(lookup_response(requested.partition_index, lookup, context.version));
             }
             responses.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
         }
@@ -141,7 +132,7 @@ async fn find_offset(
     let code = |error: LogError| error.code();
     let partition = cluster.partition(topic, requested.partition_index).map_err(code)?;
     let lookup = offset_in_partition(&partition, requested, is_read_committed, version).await;
-    // If the lease is lost, its error replaces the result of the lookup, even if that is an error too.
+    // If this broker has lost its right to serve the partition (its lease), that error replaces any result of the lookup.
     cluster.check_lease(topic, requested.partition_index, &context.leases).map_err(code)?;
     lookup.map_err(code)
 }
@@ -185,6 +176,21 @@ fn first_version(timestamp: i64) -> Option<i16> {
 /// The answer for an offset that was not found by time, and so has no timestamp.
 fn at(partition: &Partition, offset: i64) -> TimestampOffset {
     TimestampOffset { timestamp: NO_TIMESTAMP, offset, leader_epoch: partition.epoch_of(offset) }
+}
+
+fn lookup_response(
+    index: i32,
+    lookup: Result<Option<TimestampOffset>, ResponseError>,
+    version: i16,
+) -> ListOffsetsPartitionResponse {
+    match lookup {
+        Ok(Some(record)) if version >= LEADER_EPOCH => partition_response(index, NO_ERROR, record),
+        Ok(Some(record)) => {
+            partition_response(index, NO_ERROR, TimestampOffset { leader_epoch: NO_LEADER_EPOCH, ..record })
+        }
+        Ok(None) => partition_response(index, NO_ERROR, NOT_FOUND),
+        Err(error) => partition_response(index, error.code(), NOT_FOUND),
+    }
 }
 
 fn partition_response(index: i32, error_code: i16, record: TimestampOffset) -> ListOffsetsPartitionResponse {

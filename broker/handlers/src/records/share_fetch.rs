@@ -2,6 +2,9 @@
 //!
 //! A member of a share group *acquires* records, which locks them for a time, and later *acknowledges* them as accepted, released
 //! or rejected. Its *session* remembers its partitions between requests. The *outcomes* collect each partition's result.
+//!
+//! A request with [`INITIAL_EPOCH`] opens a session, and one with [`FINAL_EPOCH`] closes it. The work is done in
+//! `lockgate_share_groups`, which sees this broker's services through the trait [`Broker`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +70,8 @@ pub(crate) async fn share_fetch<F>(
     // other members could not get them.
     let mut outcomes = confirm(services, applied_acks).await;
 
-    if limits.max_records > 0 && limits.max_bytes > 0 {
+    let wants_records = limits.max_records > 0 && limits.max_bytes > 0;
+    if wants_records {
         // A partition that is new in the session is in the response even if it has no records.
         let Outcomes(outcome_by_partition) = &mut outcomes;
         for id in added_partitions {
@@ -75,9 +79,22 @@ pub(crate) async fn share_fetch<F>(
         }
 
         let is_throttled = || services.clients.quotas.debt_ms(QUOTA_KEY, context.client()) > 0;
-        ShareFetch::new(&broker, &is_throttled, &access, &context.leases, &session, limits, &mut outcomes).run().await;
+        let acquisition =
+            ShareFetch::new(&broker, &is_throttled, &access, &context.leases, &session, limits, &mut outcomes);
+        // This adds the acquired records to `outcomes`, and waits for them as long as `limits` allow.
+        acquisition.run().await;
     }
 
+    metered_response(services, context, &session, outcomes)
+}
+
+/// Builds the response, counts its bytes in the traffic statistics, and charges them to the client's quota.
+fn metered_response(
+    services: &Services,
+    context: &RequestContext,
+    session: &ShareSession,
+    outcomes: Outcomes,
+) -> ShareFetchResponse {
     let mut response = fetch_response(outcomes, services, context);
     let bytes = response.records_len();
     for topic in &response.topics {
@@ -119,6 +136,7 @@ fn start(
     let invalid = |message| Err(ShareError::new(ResponseError::InvalidRequest, message));
     let group = request.group_id.as_ref().map(|group| group.as_str());
     let key = SessionKey::new(&context.session.principal, group, request.member_id.as_deref())?;
+    // A request that renews the locks of records may not acquire others.
     let asks_for_records =
         request.max_bytes != 0 || request.min_bytes != 0 || request.max_records != 0 || request.max_wait_ms != 0;
     if request.is_renew_ack && asks_for_records {
@@ -127,10 +145,6 @@ fn start(
 
     let acknowledgements = acknowledgements_of!(request);
     let has_acknowledgements = acknowledgements.values().any(|batches| !batches.is_empty());
-    let forgotten = request
-        .forgotten_topics_data
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId { topic: topic.topic_id, index: *index }));
     // There is an entry for each partition that the request names, with or without acknowledgements.
     let named_partitions = acknowledgements.keys().copied().collect();
 
@@ -143,11 +157,12 @@ fn start(
             broker.leader().open_session(broker, key, context.connection, &change)?
         }
         epoch => {
-            let change = SessionChange { added: named_partitions, forgotten: forgotten.collect() };
+            let change = SessionChange { added: named_partitions, forgotten: forgotten_partitions(request) };
             broker.leader().continue_session(&key, epoch, &change)?
         }
     };
 
+    // The rules are the group's configs, which may have changed since the session's last request.
     session.group.refresh_rules(&**broker);
     let applied = if has_acknowledgements {
         acknowledge(&**broker, access, &context.leases, &session, acknowledgements, request.is_renew_ack)
@@ -158,6 +173,15 @@ fn start(
         session.close(&**broker);
     }
     Ok(StartedFetch { session, added, applied })
+}
+
+/// The partitions that the request removes from its session.
+fn forgotten_partitions(request: &ShareFetchRequest) -> Vec<PartitionId> {
+    request
+        .forgotten_topics_data
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId { topic: topic.topic_id, index: *index }))
+        .collect()
 }
 
 /// Combines the limits in the request with those of the broker and with the client's quota.

@@ -38,6 +38,7 @@ impl RequestHandler for AlterUserScramCredentialsRequest {
         request: AuthorizedRequest<Self>,
     ) -> AlterUserScramCredentialsResponse {
         let AuthorizedRequest { request, access: _access, .. } = request;
+        // The closure returns the records to store, and a value that `change` passes on once they are stored.
         let catalog_change = services.cluster.catalog.change::<_, Infallible>(|image| {
             let mut records = Vec::new();
             let mut results = Vec::new();
@@ -109,29 +110,34 @@ fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> U
     let mut changes = UserChanges::new();
     let mut seen_credentials = BTreeSet::new();
     let mut user_count = image.users.len();
-    for Alteration { user, mechanism, mut record } in deletions.chain(upsertions) {
+    for Alteration { user, mechanism, record } in deletions.chain(upsertions) {
         let is_new_user = !image.users.contains_key(user.as_str()) && !changes.contains_key(user);
         let is_first_mention = seen_credentials.insert((user, mechanism));
-        if !is_first_mention {
-            record = Err(duplicate());
-        } else if is_new_user && record.is_ok() {
-            if user_count < MAX_USERS {
-                user_count += 1;
-            } else {
-                record = Err(too_many_users());
-            }
-        }
+        let adds_user = is_first_mention && is_new_user && record.is_ok();
 
-        // A user's first error replaces all of that user's records.
-        let change = changes.entry(user.clone()).or_insert_with(|| Ok(Vec::new()));
-        if let Ok(records) = change {
-            match record {
-                Ok(record) => records.push(record),
-                Err(failure) => *change = Err(failure),
-            }
+        let outcome = if !is_first_mention {
+            Err(duplicate())
+        } else if adds_user && user_count >= MAX_USERS {
+            Err(too_many_users())
+        } else {
+            record
+        };
+        if adds_user && outcome.is_ok() {
+            user_count += 1;
         }
+        add_outcome(&mut changes, user, outcome);
     }
     changes
+}
+
+/// Adds the outcome of one alteration. A user's first error replaces all of that user's records.
+fn add_outcome(changes: &mut UserChanges, user: &StrBytes, outcome: Result<CatalogRecord, CredentialError>) {
+    let change = changes.entry(user.clone()).or_insert_with(|| Ok(Vec::new()));
+    let Ok(records) = change else { return };
+    match outcome {
+        Ok(record) => records.push(record),
+        Err(failure) => *change = Err(failure),
+    }
 }
 
 fn duplicate() -> CredentialError {

@@ -2,7 +2,7 @@
 //! for the resources in it.
 //!
 //! A *creation* is an entry of the request, and a *binding* is the ACL that it describes. A creation is *admitted* if it is valid
-//! and the client may make it. `owner` is set if the client is limited to its namespaces, and `None` if it may alter the cluster.
+//! and the client may make it.
 //!
 //! A *namespace* is all resources whose names have a certain prefix. A creation that is not admitted fails alone. But if the
 //! admitted ones exceed the limit of a namespace or of the cluster, they all fail.
@@ -22,6 +22,15 @@ use lockgate_services::access::acls::{AclError, MAX_BINDINGS, acls_by_namespace,
 
 use crate::{RequestContext, RequestHandler};
 
+/// Which ACLs the client may create.
+#[derive(Clone, Copy)]
+enum Authority<'a> {
+    /// All, because it may alter the cluster.
+    Cluster,
+    /// Only Allow bindings in the namespaces that it owns.
+    Owner(&'a Access),
+}
+
 impl RequestHandler for CreateAclsRequest {
     async fn handle(
         services: &Services,
@@ -29,9 +38,9 @@ impl RequestHandler for CreateAclsRequest {
         request: AuthorizedRequest<Self>,
     ) -> CreateAclsResponse {
         let AuthorizedRequest { request, access, .. } = request;
-        // A client that may not alter the cluster acts as the owner of its namespaces.
-        let owner = if access.allows_on_cluster(Operation::Alter) { None } else { Some(&access) };
-        let admissions = admit_creations(services, owner, &request.creations).await;
+        let authority =
+            if access.allows_on_cluster(Operation::Alter) { Authority::Cluster } else { Authority::Owner(&access) };
+        let admissions = admit_creations(services, authority, &request.creations).await;
         let valid_acls: Vec<_> = admissions.iter().filter_map(|admission| admission.as_ref().ok()).cloned().collect();
 
         // The closure returns the records to store, and runs again if another broker's change comes first. It also notes which
@@ -39,7 +48,7 @@ impl RequestHandler for CreateAclsRequest {
         let mut existing_acls = BTreeSet::new();
         let change = services.cluster.catalog.change(|image| {
             existing_acls = valid_acls.iter().filter(|acl| image.acls.contains(*acl)).collect();
-            if owner.is_some() {
+            if matches!(authority, Authority::Owner(_)) {
                 check_namespace_limits(image, &valid_acls)?;
             }
             let records = new_acl_records(image, &valid_acls)?;
@@ -90,16 +99,17 @@ fn audit_creation(
 /// Returns the binding or the error of each creation, in their order.
 async fn admit_creations(
     services: &Services,
-    owner: Option<&Access>,
+    authority: Authority<'_>,
     creations: &[AclCreation],
 ) -> Vec<Result<AclBinding, AclError>> {
-    // An owner's rights are checked first, because `admit` may activate a feature of the cluster that a binding needs.
+    // `binding` only parses a creation. `admit` may also activate a feature of the cluster that the binding needs, so an owner's
+    // rights are checked before it.
     let mut checks = Vec::with_capacity(creations.len());
     let mut permitted_creations = Vec::new();
     for creation in creations {
-        let owner_check = match owner {
-            Some(owner) => binding(creation).and_then(|acl| check_owner(owner, &acl)),
-            None => Ok(()),
+        let owner_check = match authority {
+            Authority::Owner(owner) => binding(creation).and_then(|acl| check_owner(owner, &acl)),
+            Authority::Cluster => Ok(()),
         };
         if owner_check.is_ok() {
             permitted_creations.push(creation.clone());
@@ -111,9 +121,10 @@ async fn admit_creations(
     let mut permitted_results = admit(services, &permitted_creations).await.into_iter();
     let mut admissions = Vec::with_capacity(checks.len());
     for owner_check in checks {
-        match owner_check {
-            Ok(()) => admissions.extend(permitted_results.next()),
-            Err(error) => admissions.push(Err(error)),
+        if let Err(refusal) = owner_check {
+            admissions.push(Err(refusal));
+        } else if let Some(result) = permitted_results.next() {
+            admissions.push(result);
         }
     }
     admissions

@@ -1,7 +1,7 @@
 //! DeleteAcls: deletes all bindings that match one of the filters, in one catalog change. The owner of a namespace may delete
 //! only the Allow bindings in it.
 //!
-//! A *binding* is one ACL. `owner` is set if the client is limited to its namespaces, and `None` if it may alter the cluster.
+//! A *binding* is one ACL. A *namespace* is all resources whose names have a certain prefix.
 
 use std::collections::BTreeSet;
 
@@ -21,6 +21,15 @@ use crate::{RequestContext, RequestHandler};
 /// Maximum number of filters per request: each one that is not exact is compared with all ACLs.
 const MAX_FILTERS: usize = 1000;
 
+/// Which ACLs the client may delete.
+#[derive(Clone, Copy)]
+enum Authority<'a> {
+    /// All, because it may alter the cluster.
+    Cluster,
+    /// Only Allow bindings in the namespaces that it owns.
+    Owner(&'a Access),
+}
+
 impl RequestHandler for DeleteAclsRequest {
     async fn handle(
         services: &Services,
@@ -28,8 +37,8 @@ impl RequestHandler for DeleteAclsRequest {
         request: AuthorizedRequest<Self>,
     ) -> DeleteAclsResponse {
         let AuthorizedRequest { request, access, .. } = request;
-        // A client that may not alter the cluster acts as the owner of its namespaces.
-        let owner = if access.allows_on_cluster(Operation::Alter) { None } else { Some(&access) };
+        let authority =
+            if access.allows_on_cluster(Operation::Alter) { Authority::Cluster } else { Authority::Owner(&access) };
 
         let filters: Vec<_> = if request.filters.len() > MAX_FILTERS {
             vec![Err(format!("The request has more than {MAX_FILTERS} filters.")); request.filters.len()]
@@ -37,13 +46,13 @@ impl RequestHandler for DeleteAclsRequest {
             request.filters.iter().map(parse_filter).collect()
         };
 
-        // The records are kept outside of the change, so that they are audited even if storing them fails.
+        // `change` stores the records and returns the results. A copy of the records is kept, to audit them even if that fails.
         let mut planned_records = Vec::new();
         let outcome = services
             .cluster
             .catalog
             .change::<_, std::convert::Infallible>(|image| {
-                let (records, results) = find_matches(image, &filters, owner);
+                let (records, results) = find_matches(image, &filters, authority);
                 planned_records.clone_from(&records);
                 Ok((records, results))
             })
@@ -89,13 +98,13 @@ fn parse_filter(filter: &DeleteAclsFilter) -> Result<AclFilter, String> {
 fn find_matches(
     image: &CatalogImage,
     filters: &[Result<AclFilter, String>],
-    owner: Option<&Access>,
+    authority: Authority<'_>,
 ) -> (Vec<CatalogRecord>, Vec<DeleteAclsFilterResult>) {
     let mut deleted_bindings = BTreeSet::new();
     let results = filters
         .iter()
         .map(|filter| match filter {
-            Ok(filter) => apply_filter(image, filter, owner, &mut deleted_bindings),
+            Ok(filter) => apply_filter(image, filter, authority, &mut deleted_bindings),
             Err(message) => filter_error(ResponseError::InvalidRequest, message.clone()),
         })
         .collect();
@@ -108,11 +117,11 @@ fn find_matches(
 fn apply_filter<'a>(
     image: &'a CatalogImage,
     filter: &AclFilter,
-    owner: Option<&Access>,
+    authority: Authority<'_>,
     deletions: &mut BTreeSet<&'a AclBinding>,
 ) -> DeleteAclsFilterResult {
     // Refuse a filter for one exact ACL outside of the owner's namespaces. An empty result would suggest that it does not exist.
-    if let Some(owner) = owner
+    if let Authority::Owner(owner) = authority
         && filter.exact_binding().is_some_and(|acl| !owner.owns_acl(&acl))
     {
         let message = denial(owner, "is outside of your namespaces");
@@ -126,16 +135,16 @@ fn apply_filter<'a>(
 
     let mut matches = Vec::new();
     for binding in bindings {
-        match owner {
+        match authority {
             // An owner does not learn of bindings outside of its namespaces.
-            Some(owner) if !owner.owns_acl(binding) => {}
-            Some(owner) if binding.permission == Permission::Deny => {
+            Authority::Owner(owner) if !owner.owns_acl(binding) => {}
+            Authority::Owner(owner) if binding.permission == Permission::Deny => {
                 let result = matching(binding)
                     .with_error_code(ResponseError::ClusterAuthorizationFailed.code())
                     .with_error_message(Some(denial(owner, "denies").into()));
                 matches.push(result);
             }
-            Some(_) | None => {
+            Authority::Owner(_) | Authority::Cluster => {
                 deletions.insert(binding);
                 matches.push(matching(binding));
             }
@@ -214,7 +223,7 @@ mod tests {
         let other = exact.clone().with_host_filter(Some("10.0.0.1".into()));
         let filters =
             [filter("a"), reading, broken, filter("none"), exact, other].iter().map(parse_filter).collect::<Vec<_>>();
-        let (records, results) = find_matches(&image, &filters, None);
+        let (records, results) = find_matches(&image, &filters, Authority::Cluster);
         let counts: Vec<_> = results.iter().map(|result| result.matching_acls.len()).collect();
         assert_eq!(counts, [2, 1, 0, 0, 1, 0]);
         let errors: Vec<_> = results.iter().map(|result| result.error_code).collect();

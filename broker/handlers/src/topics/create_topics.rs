@@ -51,8 +51,16 @@ impl RequestHandler for CreateTopicsRequest {
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
         let brokers = services.cluster.membership.ids();
 
-        let AdmittedTopics { new_topics, charges } =
-            admit_topics(&services.config, &brokers, request.topics, request.validate_only, &mut quota, &mut results);
+        let denied_names = results.iter().map(|result| result.name.clone()).collect();
+        let AdmittedTopics { new_topics, charges } = admit_topics(
+            &services.config,
+            &brokers,
+            request.topics,
+            request.validate_only,
+            &mut quota,
+            denied_names,
+            &mut results,
+        );
 
         let outcomes = topics::create_topics(services, &context.session, new_topics, request.validate_only).await;
         for (QuotaCharge { name, partitions }, outcome) in charges.into_iter().zip(outcomes) {
@@ -82,18 +90,18 @@ impl RequestHandler for CreateTopicsRequest {
     }
 }
 
-/// Checks each topic, and charges the quota for it. Adds an error to `results` for each topic that is left out.
+/// Checks each topic, and charges the quota for it. Adds an error to `refusals` for each topic that is left out.
+/// A repeated name is refused once, or not at all if it is in `answered_names`.
 fn admit_topics(
     config: &Config,
     brokers: &[i32],
     topics: Vec<CreatableTopic>,
     validate_only: bool,
     quota: &mut TopicMutationQuota<'_>,
-    results: &mut Vec<CreatableTopicResult>,
+    mut answered_names: HashSet<messages::TopicName>,
+    refusals: &mut Vec<CreatableTopicResult>,
 ) -> AdmittedTopics {
     let duplicates = duplicate_names(&topics);
-    // A name that the request repeats gets only one result. The denied names have their results already.
-    let mut answered_names: HashSet<_> = results.iter().map(|result| result.name.clone()).collect();
 
     let mut charges = Vec::new();
     let mut new_topics = Vec::new();
@@ -103,7 +111,7 @@ fn admit_topics(
             let is_first_report = answered_names.insert(name.clone());
             if is_first_report {
                 let message = format!("duplicate topic '{}' in the request", name.as_str());
-                results.push(topic_error(name, (ResponseError::InvalidRequest, message)));
+                refusals.push(topic_error(name, (ResponseError::InvalidRequest, message)));
             }
             continue;
         }
@@ -111,23 +119,29 @@ fn admit_topics(
         let topic = match new_topic(topic, brokers) {
             Ok(topic) => topic,
             Err(reason) => {
-                results.push(topic_error(name, reason));
+                refusals.push(topic_error(name, reason));
                 continue;
             }
         };
 
         let partitions = partition_count(config, &topic);
-        let is_within_quota = if validate_only { true } else { quota.take(partitions) };
-        if !is_within_quota {
-            let error = ResponseError::ThrottlingQuotaExceeded;
-            results.push(topic_error(name, (error, error.to_string())));
-            continue;
+        match charge(quota, partitions, validate_only) {
+            Ok(()) => {
+                charges.push(QuotaCharge { name, partitions });
+                new_topics.push(topic);
+            }
+            Err(error) => refusals.push(topic_error(name, (error, error.to_string()))),
         }
-
-        charges.push(QuotaCharge { name, partitions });
-        new_topics.push(topic);
     }
     AdmittedTopics { new_topics, charges }
+}
+
+fn charge(quota: &mut TopicMutationQuota<'_>, partitions: i32, validate_only: bool) -> Result<(), ResponseError> {
+    if validate_only {
+        return Ok(());
+    }
+    let is_within_quota = quota.take(partitions);
+    if is_within_quota { Ok(()) } else { Err(ResponseError::ThrottlingQuotaExceeded) }
 }
 
 fn duplicate_names(topics: &[CreatableTopic]) -> HashSet<String> {

@@ -1,4 +1,7 @@
 //! DeleteTopics: deletes topics by name or by id.
+//!
+//! A quota limits how fast a client creates and deletes partitions. Each topic is charged before its deletion, and refunded
+//! if that fails.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,6 +9,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
+use lockgate_auth::quota::TopicMutationQuota;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_services::Services;
@@ -50,20 +54,12 @@ impl RequestHandler for DeleteTopicsRequest {
         let SplitTopics { valid_topics, error_results } = split_invalid(request.topics, access.image());
         results.extend(error_results);
 
-        // Charge the quota for the partitions of each existing topic.
         let image = access.image();
         let mut admitted_topics = Vec::new();
         for topic in valid_topics {
-            let catalog_topic = topic_id(&topic, image).and_then(|id| image.topic_by_id(id));
-            let is_within_quota = match catalog_topic {
-                Some(catalog_topic) => quota.take(catalog_topic.partitions),
-                None => true,
-            };
-            if is_within_quota {
-                admitted_topics.push(topic);
-            } else {
-                let error = ResponseError::ThrottlingQuotaExceeded;
-                results.push(topic_error(topic, error, error.to_string()));
+            match charge(&mut quota, &topic, image) {
+                Ok(()) => admitted_topics.push(topic),
+                Err(error) => results.push(topic_error(topic, error, error.to_string())),
             }
         }
 
@@ -73,10 +69,11 @@ impl RequestHandler for DeleteTopicsRequest {
         // Audit and answer each topic, and refund the quota for those that were not deleted.
         for topic in admitted_topics {
             let id = topic_id(&topic, image);
-            let catalog_topic = id.and_then(|id| image.topic_by_id(id));
+            let catalog_topic = find_topic(&topic, image);
+            // A topic with an unknown name has no id, and so no deletion.
             let outcome = id.and_then(|id| deletions.remove(&id)).unwrap_or(Err(TopicError::Unknown));
 
-            let resource = audited_resource(&topic, catalog_topic.map(AsRef::as_ref));
+            let resource = audited_resource(&topic, catalog_topic);
             let error = outcome.as_ref().err().map(TopicError::code);
             services.audit().log_result(&context.session, "DeleteTopics", &resource, error);
 
@@ -91,10 +88,7 @@ impl RequestHandler for DeleteTopicsRequest {
                     let name = catalog_topic.map(|catalog_topic| wire_topic(catalog_topic.name.as_str()));
                     topic_result(topic).with_name(name).with_topic_id(id.unwrap_or_default()).with_error_message(None)
                 }
-                Err(TopicError::Unknown) if topic.name.is_none() => {
-                    topic_error(topic, ResponseError::UnknownTopicId, "this topic id does not exist".to_owned())
-                }
-                Err(error) => topic_error(topic, error.code(), error.to_string()),
+                Err(error) => deletion_error(topic, &error),
             });
         }
         DeleteTopicsResponse::default().with_throttle_time_ms(quota.throttle_ms()).with_responses(results)
@@ -103,6 +97,26 @@ impl RequestHandler for DeleteTopicsRequest {
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> DeleteTopicsResponse {
         let results = request.topics.iter().map(|topic| topic_error(topic.clone(), refusal.0, refusal.0.to_string()));
         DeleteTopicsResponse::default().with_responses(results.collect())
+    }
+}
+
+/// Charges the quota for the partitions of a topic. One that does not exist costs nothing.
+fn charge(
+    quota: &mut TopicMutationQuota<'_>,
+    topic: &DeleteTopicState,
+    image: &CatalogImage,
+) -> Result<(), ResponseError> {
+    let Some(catalog_topic) = find_topic(topic, image) else { return Ok(()) };
+    let is_within_quota = quota.take(catalog_topic.partitions);
+    if is_within_quota { Ok(()) } else { Err(ResponseError::ThrottlingQuotaExceeded) }
+}
+
+fn deletion_error(topic: DeleteTopicState, error: &TopicError) -> DeletableTopicResult {
+    let is_given_by_id = topic.name.is_none();
+    if is_given_by_id && matches!(error, TopicError::Unknown) {
+        topic_error(topic, ResponseError::UnknownTopicId, "this topic id does not exist".to_owned())
+    } else {
+        topic_error(topic, error.code(), error.to_string())
     }
 }
 
@@ -115,6 +129,11 @@ fn audited_resource(topic: &DeleteTopicState, catalog_topic: Option<&Topic>) -> 
         Some(name) => format!("Topic:{}", name.as_str()),
         None => format!("Topic:{}", topic.topic_id),
     }
+}
+
+fn find_topic<'a>(topic: &DeleteTopicState, image: &'a CatalogImage) -> Option<&'a Topic> {
+    let id = topic_id(topic, image)?;
+    image.topic_by_id(id).map(AsRef::as_ref)
 }
 
 /// The id of a topic that the request gives by name or by id. Returns `None` for an unknown name.

@@ -128,19 +128,15 @@ impl TopicDescriber<'_> {
             }
         }
 
-        if expects_creation && self.services.config.auto_create_topics {
+        if !expects_creation {
+            responses.extend(missing_names.into_iter().map(missing_name_error));
+        } else if self.services.config.auto_create_topics {
             responses.extend(self.create_topics(missing_names).await);
         } else {
             for name in missing_names {
-                if expects_creation {
-                    let reason = "`auto_create_topics` is false; create the topic, or change the setting";
-                    self.services.clients.missing_topics.log(&name, &self.context.session, reason);
-                }
-                let error = match TopicName::parse(&name) {
-                    Ok(_) => ResponseError::UnknownTopicOrPartition,
-                    Err(_) => ResponseError::InvalidTopicException,
-                };
-                responses.push(named_topic_error(name, error));
+                let reason = "`auto_create_topics` is false; create the topic, or change the setting";
+                self.services.clients.missing_topics.log(&name, &self.context.session, reason);
+                responses.push(missing_name_error(name));
             }
         }
         responses
@@ -225,6 +221,14 @@ fn find_topic(image: &CatalogImage, topic: &MetadataRequestTopic) -> Option<Arc<
 /// The error for a topic that was requested by name.
 fn named_topic_error(name: WireName, error: ResponseError) -> MetadataResponseTopic {
     topic_error(Some(name), Uuid::nil(), error)
+}
+
+fn missing_name_error(name: WireName) -> MetadataResponseTopic {
+    let error = match TopicName::parse(&name) {
+        Ok(_) => ResponseError::UnknownTopicOrPartition,
+        Err(_) => ResponseError::InvalidTopicException,
+    };
+    named_topic_error(name, error)
 }
 
 fn unknown_id_error(id: Uuid) -> MetadataResponseTopic {

@@ -48,6 +48,16 @@ struct CheckedTopic<'a> {
     partitions: Vec<CheckedPartition>,
 }
 
+impl CheckedTopic<'_> {
+    fn into_response(self, commit_outcome: Result<(), ResponseError>) -> TxnOffsetCommitResponseTopic {
+        let partitions = self.partitions.into_iter().map(|partition| match partition.check_result {
+            Ok(()) => partition_response(partition.index, commit_outcome),
+            Err(own_error) => partition_response(partition.index, Err(own_error)),
+        });
+        topic_response(self.topic).with_partitions(partitions.collect())
+    }
+}
+
 impl RequestHandler for TxnOffsetCommitRequest {
     newest_codec!();
 
@@ -67,16 +77,11 @@ impl RequestHandler for TxnOffsetCommitRequest {
             Ok(())
         } else {
             let commit = verify_and_commit(services, context, &requester, &request, offsets);
+            // This fails unless this broker coordinates the group before and after the commit.
             services.cluster.as_coordinator(group, &context.leases, commit).await
         };
 
-        let allowed_topics = checked_topics.into_iter().map(|CheckedTopic { topic, partitions }| {
-            // A partition keeps the error of its own check, and otherwise gets the outcome of the commit.
-            let partitions = partitions
-                .into_iter()
-                .map(|partition| partition_response(partition.index, partition.check_result.and(outcome)));
-            topic_response(topic).with_partitions(partitions.collect())
-        });
+        let allowed_topics = checked_topics.into_iter().map(|topic| topic.into_response(outcome));
         let denied_topics = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
         TxnOffsetCommitResponse::default().with_topics(allowed_topics.chain(denied_topics).collect())
     }
@@ -141,8 +146,8 @@ async fn verify_and_commit(
     // Only a transaction's first commit for this group has to be verified, and only then does the group coordinator hand out a
     // guard. The guard makes the commit fail if the transaction ends after the verification.
     let read_guard = || services.groups.begin_verification(&request.group_id, producer);
-    let mut guard = read_guard()?;
-    if guard.is_some() {
+    let needs_verification = read_guard()?.is_some();
+    let guard = if needs_verification {
         let verification = VerifyPartitionsRequest {
             id: owned_str(&request.transactional_id),
             producer,
@@ -157,11 +162,14 @@ async fn verify_and_commit(
                 _ => ResponseError::InvalidTxnState,
             });
         }
-        guard = verified_guard;
-    }
+        verified_guard
+    } else {
+        None
+    };
 
-    let has_member_epochs = context.version >= TOPIC_IDS;
-    if has_member_epochs {
+    if context.version >= TOPIC_IDS {
+        // This fails with GROUP_ID_NOT_FOUND for a member of a missing group, and for a share group.
+        let has_member_epochs = true;
         services.groups.check_commit_version(&committer, has_member_epochs)?;
     }
 

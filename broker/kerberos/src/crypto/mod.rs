@@ -183,25 +183,30 @@ impl Key {
 
 /// RFC 3961's n-fold to one block: copies of the input, each rotated by 13 more bits, are added up in ones' complement.
 fn fold(input: &[u8]) -> [u8; BLOCK] {
-    let input_bits = 8 * input.len();
-    let mut sum = 0_u128;
-    let mut position = 0;
-    loop {
-        let mut block = 0_u128;
-        for _ in 0..u128::BITS {
-            block = (block << 1) | u128::from(bit_of_rotated_copies(input, position));
-            position += 1;
-        }
-
-        // In ones' complement, the carry is added back at the lowest bit.
-        let (low, carry) = sum.overflowing_add(block);
-        sum = low + u128::from(carry);
-
-        // The sum is complete when a block ends exactly at the end of a copy.
-        if position.is_multiple_of(input_bits) {
-            return sum.to_be_bytes();
-        }
+    // The copies are cut into blocks. There are as many as it takes for a block to end exactly at the end of a copy.
+    let mut block_count = 1_usize;
+    while !(block_count * BLOCK).is_multiple_of(input.len()) {
+        block_count += 1;
     }
+
+    let mut sum = 0_u128;
+    for index in 0..block_count {
+        // In ones' complement, the carry is added back at the lowest bit.
+        let (low, carry) = sum.overflowing_add(block_of_rotated_copies(input, index));
+        sum = low + u128::from(carry);
+    }
+    sum.to_be_bytes()
+}
+
+/// The block at `index` in the sequence of [`bit_of_rotated_copies`], as a big-endian number.
+fn block_of_rotated_copies(input: &[u8], index: usize) -> u128 {
+    const BLOCK_BITS: usize = 8 * BLOCK;
+
+    let mut block = 0_u128;
+    for position in index * BLOCK_BITS..(index + 1) * BLOCK_BITS {
+        block = (block << 1) | u128::from(bit_of_rotated_copies(input, position));
+    }
+    block
 }
 
 /// The bit at `position` in an endless sequence of copies of `input`, where copy n is rotated right by 13 × n bits.

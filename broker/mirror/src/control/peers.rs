@@ -3,6 +3,7 @@
 //!
 //! Most queries go to all other brokers, and a function with `own` in its name computes this broker's part of the answer.
 //! A *sealed* topic takes no more records, so its ends are final.
+//! A leader may answer only while it has its *lease*, the time-limited right to serve a partition.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -148,7 +149,7 @@ async fn remove_own(coordinator: &Arc<GroupCoordinator>, mirror_created_ms: i64,
     for (group, topics) in groups {
         removals.push(async move { coordinator.remove_copied_offsets(&group.into(), mirror_created_ms, topics).await });
     }
-    join_all(removals).await.into_iter().flatten().count()
+    join_all(removals).await.iter().filter(|removal| removal.is_ok()).count()
 }
 
 /// Collects a mirror's progress from all brokers. Partitions whose leader does not answer are missing.
@@ -166,14 +167,16 @@ pub(super) async fn progress(control: &Control, mirror: &Mirror) -> MirrorProgre
 
 async fn own_progress(control: &Control, id: Uuid, name: &str) -> MirrorProgress {
     let leases = control.services.cluster.confirm_leases().await;
-    let report = {
-        let reports = control.reports.lock();
-        match reports.get(&id) {
-            Some(report) if control.services.cluster.catalog.leads() => Some(report.clone()),
-            _ => None,
-        }
-    };
+    let report = own_report(control, id);
     MirrorProgress { partitions: control.fetchers.progress(name, &leases), report }
+}
+
+/// Returns `None` unless this broker is the controller, and has a report about the mirror.
+fn own_report(control: &Control, id: Uuid) -> Option<MirrorReport> {
+    let reports = control.reports.lock();
+    let report = reports.get(&id)?;
+    let is_controller = control.services.cluster.catalog.leads();
+    is_controller.then(|| report.clone())
 }
 
 /// The ends of the topics' partitions in this cluster. A partition is missing if its leader does not answer or does not know the end.
@@ -210,11 +213,11 @@ async fn own_ends(cluster: &ClusterServices, topics: &[Uuid], kind: EndKind, min
 async fn own_end(cluster: &ClusterServices, topic: &Topic, index: i32, kind: EndKind) -> Option<PartitionEnd> {
     let partition = cluster.partition(topic, index).ok()?;
     let end = match kind {
-        EndKind::Sealed => {
-            let result = tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await.ok()?;
-            let end_if_sealed = result.ok()?;
-            end_if_sealed?
-        }
+        EndKind::Sealed => match tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await {
+            Ok(Ok(Some(end))) => end,
+            // The partition is not sealed, has failed, or has not stored its records in time.
+            _ => return None,
+        },
         EndKind::HighWatermark => {
             // A partition that is not open has no bounds.
             partition.check_epoch(ANY_LEADER_EPOCH).ok()?;

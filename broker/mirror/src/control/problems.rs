@@ -2,6 +2,9 @@
 //!
 //! All problems are in the catalog, so they survive restarts, the loss of the source and the end of the mirror. Problems of a
 //! copy are stored with its topic. The controller's latest findings about the source are stored with the mirror.
+//!
+//! A *copy* is a local topic that a mirror fills, and its *origin* is its catalog entry with the mirror and the mirroring state.
+//! *Findings* are problems and warnings. If a local topic of the same name has *diverged* from the source, the copy has another name.
 
 use std::collections::BTreeSet;
 
@@ -33,17 +36,27 @@ pub(crate) fn stored(image: &CatalogImage, mirror: &Mirror, scope: TopicScope, n
     }
 
     for (topic, origin) in image.topics_of_mirror(mirror.id) {
-        if scope == TopicScope::All || topic.active_mirror().is_some() {
+        if scope == TopicScope::All || !is_writable(topic) {
             problems.extend(of_topic(topic, origin, now_ms));
         }
     }
     problems
 }
 
+/// Whether a topic takes records from producers, as a copy does once it is promoted or failed over.
+fn is_writable(topic: &Topic) -> bool {
+    topic.active_mirror().is_none()
+}
+
 /// Whether the problem is that partitions are missing in a topic that is writable or deleted by now.
 fn is_about_partitions_of_writable_topic(image: &CatalogImage, problem: &MirrorProblem) -> bool {
-    let topic = problem.topic.as_deref().and_then(|name| image.topic(name));
-    problem.reason == MirrorProblem::MISSING_PARTITIONS && topic.is_none_or(|topic| topic.active_mirror().is_none())
+    if problem.reason != MirrorProblem::MISSING_PARTITIONS {
+        return false;
+    }
+    match problem.topic.as_deref().and_then(|name| image.topic(name)) {
+        Some(topic) => is_writable(topic),
+        None => true,
+    }
 }
 
 /// The problems that are stored with one copy.
@@ -53,8 +66,7 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
     let mut problems = Vec::new();
     let mut add = |reason, message| problems.push(MirrorProblem::new(reason, Some(name), message));
 
-    let is_writable = topic.active_mirror().is_none();
-    let recopy_advice = if is_writable {
+    let recopy_advice = if is_writable(topic) {
         String::new()
     } else {
         format!("; `lockgate mirror recopy {} --topic {name}` copies it again", origin.mirror_name)
@@ -72,16 +84,7 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
         add(MirrorProblem::DIVERGED_TOPIC, diverged_message(&old_topic.name, name) + advice);
     }
 
-    if let Some((range, lost_at_ms)) = history.lost
-        && (is_writable || !has_loss_expired(topic, lost_at_ms, now_ms))
-    {
-        let first = range.start;
-        let last = range.end - 1;
-        let partition = range.partition;
-        let message = format!(
-            "{name} has lost records: the source deleted them before they were copied, such as offsets {first} to {last} of \
-             partition {partition}"
-        );
+    if let Some(message) = lost_records_message(topic, origin, now_ms) {
         add(MirrorProblem::LOST_RECORDS, message);
     }
 
@@ -93,6 +96,23 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
         add(MirrorProblem::MISSED_TOMBSTONES, message);
     }
     problems
+}
+
+/// Returns `None` if the copy has lost no records, or if the loss no longer counts. That of a writable topic always counts.
+fn lost_records_message(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Option<String> {
+    let (range, lost_at_ms) = origin.history.lost?;
+    if !is_writable(topic) && has_loss_expired(topic, lost_at_ms, now_ms) {
+        return None;
+    }
+
+    let name = topic.name.as_str();
+    let first = range.start;
+    let last = range.end - 1;
+    let partition = range.partition;
+    Some(format!(
+        "{name} has lost records: the source deleted them before they were copied, such as offsets {first} to {last} of \
+         partition {partition}"
+    ))
 }
 
 /// Whether lost records no longer count, because the copy's own retention would have deleted them too.
@@ -129,6 +149,7 @@ pub(super) async fn of_promotion(
     let mut findings = follow::inspect_topics(services, mirror, source).await?;
     findings.extend(group_findings);
     if only_topics.is_none() {
+        // ACLs, quotas and users are compared only for the whole mirror.
         findings.extend(follow::AccessFollower::default().follow(services, mirror, source, Mode::DryRun).await?);
     }
 
@@ -136,7 +157,9 @@ pub(super) async fn of_promotion(
     let updated_mirror = Mirror { findings: findings.clone(), ..mirror.clone() };
     let mut problems = stored(&image, &updated_mirror, TopicScope::NotWritable, services.clock.now_ms());
     if let Some(ids) = only_topics {
-        let names = BTreeSet::from_iter(ids.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.as_str())));
+        let promoted_topics = ids.iter().filter_map(|id| image.topic_by_id(*id));
+        let names: BTreeSet<_> = promoted_topics.map(|topic| topic.name.as_str()).collect();
+        // A problem that names no topic concerns them all.
         problems.retain(|problem| problem.topic.as_deref().is_none_or(|topic| names.contains(topic)));
     }
     Ok(Inspection { findings, problems })

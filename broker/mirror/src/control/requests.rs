@@ -5,6 +5,9 @@
 //!
 //! A *copy* is a local topic that a mirror fills, and its *origin* is its catalog entry with the mirror and the mirroring state.
 //! In a promotion or failover, an empty list of topics stands for the whole mirror.
+//!
+//! The functions of `transitions` and `contact` only compute records, and store nothing. `validate::source` makes a client for a
+//! mirror's source, and `status::visible` removes what the caller may not see.
 
 use std::sync::Arc;
 
@@ -26,7 +29,7 @@ use super::transitions::{self, Decision, active_topics, is_ending, topic_record}
 use super::validate::{self, invalid};
 use super::{Control, contact, limits, peers, refusal, status, try_store};
 use crate::follow::Mode;
-use crate::source::printable;
+use crate::source::{Source, printable};
 use crate::{fetch, follow};
 
 /// Maximum number of problems that the refusal of a promotion names.
@@ -40,51 +43,47 @@ pub(super) async fn respond(
     let caller = Caller { control, access };
     let now_ms = control.services.clock.now_ms();
 
-    // A request that does not return here is answered with the status of its mirror.
-    let name = match request {
-        MirrorRequest::List => return Ok(caller.list().await),
-        MirrorRequest::Origins => return Ok(status::origins(&caller.image(), access, now_ms)),
+    match request {
+        MirrorRequest::List => Ok(caller.list().await),
+        MirrorRequest::Origins => Ok(status::origins(&caller.image(), access, now_ms)),
         MirrorRequest::Create { name, spec, secrets, dry_run } => {
             let mirror =
                 Mirror { id: Uuid::new_v4(), name, created_ms: now_ms, spec: *spec, secrets, ..Mirror::default() };
-            return Ok(vec![caller.create(mirror, dry_run).await?]);
+            Ok(vec![caller.create(mirror, dry_run).await?])
         }
         MirrorRequest::Delete { name } => {
             caller.delete(&name).await?;
-            return Ok(Vec::new());
+            Ok(Vec::new())
         }
-        MirrorRequest::Status { name } => name,
+        MirrorRequest::Status { name } => caller.status_response(&name).await,
         MirrorRequest::Update { name, spec, secrets } => {
             caller.update(&name, &spec, &secrets).await?;
-            name
+            caller.status_response(&name).await
         }
         MirrorRequest::Pause { name } => {
             caller.pause(&name, now_ms).await?;
-            name
+            caller.status_response(&name).await
         }
         MirrorRequest::Resume { name } => {
             caller.resume(&name, now_ms).await?;
-            name
+            caller.status_response(&name).await
         }
         MirrorRequest::Promote { name, topics, dry_run: true, .. } => {
-            return Ok(vec![caller.check_promotion(&name, &topics).await?]);
+            Ok(vec![caller.check_promotion(&name, &topics).await?])
         }
         MirrorRequest::Promote { name, topics, force, .. } => {
             caller.promote(&name, &topics, force).await?;
-            name
+            caller.status_response(&name).await
         }
         MirrorRequest::Recopy { name, topic } => {
             caller.recopy(&name, &topic).await?;
-            name
+            caller.status_response(&name).await
         }
         MirrorRequest::Failover { name, topics } => {
             caller.fail_over(&name, &topics).await?;
-            name
+            caller.status_response(&name).await
         }
-    };
-
-    let image = caller.image();
-    Ok(vec![caller.status(&image, find(&image, &name)?).await])
+    }
 }
 
 fn find<'a>(image: &'a CatalogImage, name: &str) -> Result<&'a Arc<Mirror>, ControlError> {
@@ -163,6 +162,18 @@ fn check_stop_offsets(spec: &MirrorSpec, status: &MirrorStatus) -> Result<(), Co
     Ok(())
 }
 
+/// Adds what a new mirror can expect to its status: the problems of its topics, warnings, and where its stop cuts each partition.
+async fn with_preview(mut status: MirrorStatus, mirror: &Mirror, source: &Source) -> MirrorStatus {
+    let mut findings = follow::topic_findings(&status.topics);
+    // This only adds details to the status, so errors are ignored. The running mirror will report a source that fails.
+    let _ = in_time(async {
+        findings.warnings.extend(follow::unmatched_groups(mirror, source).await.unwrap_or_default());
+        fetch::preview(mirror, source, &mut status).await.map_err(invalid)
+    })
+    .await;
+    status::with_problems(status, findings.problems, &findings.warnings)
+}
+
 /// Whether `new` turns on the copying of ACLs, quotas or users.
 fn follows_more_access(old: &MirrorSpec, new: &MirrorSpec) -> bool {
     (new.acls && !old.acls)
@@ -207,6 +218,13 @@ impl Caller<'_> {
         status::visible(full_status, self.access)
     }
 
+    /// The response to most requests: the current status of their mirror.
+    async fn status_response(&self, name: &str) -> Result<Vec<MirrorStatus>, ControlError> {
+        let image = self.image();
+        let mirror = find(&image, name)?;
+        Ok(vec![self.status(&image, mirror).await])
+    }
+
     /// The statuses of all mirrors, without their partitions.
     async fn list(&self) -> Vec<MirrorStatus> {
         let image = self.image();
@@ -247,6 +265,7 @@ impl Caller<'_> {
     async fn pause(&self, name: &str, now_ms: i64) -> Result<(), ControlError> {
         self.change("pause mirror", name, "", |image, mirror| {
             let mut records = transitions::pause(image, mirror)?;
+            // The start of the pause counts as the last contact with the source, unless that was silent already.
             records.extend(contact::at_pause(image, mirror, now_ms));
             Ok(records)
         })
@@ -258,9 +277,10 @@ impl Caller<'_> {
         self.change("resume mirror", name, "", |image, mirror| {
             let mut records = transitions::resume(mirror)?;
             if mirror.state == MirrorState::Paused {
-                // A paused mirror fetches nothing, so there is no progress to pass: only the length of the pause counts.
+                // Stop the compacted topics that may have missed tombstones during the pause.
                 let defaults = services.topic_defaults(image);
-                records.extend(contact::stop_overdue(image, &defaults, mirror, &[], now_ms));
+                let no_fetch_progress = &[];
+                records.extend(contact::stop_overdue(image, &defaults, mirror, no_fetch_progress, now_ms));
             }
             Ok(records)
         })
@@ -276,40 +296,45 @@ impl Caller<'_> {
 
     /// The status with the problems that a promotion of these topics would have now.
     async fn check_promotion(&self, name: &str, topics: &[String]) -> Result<MirrorStatus, ControlError> {
-        let services = &self.control.services;
         let image = self.image();
         let mirror = find(&image, name)?;
-        let refusal_by_state = transitions::promote(&image, mirror, topics).err();
+        let state_check = transitions::promote(&image, mirror, topics).map(drop);
 
         // A mirror that is not running does not read its source, so there is nothing to inspect.
         if !mirror.is_running() {
             let status = self.status(&image, mirror).await;
-            return match refusal_by_state {
-                Some(error) => Err(error),
-                None => Ok(status),
-            };
+            state_check?;
+            return Ok(status);
         }
 
-        let ids = Vec::from_iter(topics.iter().filter_map(|name| Some(image.topic(name)?.id)));
-        let only_topics = if topics.is_empty() { None } else { Some(ids.as_slice()) };
-        let source = validate::source(&services.config, mirror)?;
-        let Inspection { findings, problems } = in_time(async {
-            let group_findings =
-                follow::compare_offsets(services, mirror, &source, only_topics).await.map_err(invalid)?;
-            problems::of_promotion(services, mirror, &source, only_topics, group_findings).await.map_err(invalid)
-        })
-        .await?;
-
+        let Inspection { findings, problems } = self.inspect_source(&image, mirror, topics).await?;
         // If there are problems, the caller gets their list instead of a refusal.
-        if problems.is_empty()
-            && let Some(error) = refusal_by_state
-        {
-            return Err(error);
+        if problems.is_empty() {
+            state_check?;
         }
 
         let updated_mirror = Mirror { findings, ..Mirror::clone(mirror) };
         let status = MirrorStatus { problems, ..self.status(&image, &updated_mirror).await };
         Ok(status::visible(status, self.access))
+    }
+
+    /// Compares the source with this cluster as a promotion of these topics would, without changing anything.
+    async fn inspect_source(
+        &self,
+        image: &CatalogImage,
+        mirror: &Mirror,
+        topics: &[String],
+    ) -> Result<Inspection, ControlError> {
+        let services = &self.control.services;
+        let ids: Vec<_> = topics.iter().filter_map(|name| image.topic(name)).map(|topic| topic.id).collect();
+        let only_topics = if topics.is_empty() { None } else { Some(ids.as_slice()) };
+        let source = validate::source(&services.config, mirror)?;
+        in_time(async {
+            let group_findings =
+                follow::compare_offsets(services, mirror, &source, only_topics).await.map_err(invalid)?;
+            problems::of_promotion(services, mirror, &source, only_topics, group_findings).await.map_err(invalid)
+        })
+        .await
     }
 
     /// Starts a promotion. Unless it is forced, it is refused if there are problems.
@@ -332,6 +357,7 @@ impl Caller<'_> {
             let updated_mirror = Mirror { is_forced: force, ..mirror.clone() };
             let mut records = transitions::promote(image, &updated_mirror, topics)?;
             if updated_mirror != *mirror && mirror.is_running() {
+                // This comes first, so that it cannot overwrite a record with the mirror's new state.
                 records.insert(0, updated_mirror.into_record());
             }
             Ok(records)
@@ -456,15 +482,7 @@ impl Caller<'_> {
         check_selection(&mirror, &mut status)?;
         check_stop_offsets(&mirror.spec, &status)?;
         status.warnings.extend(self.check_access(&mirror).await?);
-
-        let mut findings = follow::topic_findings(&status.topics);
-        // This only adds details to the status, so errors are ignored. The running mirror will report a source that fails.
-        let _ = in_time(async {
-            findings.warnings.extend(follow::unmatched_groups(&mirror, &source).await.unwrap_or_default());
-            fetch::preview(&mirror, &source, &mut status).await.map_err(invalid)
-        })
-        .await;
-        let status = status::with_problems(status, findings.problems, &findings.warnings);
+        let status = with_preview(status, &mirror, &source).await;
 
         if !dry_run {
             self.require_features(&mirror.spec).await?;
@@ -489,16 +507,7 @@ impl Caller<'_> {
 
         // A mirror that is ending never reads its source again.
         if !is_ending(old_mirror.state) {
-            let has_new_source = spec.source != old_mirror.spec.source;
-            if has_new_source || new_mirror.secrets != old_mirror.secrets {
-                let source = validate::source(&services.config, &new_mirror)?;
-                in_time(async { source.cluster_metadata().await.map_err(invalid) }).await?;
-            }
-
-            let reads_new_access = has_new_source || follows_more_access(&old_mirror.spec, spec);
-            if spec.follows_access() && reads_new_access {
-                self.check_access(&new_mirror).await?;
-            }
+            self.check_update_at_source(old_mirror, &new_mirror).await?;
         }
 
         self.require_features(spec).await?;
@@ -510,6 +519,22 @@ impl Caller<'_> {
             if updated_mirror == *mirror { Ok(Vec::new()) } else { Ok(vec![updated_mirror.into_record()]) }
         })
         .await
+    }
+
+    /// Tries a new address or login, and checks the ACLs, quotas and users that the mirror would newly read.
+    async fn check_update_at_source(&self, old: &Mirror, new: &Mirror) -> Result<(), ControlError> {
+        let has_new_source = new.spec.source != old.spec.source;
+        if has_new_source || new.secrets != old.secrets {
+            let source = validate::source(&self.control.services.config, new)?;
+            // Only the success of this request matters.
+            in_time(async { source.cluster_metadata().await.map_err(invalid) }).await?;
+        }
+
+        let reads_new_access = has_new_source || follows_more_access(&old.spec, &new.spec);
+        if new.spec.follows_access() && reads_new_access {
+            self.check_access(new).await?;
+        }
+        Ok(())
     }
 
     /// Deletes a mirror, and waits for a limited time until its topics are writable.

@@ -5,6 +5,9 @@
 //!
 //! A round has two outputs: *findings* (problems and warnings), which are stored in the catalog, and a *report* for the mirror's
 //! status, which is only in memory.
+//!
+//! [`store`] calls its closure with the newest catalog, and stores the records that it returns. There are none if the mirror has
+//! changed in a way that makes them outdated.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -12,11 +15,11 @@ use std::sync::Arc;
 use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::mirrors::{Findings, Mirror};
 use lockgate_common::extensions::MirrorState;
-use tokio::task::JoinSet;
+use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
-use super::promote::Promotion;
+use super::promote::{Promotion, Waiting};
 use super::status::MirrorReport;
 use super::transitions::is_ending;
 use super::{Control, contact, limits, peers, store, validate};
@@ -36,66 +39,101 @@ pub(super) async fn run(control: &Arc<Control>) {
         let image = catalog.image();
         let supervised_ids: HashSet<Uuid> = mirror_by_task.values().copied().collect();
         for mirror in image.mirrors.values() {
-            if !is_ending(mirror.state) && catalog.leads() && !supervised_ids.contains(&mirror.id) {
+            if needs_task(control, mirror) && !supervised_ids.contains(&mirror.id) {
                 let task = tasks.spawn(supervise(control.clone(), mirror.id));
                 mirror_by_task.insert(task.id(), mirror.id);
             }
         }
 
-        let task_result = tokio::select! {
-            changed = versions.changed() => if changed.is_ok() { continue } else { return },
-            Some(task_result) = tasks.join_next_with_id() => task_result,
+        let event = tokio::select! {
+            changed = versions.changed() => if changed.is_ok() { Event::CatalogChanged } else { Event::CatalogClosed },
+            Some(task_result) = tasks.join_next_with_id() => Event::TaskEnded(task_result),
         };
-
-        // A task has ended. Once it is forgotten, the next pass starts a new one if its mirror still needs it.
-        let task_id = match task_result {
-            Ok((task_id, ())) => task_id,
-            Err(error) => {
-                tracing::error!(%error, "mirror's task failed, restarting");
-                sleep(limits::ROUND_INTERVAL).await;
-                error.id()
+        match event {
+            Event::CatalogChanged => {}
+            Event::CatalogClosed => return,
+            Event::TaskEnded(task_result) => {
+                // Once the task is forgotten, the next pass starts a new one if its mirror still needs it.
+                let task_id = back_off_if_failed(task_result).await;
+                if let Some(mirror_id) = mirror_by_task.remove(&task_id) {
+                    control.reports.lock().remove(&mirror_id);
+                }
             }
-        };
-        if let Some(mirror_id) = mirror_by_task.remove(&task_id) {
-            control.reports.lock().remove(&mirror_id);
         }
     }
 }
 
+/// What wakes [`run`] up.
+enum Event {
+    CatalogChanged,
+    CatalogClosed,
+    TaskEnded(TaskResult),
+}
+
+type TaskResult = Result<(task::Id, ()), JoinError>;
+
+/// Logs a task's failure, and delays its restart. Returns the task's id, whether or not it has failed.
+async fn back_off_if_failed(task_result: TaskResult) -> task::Id {
+    match task_result {
+        Ok((task_id, ())) => task_id,
+        Err(error) => {
+            tracing::error!(%error, "mirror's task failed, restarting");
+            sleep(limits::ROUND_INTERVAL).await;
+            error.id()
+        }
+    }
+}
+
+/// Whether the mirror is neither failing over nor ended, and this broker is the controller, which leads the catalog.
+fn needs_task(control: &Control, mirror: &Mirror) -> bool {
+    !is_ending(mirror.state) && control.services.cluster.catalog.leads()
+}
+
+/// The newest version of a mirror, if it still exists and needs its task.
+fn supervised_mirror(control: &Control, id: Uuid) -> Option<Arc<Mirror>> {
+    let mirror = control.services.cluster.catalog.image().mirror_by_id(id).cloned()?;
+    needs_task(control, &mirror).then_some(mirror)
+}
+
 /// Runs the rounds and the promotion of one mirror, until it ends or is deleted, or this broker is no longer the controller.
 async fn supervise(control: Arc<Control>, id: Uuid) {
-    let catalog = &control.services.cluster.catalog;
-    let mut versions = catalog.watch();
-    let mut task: Option<MirrorTask> = None;
+    let mut versions = control.services.cluster.catalog.watch();
+    versions.mark_unchanged();
+    let Some(mirror) = supervised_mirror(&control, id) else { return };
+    let mut task = MirrorTask::new(&control, mirror);
 
     loop {
-        versions.mark_unchanged();
-        let Some(mirror) = catalog.image().mirror_by_id(id).cloned() else { return };
-        if is_ending(mirror.state) || !catalog.leads() {
-            return;
-        }
-
-        let task = task.get_or_insert_with(|| MirrorTask::new(&control, mirror.clone()));
-        task.update(mirror);
         if task.next_round <= Instant::now() {
             task.round().await;
         }
 
-        let is_promotion_waiting = task.promote().await;
-        if is_promotion_waiting {
-            sleep(limits::PROMOTE_INTERVAL).await;
-        } else {
-            // Sleep until the next round, or until the catalog changes.
-            let _ = timeout_at(task.next_round, versions.changed()).await;
+        match task.promote().await {
+            PromotionStatus::Waiting => sleep(limits::PROMOTE_INTERVAL).await,
+            PromotionStatus::Idle => {
+                // Sleep until the next round, or until the catalog changes.
+                let _ = timeout_at(task.next_round, versions.changed()).await;
+            }
         }
+
+        versions.mark_unchanged();
+        let Some(mirror) = supervised_mirror(&control, id) else { return };
+        task.update(mirror);
     }
+}
+
+enum PromotionStatus {
+    /// A promotion waits for something, and is tried again soon.
+    Waiting,
+    /// There is no promotion left, or no source to advance it with.
+    Idle,
 }
 
 struct MirrorTask<'a> {
     control: &'a Control,
     mirror: Arc<Mirror>,
-    /// `None` while the mirror is paused, so that it has no connections.
+    /// Created by the first round that needs it. It stays `None` while the mirror is paused, so that it has no connections.
     source: Option<Source>,
+    /// Copies the source's topics and their configs.
     follower: Follower,
     promotion: Promotion,
     next_round: Instant,
@@ -103,6 +141,7 @@ struct MirrorTask<'a> {
     topics_due: Instant,
     /// When ACLs, quotas and users are copied next, and stale offsets are removed.
     slow_round_due: Instant,
+    /// Copies ACLs, quotas and users.
     access: AccessFollower,
     /// The findings of the last round that compared the topics.
     topic_findings: Findings,
@@ -181,7 +220,8 @@ impl<'a> MirrorTask<'a> {
             self.follow_topics(&source).await?;
         }
 
-        let offsets = copy_offsets(services, &mirror, &source, None).await?;
+        let promoted_topics = None;
+        let offsets = copy_offsets(services, &mirror, &source, promoted_topics).await?;
         self.report(|report| {
             report.groups = offsets.groups;
             report.group_warnings = offsets.warnings;
@@ -282,12 +322,15 @@ impl<'a> MirrorTask<'a> {
         Ok(())
     }
 
-    /// Advances the promotion, if there is one. Returns whether it is waiting for something.
-    async fn promote(&mut self) -> bool {
-        let Some(source) = &self.source else { return false };
-        let waiting = self.promotion.step(self.control, &self.mirror, source, &mut self.follower).await.err();
-        let is_waiting = waiting.is_some();
-        self.report(|report| report.waiting = waiting.unwrap_or_default());
-        is_waiting
+    /// Advances the promotion, if there is one, and puts its reasons to wait into the report.
+    async fn promote(&mut self) -> PromotionStatus {
+        let Some(source) = &self.source else { return PromotionStatus::Idle };
+        let (status, reasons) = match self.promotion.step(self.control, &self.mirror, source, &mut self.follower).await
+        {
+            Ok(()) => (PromotionStatus::Idle, Waiting::default()),
+            Err(reasons) => (PromotionStatus::Waiting, reasons),
+        };
+        self.report(|report| report.waiting = reasons);
+        status
     }
 }

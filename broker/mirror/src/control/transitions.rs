@@ -5,6 +5,7 @@
 //! catalog entry with its mirror and this state.
 //!
 //! When single topics become writable while their mirror goes on, the mirror lists them as *released*, and does not copy them again.
+//! A topic that existed before its mirror is being *adopted* while the mirror checks whether it can continue in it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -103,32 +104,45 @@ fn named_topics<'a>(
 
 /// Promotes the named topics. Without names it promotes the whole mirror, and [`follow_mirrors`] then changes its topics.
 pub(super) fn promote(image: &CatalogImage, mirror: &Mirror, names: &[String]) -> Decision {
-    let is_whole_mirror = names.is_empty();
-    let topics =
-        if is_whole_mirror { active_topics(image, mirror).collect() } else { named_topics(image, mirror, names)? };
-    let named_topics_are_writable = !is_whole_mirror && topics.is_empty();
-    if mirror.state.is_final() || named_topics_are_writable {
+    if names.is_empty() { promote_whole_mirror(image, mirror) } else { promote_named_topics(image, mirror, names) }
+}
+
+fn promote_whole_mirror(image: &CatalogImage, mirror: &Mirror) -> Decision {
+    if mirror.state.is_final() {
         return Ok(Vec::new());
     }
 
+    let topics: Vec<_> = active_topics(image, mirror).collect();
+    check_promotable(mirror, &topics)?;
+    Ok(state_record(mirror, MirrorState::Promoting))
+}
+
+fn promote_named_topics(image: &CatalogImage, mirror: &Mirror, names: &[String]) -> Decision {
+    let topics = named_topics(image, mirror, names)?;
+    let are_all_writable = topics.is_empty();
+    if mirror.state.is_final() || are_all_writable {
+        return Ok(Vec::new());
+    }
+
+    check_promotable(mirror, &topics)?;
+    let mirroring_topics = topics.into_iter().filter(|(_, origin)| origin.state == TopicMirrorState::Mirroring);
+    Ok(mirroring_topics.map(|(topic, _)| topic_record(topic, TopicMirrorState::Promoting)).collect())
+}
+
+fn check_promotable(mirror: &Mirror, topics: &[(&Arc<Topic>, &TopicMirror)]) -> Result<(), ControlError> {
     match mirror.state {
         MirrorState::Paused => return Err(wrong_state(mirror, "promote", "resume it first, or fail over")),
         MirrorState::FailingOver => return Err(wrong_state(mirror, "promote", "its topics become writable anyway")),
         _ => {}
     }
-    for (topic, origin) in &topics {
+    for (topic, origin) in topics {
         if let TopicMirrorState::Stopped { reason } = &origin.state {
             let reason =
                 format!("cannot promote stopped topic '{}' ({reason}); fail it over or delete it first", topic.name);
             return Err(refusal(ResponseError::PolicyViolation, reason));
         }
     }
-
-    if is_whole_mirror {
-        return Ok(state_record(mirror, MirrorState::Promoting));
-    }
-    let mirroring_topics = topics.into_iter().filter(|(_, origin)| origin.state == TopicMirrorState::Mirroring);
-    Ok(mirroring_topics.map(|(topic, _)| topic_record(topic, TopicMirrorState::Promoting)).collect())
+    Ok(())
 }
 
 /// Fails the named topics over. Without names it fails the whole mirror over, and [`follow_mirrors`] then changes its topics.
@@ -231,8 +245,10 @@ pub(super) fn end_topic(
 
 /// The records that complete the promotion of a mirror that has no active topics.
 pub(super) fn end_promotion_without_topics(image: &CatalogImage, mirror: &Mirror) -> Vec<CatalogRecord> {
-    // The ends and the time are stored only with topics, so their values do not matter.
-    end_promotion(image, mirror, &[], &HashMap::new(), 0).unwrap_or_default()
+    match running_mirror(image, mirror) {
+        Some(current) => Vec::from_iter(mirror_record_after_promotion(image, current, &[])),
+        None => Vec::new(),
+    }
 }
 
 /// Makes all of these sealed topics writable or none, and completes the promotion of the mirror if they are its last ones.
@@ -244,20 +260,35 @@ pub(super) fn end_promotion(
     ends: &HashMap<PartitionId, i64>,
     at_ms: i64,
 ) -> Option<Vec<CatalogRecord>> {
-    let mirror = image.mirror_by_id(mirror.id).filter(|mirror| mirror.is_running())?;
-    let mut records: Vec<_> = topics.iter().map(|topic| end_topic(image, topic, ends, at_ms)).collect::<Option<_>>()?;
+    let current_mirror = running_mirror(image, mirror)?;
+    let mut records = Vec::new();
+    for topic in topics {
+        records.push(end_topic(image, topic, ends, at_ms)?);
+    }
+    records.extend(mirror_record_after_promotion(image, current_mirror, topics));
+    Some(records)
+}
 
-    let mut updated_mirror = Mirror::clone(mirror);
+/// The version of a mirror in `image`, if it still reads its source.
+fn running_mirror<'a>(image: &'a CatalogImage, mirror: &Mirror) -> Option<&'a Arc<Mirror>> {
+    image.mirror_by_id(mirror.id).filter(|current| current.is_running())
+}
+
+/// Ends a mirror that is promoted as a whole if these topics are its last ones, and otherwise lists them as released.
+/// Returns `None` if that changes nothing.
+fn mirror_record_after_promotion(
+    image: &CatalogImage,
+    mirror: &Mirror,
+    topics: &[Arc<Topic>],
+) -> Option<CatalogRecord> {
     let completes_mirror =
         mirror.state == MirrorState::Promoting && active_topics(image, mirror).count() == topics.len();
     if completes_mirror {
-        updated_mirror = with_state(mirror, MirrorState::Promoted);
-    } else {
-        let source_names = topics.iter().filter_map(|topic| Some(topic.mirror.as_ref()?.source_name.clone()));
-        updated_mirror.released.extend(source_names);
+        return Some(with_state(mirror, MirrorState::Promoted).into_record());
     }
-    if updated_mirror != **mirror {
-        records.push(updated_mirror.into_record());
-    }
-    Some(records)
+
+    let mut updated_mirror = mirror.clone();
+    let origins = topics.iter().filter_map(|topic| topic.mirror.as_ref());
+    updated_mirror.released.extend(origins.map(|origin| origin.source_name.clone()));
+    if updated_mirror == *mirror { None } else { Some(updated_mirror.into_record()) }
 }

@@ -180,6 +180,7 @@ struct ReadResult {
     bytes: usize,
     /// Bytes of the partitions that have only an empty batch, before version [`EMPTY_BATCHES`]. They are not in `bytes`.
     gap_bytes: usize,
+    /// Whether a partition has an error, or a notice that the client's log diverges. Both are sent without waiting.
     has_errors: bool,
     /// The position of the last partition that returned records. The next fetch of the session starts after it.
     last_served: Option<usize>,
@@ -236,22 +237,7 @@ impl<'a> FetchReader<'a> {
 
     /// Makes passes until there are enough records or the wait ends, and builds the response.
     async fn run(mut self, mut subscriptions: Subscriptions) -> FetchResponse {
-        self.add_changed(&mut subscriptions);
-        let mut result = self.read_partitions(ReadResult::default()).await;
-
-        while !self.is_complete(&result) {
-            self.subscribe(&result, &mut subscriptions);
-            match self.wait_for_change(self.deadline(&result), &mut subscriptions).await {
-                WakeUp::Changed(key) => self.add_changed_including(Some(key), &mut subscriptions),
-                WakeUp::Loaded => self.add_changed(&mut subscriptions),
-                WakeUp::End => {
-                    self.recheck_leases(&mut result);
-                    break;
-                }
-            }
-
-            result = self.read_partitions(result).await;
-        }
+        let mut result = self.read_until_complete(&mut subscriptions).await;
 
         // The plan may have only some of the session's partitions. Read the others too before sending an empty response, because no
         // subscription reports a new log start offset or a lost lease.
@@ -268,6 +254,33 @@ impl<'a> FetchReader<'a> {
 
         self.drop_early_gap(&mut result);
         self.into_response(result, subscriptions)
+    }
+
+    /// Steps 2 and 3: alternates between passes and waits. Returns the last pass.
+    async fn read_until_complete(&mut self, subscriptions: &mut Subscriptions) -> ReadResult {
+        let changed_since_last_fetch: Vec<_> = take_completed(subscriptions).collect();
+        self.add_changed(&changed_since_last_fetch);
+        let no_previous_pass = ReadResult::default();
+        let mut result = self.read_partitions(no_previous_pass).await;
+
+        while !self.is_complete(&result) {
+            self.subscribe(&result, subscriptions);
+
+            let mut changed_keys = Vec::new();
+            match self.wait_for_change(self.deadline(&result), subscriptions).await {
+                WakeUp::Changed(key) => changed_keys.push(key),
+                WakeUp::Loaded => {}
+                WakeUp::End => {
+                    self.recheck_leases(&mut result);
+                    break;
+                }
+            }
+            changed_keys.extend(take_completed(subscriptions));
+            self.add_changed(&changed_keys);
+
+            result = self.read_partitions(result).await;
+        }
+        result
     }
 
     /// Waits until another pass may find more records, or until the fetch has to end.
@@ -300,8 +313,9 @@ impl<'a> FetchReader<'a> {
         let first_added = self.partitions.len();
         let keys = &self.plan.partitions[first_added..];
         let targets = FetchTargets { keys, by_id: self.context.version >= TOPIC_IDS, topics: Vec::new() };
+        // This runs `FetchTargets::authorize`, and hands the targets back with their topics.
         let topics = match authorize(targets, self.services.access(&self.context.session)) {
-            Ok(targets) => targets.request.topics,
+            Ok(authorized) => authorized.request.topics,
             Err((refusal, _)) => vec![Err(refusal.0); keys.len()],
         };
 
@@ -350,22 +364,11 @@ impl<'a> FetchReader<'a> {
         }
     }
 
-    /// Adds the partitions whose subscriptions have completed by now to the plan. This clears their `is_subscribed`, so that the
+    /// Adds partitions whose subscriptions have completed to the plan. This clears their `is_subscribed`, so that the
     /// next pass reads them again.
-    fn add_changed(&mut self, subscriptions: &mut Subscriptions) {
-        self.add_changed_including(None, subscriptions);
-    }
-
-    /// Like [`Self::add_changed`], beginning with a key that the caller has already received from `subscriptions`.
-    fn add_changed_including(&mut self, received_key: Option<FetchKey>, subscriptions: &mut Subscriptions) {
-        let mut changed_keys = Vec::new();
-        changed_keys.extend(received_key);
-        while let Some(key) = next_completed(subscriptions) {
-            changed_keys.push(key);
-        }
-
+    fn add_changed(&mut self, changed_keys: &[FetchKey]) {
         if !changed_keys.is_empty() {
-            self.services.clients.fetch_sessions.add_changed(&mut self.plan, &changed_keys);
+            self.services.clients.fetch_sessions.add_changed(&mut self.plan, changed_keys);
         }
     }
 
@@ -420,10 +423,10 @@ fn subscription(partition: &Partition, key: FetchKey, seen_watermark: i64) -> Bo
     })
 }
 
-/// Takes out a subscription that has completed, and returns its key. It never waits.
-fn next_completed(subscriptions: &mut Subscriptions) -> Option<FetchKey> {
+/// Takes out the subscriptions that have completed, and yields their keys. It never waits.
+fn take_completed(subscriptions: &mut Subscriptions) -> impl Iterator<Item = FetchKey> {
     // Without `unconstrained`, Tokio would report ready subscriptions as pending once the task has used up its budget.
-    tokio::task::unconstrained(subscriptions.next()).now_or_never().flatten()
+    std::iter::from_fn(move || tokio::task::unconstrained(subscriptions.next()).now_or_never().flatten())
 }
 
 /// Whether a read has nothing for the client: no records, no error, and no notice that the client's log diverges.

@@ -33,7 +33,25 @@ struct PartitionRead {
     is_gap: bool,
 }
 
+impl PartitionRead {
+    fn without_records(fetched: FetchedPartition) -> Self {
+        Self { fetched, cold: None, is_gap: false }
+    }
+}
+
+/// How much the response can still take.
+#[derive(Clone, Copy)]
+struct Room {
+    bytes: usize,
+    /// The first batch of a response may exceed the size limits, so that the consumer always makes progress.
+    at_least_one_batch: bool,
+}
+
 impl ReadResult {
+    fn room(&self, max_bytes: usize) -> Room {
+        Room { bytes: max_bytes.saturating_sub(self.bytes + self.gap_bytes), at_least_one_batch: self.bytes == 0 }
+    }
+
     /// Makes the session's next fetch start at position `at`, unless it would start earlier anyway.
     fn start_next_fetch_no_later_than(&mut self, at: usize) {
         if at == 0 {
@@ -59,8 +77,8 @@ impl ReadResult {
         }
     }
 
-    /// Adds a partition's read to the totals, and returns its part of the response.
-    fn count_read(&mut self, at: usize, read: PartitionRead) -> FetchedPartition {
+    /// Adds the read of the partition at position `at` to the response and to its totals.
+    fn add_read(&mut self, at: usize, read: PartitionRead) {
         let PartitionRead { fetched, cold, is_gap } = read;
         if is_gap {
             self.gap_bytes += fetched.records.len();
@@ -68,12 +86,16 @@ impl ReadResult {
             self.bytes += fetched.records.len();
         }
 
-        if let Some(read) = cold {
-            let next_offset = fetched.records.next_offset;
-            let has_records = !fetched.records.is_empty();
-            self.cold.push(ColdPartition { at, next_offset, has_records, read });
+        let has_records = !fetched.records.is_empty();
+        if has_records {
+            self.last_served = Some(at);
         }
-        fetched
+        if let Some(read) = cold {
+            self.cold.push(ColdPartition { at, next_offset: fetched.records.next_offset, has_records, read });
+        }
+
+        self.has_errors |= fetched.error_code != NO_ERROR || fetched.diverging.is_some();
+        self.partitions.push(fetched);
     }
 }
 
@@ -96,31 +118,33 @@ impl FetchReader<'_> {
                 continue;
             }
 
-            let bytes_left = self.max_bytes.saturating_sub(result.bytes + result.gap_bytes);
-            // The first batch of a response may exceed the size limits, so that the consumer always makes progress.
-            let at_least_one = result.bytes == 0;
-            let fetched = match &self.partitions[at] {
+            let read = match &self.partitions[at] {
                 Ok(partition) => {
-                    let read = self.read_partition(partition, key, position, bytes_left, at_least_one).await;
-                    // If this broker has lost its right to serve the partition (its lease), that error replaces any result of the read.
-                    match self.check_lease(at).and(read) {
-                        Ok(read) => result.count_read(at, read),
-                        Err(error) => self.partition_error(at, &error),
-                    }
+                    let read = self.read_partition(partition, key, position, result.room(self.max_bytes)).await;
+                    self.confirm_read(at, read)
                 }
-                // For partitions that it does not have, Kafka returns an empty list of aborted transactions instead of none.
-                Err(error) => FetchedPartition { aborted: Some(Vec::new()), ..self.partition_error(at, error) },
+                Err(error) => self.unavailable_partition(at, error),
             };
-
-            result.has_errors |= fetched.error_code != 0 || fetched.diverging.is_some();
-            if !fetched.records.is_empty() {
-                result.last_served = Some(at);
-            }
-            result.partitions.push(fetched);
+            result.add_read(at, read);
         }
 
         self.read_ahead(&mut result);
         result
+    }
+
+    /// Passes a successful read on if this broker still has its *lease*, the right to serve the partition.
+    /// Otherwise the partition is answered with an error, and that of the lease takes precedence.
+    fn confirm_read(&self, at: usize, read: Result<PartitionRead, LogError>) -> PartitionRead {
+        if let Err(lease_error) = self.check_lease(at) {
+            return PartitionRead::without_records(self.partition_error(at, &lease_error));
+        }
+        read.unwrap_or_else(|error| PartitionRead::without_records(self.partition_error(at, &error)))
+    }
+
+    fn unavailable_partition(&self, at: usize, error: &LogError) -> PartitionRead {
+        // For partitions that it does not have, Kafka returns an empty list of aborted transactions instead of none.
+        let fetched = FetchedPartition { aborted: Some(Vec::new()), ..self.partition_error(at, error) };
+        PartitionRead::without_records(fetched)
     }
 
     /// Starts loading the records of cold partitions from the bucket, and adjusts where the session's next fetch starts.
@@ -133,7 +157,7 @@ impl FetchReader<'_> {
         // This stops when enough bytes for the next response are on their way.
         let first_without_load = start_loads(&result.cold, self.max_bytes, start_load);
 
-        // That partition's turn is next, unless records that are in memory did not fit into this response.
+        // The first partition without a load has the next turn, unless records in memory did not fit into this response.
         if let Some(first_without_load) = first_without_load
             && !self.has_omitted_records(result)
         {
@@ -153,23 +177,24 @@ impl FetchReader<'_> {
         })
     }
 
-    /// Reads up to `bytes_left` bytes from one partition. With `at_least_one`, the first batch is returned even if it is larger.
+    /// Reads as much of one partition as `room` and the client's limit for the partition allow.
     async fn read_partition(
         &self,
         partition: &Partition,
         key: &FetchKey,
         position: &FetchPosition,
-        bytes_left: usize,
-        at_least_one: bool,
+        room: Room,
     ) -> Result<PartitionRead, LogError> {
         partition.check_epoch(position.current_epoch)?;
         if let Some(diverging) = self.diverging_epoch(partition, position)? {
             let fetched = diverging_response(key.index, partition.bounds(), diverging);
-            return Ok(PartitionRead { fetched, cold: None, is_gap: false });
+            return Ok(PartitionRead::without_records(fetched));
         }
 
-        let max_bytes = (position.max_bytes.max(0) as usize).min(bytes_left);
+        let max_bytes = (position.max_bytes.max(0) as usize).min(room.bytes);
+        let at_least_one = room.at_least_one_batch;
         let from = position.offset;
+        // Older clients may not move past an empty batch, so only their reads tell gaps apart.
         let FilteredFetch { fetched: log_read, cold, is_gap } = if self.context.version < EMPTY_BATCHES {
             partition.fetch_without_empty_batches(from, max_bytes, at_least_one, self.isolation, &self.loaded).await?
         } else {

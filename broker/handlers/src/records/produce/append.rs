@@ -40,17 +40,10 @@ pub(super) fn append(
     checks: &Checks,
 ) -> PendingProduce {
     let ProduceOptions { acks: requested_acks, deadline, has_transactional_id } = options;
-    // A request with invalid acks appends nothing. It is treated as acks=1, so that it gets a response with the error.
-    let acks = match requested_acks.unwrap_or(Acks::Leader) {
-        // In a cluster, acks=1 also waits for the bucket: unflushed records are lost with their broker.
-        Acks::Leader if !services.cluster.membership.is_single_broker() => Acks::All,
-        acks => acks,
-    };
-
     let mut appender = BatchAppender {
         services,
         context,
-        acks,
+        acks: effective_acks(services, requested_acks),
         invalid_acks: requested_acks.err(),
         has_transactional_id,
         checks,
@@ -65,10 +58,34 @@ pub(super) fn append(
     let responses = appender.append_topics(request);
     appender.report_errors(&responses);
 
-    zones::count_produced(services, &context.session, appender.appended_bytes);
-    let endpoints = appender.leader_endpoints();
+    let BatchAppender { acks, undurable, leader_hints, appended_bytes, sample, .. } = appender;
+    zones::count_produced(services, &context.session, appended_bytes);
+    let endpoints = leader_endpoints(services, context, leader_hints);
     let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
-    PendingProduce { response, undurable: appender.undurable, acks: appender.acks, deadline, _sample: appender.sample }
+    PendingProduce { response, undurable, acks, deadline, _sample: sample }
+}
+
+fn effective_acks(services: &Services, requested_acks: Result<Acks, ResponseError>) -> Acks {
+    // A request with invalid acks appends nothing. It is treated as acks=1, so that it gets a response with the error.
+    let acks = requested_acks.unwrap_or(Acks::Leader);
+
+    // In a cluster, acks=1 also waits for the bucket: unflushed records are lost with their broker.
+    if acks == Acks::Leader && !services.cluster.membership.is_single_broker() { Acks::All } else { acks }
+}
+
+/// The addresses of the brokers with these ids.
+fn leader_endpoints(services: &Services, context: &RequestContext, leader_ids: Vec<i32>) -> Vec<NodeEndpoint> {
+    context
+        .nodes(&services.cluster.membership, leader_ids)
+        .into_iter()
+        .map(|node| {
+            NodeEndpoint::default()
+                .with_node_id(BrokerId(node.id))
+                .with_host(node.host)
+                .with_port(node.port)
+                .with_rack(node.rack)
+        })
+        .collect()
 }
 
 /// Appends the batches of one request.
@@ -139,22 +156,28 @@ impl BatchAppender<'_> {
         let mut responses = Vec::with_capacity(data.partition_data.len());
         for partition in &data.partition_data {
             let position = ResponsePosition { topic: topic_position, partition: responses.len() };
-            let response = match topic {
-                Ok(topic) => self.append_batch(topic, partition, position),
-                Err(error) => partition_error(partition.index, error),
-            };
-
-            // Remember a batch that the producer will send again, so that its later batches cannot overtake it.
-            if ResponseError::try_from_code(response.error_code).is_some_and(is_retried) {
-                let batch = match topic {
-                    Ok(topic) => sent_batch(topic.name.as_str(), topic.id, partition),
-                    Err(_) => sent_batch(data.name.as_str(), Uuid::nil(), partition),
-                };
-                self.services.clients.refused_batches.note_refused(batch);
-            }
-            responses.push(response);
+            responses.push(match topic {
+                Ok(topic) => {
+                    let response = self.append_batch(topic, partition, position);
+                    self.remember_if_retried(sent_batch(topic.name.as_str(), topic.id, partition), &response);
+                    response
+                }
+                Err(error) => {
+                    let response = partition_error(partition.index, error);
+                    let unknown_topic_id = Uuid::nil();
+                    self.remember_if_retried(sent_batch(data.name.as_str(), unknown_topic_id, partition), &response);
+                    response
+                }
+            });
         }
         responses
+    }
+
+    /// Remembers a refused batch that the producer will send again, so that its later batches cannot overtake it.
+    fn remember_if_retried(&self, batch: SentBatch<'_>, response: &PartitionProduceResponse) {
+        if ResponseError::try_from_code(response.error_code).is_some_and(is_retried) {
+            self.services.clients.refused_batches.note_refused(batch);
+        }
     }
 
     fn append_batch(
@@ -163,27 +186,26 @@ impl BatchAppender<'_> {
         data: &PartitionProduceData,
         position: ResponsePosition,
     ) -> PartitionProduceResponse {
-        match self.try_append(topic, data) {
-            Ok(appended) => {
-                let response = PartitionProduceResponse::default()
-                    .with_index(data.index)
-                    .with_base_offset(appended.base_offset)
-                    .with_log_append_time_ms(appended.log_append_time)
-                    .with_log_start_offset(appended.log_start);
+        let appended = match self.try_append(topic, data) {
+            Ok(appended) => appended,
+            Err(error) => return self.error_response(topic, data.index, error),
+        };
+        let response = PartitionProduceResponse::default()
+            .with_index(data.index)
+            .with_base_offset(appended.base_offset)
+            .with_log_append_time_ms(appended.log_append_time)
+            .with_log_start_offset(appended.log_start);
 
-                let must_be_durable = match self.acks {
-                    Acks::All => true,
-                    // A duplicate is acknowledged only when the original is durable.
-                    Acks::Leader => appended.duplicate,
-                    Acks::None => false,
-                };
-                if must_be_durable {
-                    self.undurable.push(UndurableAppend { position, appended });
-                }
-                response
-            }
-            Err(error) => self.error_response(topic, data.index, error),
+        let must_be_durable = match self.acks {
+            Acks::All => true,
+            // A duplicate is acknowledged only when the original is durable.
+            Acks::Leader => appended.duplicate,
+            Acks::None => false,
+        };
+        if must_be_durable {
+            self.undurable.push(UndurableAppend { position, appended });
         }
+        response
     }
 
     fn error_response(&mut self, topic: &Topic, index: i32, error: AppendError) -> PartitionProduceResponse {
@@ -241,21 +263,26 @@ impl BatchAppender<'_> {
             .append_verified(records, self.acks, guard, earlier_batches)
             .map_err(|error| self.append_error(topic, data.index, &partition, error))?;
 
+        self.note_appended(batch, &appended);
+        self.count_appended(topic, data.index, bytes);
+        Ok(appended)
+    }
+
+    /// Tells the tracker of refused batches that this one has arrived, and reports records that are expired on arrival.
+    fn note_appended(&self, batch: SentBatch<'_>, appended: &LogAppendInfo) {
         if !appended.duplicate {
             self.services.clients.refused_batches.note_appended(batch);
         }
         if appended.is_expired {
             let record_count = appended.last_offset - appended.base_offset + 1;
-            self.context.report_expired(self.services, topic.name.as_str(), record_count as u64);
+            self.context.report_expired(self.services, batch.topic, record_count as u64);
         }
-
-        self.count_appended(topic, data.index, bytes);
-        Ok(appended)
     }
 
     /// Decides which error and log start offset the client gets when the log has refused its batch.
     fn append_error(&self, topic: &Topic, index: i32, partition: &Partition, log_error: LogError) -> AppendError {
-        // Without a lease, the state that refused the batch may be out of date, so the lease's error takes precedence.
+        // If this broker has lost its right to serve the partition (its lease), the state that refused the batch may be
+        // out of date. So the lease's error takes precedence.
         let error = match self.services.cluster.check_lease(topic, index, &self.context.leases) {
             Ok(()) => log_error,
             Err(lease_error) => lease_error,
@@ -282,8 +309,8 @@ impl BatchAppender<'_> {
                 "a transactional batch requires a transactional id in the request",
             ));
         }
-        if let Some(refusal) = self.checks.schemas.get(&(topic.id, index)) {
-            return Err(refusal.clone());
+        if let Some(schema_refusal) = self.checks.schemas.get(&(topic.id, index)) {
+            return Err(schema_refusal.clone());
         }
         if topic.shard(index).is_some_and(|shard| self.checks.full_shards.contains(&shard)) {
             let reason = "the bucket is too slow: the shard had no room within the timeout of the request";
@@ -303,22 +330,6 @@ impl BatchAppender<'_> {
             errors.push(error.with_batch_index_error_message(Some(message)));
         }
         errors
-    }
-
-    /// Takes the ids out of `leader_hints`, and returns the addresses of these brokers.
-    fn leader_endpoints(&mut self) -> Vec<NodeEndpoint> {
-        let leaders = std::mem::take(&mut self.leader_hints);
-        self.context
-            .nodes(&self.services.cluster.membership, leaders)
-            .into_iter()
-            .map(|node| {
-                NodeEndpoint::default()
-                    .with_node_id(BrokerId(node.id))
-                    .with_host(node.host)
-                    .with_port(node.port)
-                    .with_rack(node.rack)
-            })
-            .collect()
     }
 }
 

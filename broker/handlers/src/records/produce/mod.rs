@@ -7,6 +7,9 @@
 //! 3. Wait for *room* in shards whose bucket cannot keep up (`back_pressure.rs`).
 //! 4. Append the batches (`append.rs`).
 //! 5. Wait until they are durable ([`PendingProduce::response`]).
+//!
+//! A *shard* stores a set of partitions in the bucket. `MoveWait::of` and `BackPressure::of` return `None` if the request does not
+//! need their step.
 
 mod append;
 mod back_pressure;
@@ -128,7 +131,8 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
 
     let image = authorized_request.access.image();
     if let Some(moves) = MoveWait::of(services, image, &authorized_request.request, context.version) {
-        return append_after_moves(services, context, authorized_request, options, moves);
+        let request = WaitingRequest::new(services, context, authorized_request, options);
+        return ProduceProgress::waiting_for(request.append_after_moves(moves));
     }
 
     match check_and_append(services, context, authorized_request, options) {
@@ -137,34 +141,12 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
     }
 }
 
-/// Spawns a task that waits for the moving partitions of a request, and then goes on with the remaining steps.
-fn append_after_moves(
-    services: &Arc<Services>,
-    context: &RequestContext,
-    mut authorized_request: AuthorizedRequest<ProduceRequest>,
-    options: ProduceOptions,
-    moves: MoveWait,
-) -> ProduceProgress {
-    let services = Arc::clone(services);
-    let mut context = context.clone();
-    context.detach();
-
-    ProduceProgress::waiting_for(async move {
-        moves.wait(&services).await;
-        // `access` carries a snapshot of the catalog. Renew it, so that the partitions are found in their new shards.
-        authorized_request.access = services.access(&context.session);
-        match check_and_append(&services, &context, authorized_request, options) {
-            Append::Done(appended) => appended,
-            Append::Deferred(deferred_append) => deferred_append.await,
-        }
-    })
-}
-
 fn refuse_request(request: &ProduceRequest, error: ResponseError, options: &ProduceOptions) -> PendingProduce {
     let responses = request.topic_data.iter().map(|topic| refuse(topic, error)).collect();
     PendingProduce {
         response: ProduceResponse::default().with_responses(responses),
         undurable: Vec::new(),
+        // A request with invalid acks gets a response too.
         acks: options.acks.unwrap_or(Acks::Leader),
         deadline: options.deadline,
         _sample: None,
@@ -190,30 +172,60 @@ fn check_and_append(
         TransactionVerification::needed_for(&services.cluster, image, &authorized_request.request, context.version);
     let schema_batches = batches_to_validate(services, image, &authorized_request.request, context.version);
     if verification.is_some() || !schema_batches.is_empty() {
-        return append_after_checks(services, context, authorized_request, options, verification, schema_batches);
+        let request = WaitingRequest::new(services, context, authorized_request, options);
+        return Append::Deferred(Box::pin(request.append_after_checks(verification, schema_batches)));
     }
 
-    match BackPressure::of(&services.cluster, image, &authorized_request.request, context.version) {
-        Some(back_pressure) => {
-            append_after_back_pressure(services, context, authorized_request, options, back_pressure)
-        }
-        None => Append::Done(append(services, context, authorized_request, options, &Checks::default())),
+    if let Some(back_pressure) =
+        BackPressure::of(&services.cluster, image, &authorized_request.request, context.version)
+    {
+        let request = WaitingRequest::new(services, context, authorized_request, options);
+        return Append::Deferred(Box::pin(request.append_after_back_pressure(back_pressure)));
     }
+
+    Append::Done(append(services, context, authorized_request, options, &Checks::default()))
 }
 
-fn append_after_checks(
-    services: &Arc<Services>,
-    context: &RequestContext,
+/// A request that cannot be appended at once. It owns all that it needs to go on in another task.
+struct WaitingRequest {
+    services: Arc<Services>,
+    context: RequestContext,
     authorized_request: AuthorizedRequest<ProduceRequest>,
     options: ProduceOptions,
-    verification: Option<TransactionVerification>,
-    schema_batches: Vec<SchemaBatch>,
-) -> Append {
-    let services = Arc::clone(services);
-    let mut context = context.clone();
-    context.detach();
+}
 
-    Append::Deferred(Box::pin(async move {
+impl WaitingRequest {
+    fn new(
+        services: &Arc<Services>,
+        context: &RequestContext,
+        authorized_request: AuthorizedRequest<ProduceRequest>,
+        options: ProduceOptions,
+    ) -> Self {
+        let mut context = context.clone();
+        // This copies the client id out of the request's buffer, which the context would otherwise keep in memory.
+        context.detach();
+        Self { services: Arc::clone(services), context, authorized_request, options }
+    }
+
+    /// Steps 1 to 4.
+    async fn append_after_moves(self, moves: MoveWait) -> PendingProduce {
+        let Self { services, context, mut authorized_request, options } = self;
+        moves.wait(&services).await;
+        // `access` carries a snapshot of the catalog. Renew it, so that the partitions are found in their new shards.
+        authorized_request.access = services.access(&context.session);
+        match check_and_append(&services, &context, authorized_request, options) {
+            Append::Done(appended) => appended,
+            Append::Deferred(deferred_append) => deferred_append.await,
+        }
+    }
+
+    /// Steps 2 to 4.
+    async fn append_after_checks(
+        self,
+        verification: Option<TransactionVerification>,
+        schema_batches: Vec<SchemaBatch>,
+    ) -> PendingProduce {
+        let Self { services, context, authorized_request, options } = self;
         let schemas = services.schemas.validate(&services, schema_batches).await;
         let transactions = match verification {
             Some(verification) => verification.ask_coordinator(&services).await,
@@ -230,25 +242,15 @@ fn append_after_checks(
 
         let checks = Checks { schemas, transactions, full_shards };
         append(&services, &context, authorized_request, options, &checks)
-    }))
-}
+    }
 
-fn append_after_back_pressure(
-    services: &Arc<Services>,
-    context: &RequestContext,
-    authorized_request: AuthorizedRequest<ProduceRequest>,
-    options: ProduceOptions,
-    back_pressure: BackPressure,
-) -> Append {
-    let services = Arc::clone(services);
-    let mut context = context.clone();
-    context.detach();
-
-    Append::Deferred(Box::pin(async move {
+    /// Steps 3 and 4.
+    async fn append_after_back_pressure(self, back_pressure: BackPressure) -> PendingProduce {
+        let Self { services, context, authorized_request, options } = self;
         let full_shards = back_pressure.wait(options.deadline).await;
         let checks = Checks { full_shards, ..Checks::default() };
         append(&services, &context, authorized_request, options, &checks)
-    }))
+    }
 }
 
 /// The batches for topics that validate the schema ids in their records.
@@ -276,7 +278,7 @@ fn batches_to_validate(
     batches
 }
 
-/// Results of the checks that a request has waited for.
+/// The results of steps 2 and 3. The default is for a request that needs neither.
 #[derive(Default)]
 struct Checks {
     schemas: SchemaRefusals,

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
-use lockgate_catalog::CatalogImage;
+use kafka_protocol::messages::produce_request::PartitionProduceData;
+use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::txn::{ProducerIdAndEpoch, TransactionPartitions, VerifyPartitionsRequest};
 use lockgate_log::VerificationGuard;
@@ -70,21 +71,14 @@ impl TransactionVerification {
             }
 
             for partition in &data.partition_data {
-                let header = partition.records.as_deref().and_then(|records| BatchHeader::parse(records).ok());
-                let Some(header) = header.filter(|header| header.attributes.transactional()) else { continue };
-                let batch_producer = (header.producer_id, header.producer_epoch);
+                let Some(batch_producer) = transactional_producer(partition) else { continue };
 
                 // The first transactional batch determines the request's producer. Batches of other producers are not verified,
                 // so the log refuses them.
                 let first_producer = *producer.get_or_insert(batch_producer);
-                if batch_producer != first_producer {
-                    continue;
-                }
-
-                let Ok(log) = cluster.partition(topic, partition.index) else { continue };
-                // The log hands out a guard only if the transaction is not open in this partition yet.
-                let guard = log.begin_verification(header.producer_id, header.producer_epoch).unwrap_or(None);
-                if guard.is_some() {
+                if batch_producer == first_producer
+                    && starts_transaction(cluster, topic, partition.index, batch_producer)
+                {
                     let id = PartitionId { topic: topic.id, index: partition.index };
                     partitions.insert(id, Arc::from(topic.name.as_str()));
                 }
@@ -101,6 +95,7 @@ impl TransactionVerification {
     pub(crate) async fn ask_coordinator(self, services: &Services) -> VerifiedPartitions {
         // `verify_transaction` decides when to read the guards, because the markers of the previous transaction change them.
         let read_guards = || Ok(self.begin_verifications(services));
+        // No leases, by which a broker knows that it is still the coordinator, have been confirmed for this call yet.
         let answer = services.verify_transaction(self.verify_request(), &ConfirmedLeases::NONE, read_guards).await;
         let (guards, missing_partitions) = match answer {
             Ok(answer) => answer,
@@ -149,6 +144,21 @@ impl TransactionVerification {
         let id = Arc::from(self.transactional_id.as_str());
         VerifyPartitionsRequest { id, producer: self.producer, partitions, add: self.version >= IMPLICIT }
     }
+}
+
+/// The producer of a partition's batch. `None` if the batch is missing, malformed or not transactional.
+fn transactional_producer(partition: &PartitionProduceData) -> Option<ProducerIdAndEpoch> {
+    let records = partition.records.as_deref()?;
+    let header = BatchHeader::parse(records).ok()?;
+    header.attributes.transactional().then_some((header.producer_id, header.producer_epoch))
+}
+
+/// Whether the partition is available, and a batch of this producer would start a transaction in it.
+fn starts_transaction(cluster: &ClusterServices, topic: &Topic, index: i32, producer: ProducerIdAndEpoch) -> bool {
+    let Ok(log) = cluster.partition(topic, index) else { return false };
+    let (producer_id, producer_epoch) = producer;
+    // The log hands out a guard only if the transaction is not open yet. `ask_coordinator` gets the guard for the append anew.
+    matches!(log.begin_verification(producer_id, producer_epoch), Ok(Some(_guard)))
 }
 
 /// Replaces coordinator errors, which producers do not expect, as Kafka does. Temporary ones become NOT_ENOUGH_REPLICAS, so that

@@ -62,7 +62,7 @@ impl Waiting {
         Self { topics: BTreeMap::new(), others: Some(reason.to_string()) }
     }
 
-    /// Fails if any topic has a reason to wait.
+    /// Returns `Ok` if `topics` is empty. Otherwise these topics wait for their own reasons, and the others wait for them.
     fn on_topics(topics: BTreeMap<Uuid, String>) -> Result<(), Self> {
         if topics.is_empty() {
             return Ok(());
@@ -91,6 +91,16 @@ pub(super) struct Promotion {
 struct StillEnds {
     ends: Ends,
     since: Instant,
+}
+
+impl StillEnds {
+    /// Continues the `previous` standstill if the ends are the same, and otherwise starts a new one.
+    fn after(previous: Option<Self>, ends: Ends) -> Self {
+        match previous {
+            Some(previous) if previous.ends == ends => previous,
+            _ => Self { ends, since: Instant::now() },
+        }
+    }
 }
 
 /// The context of one attempt to advance a promotion.
@@ -129,12 +139,10 @@ impl Promotion {
         let progress = step.progress().await;
         let ends = step.equal_ends(&topics, &progress).await?;
 
-        let since = match previous_ends {
-            Some(previous) if previous.ends == ends => previous.since,
-            _ => Instant::now(),
-        };
-        if since.elapsed() < limits::STILL_TIME && !have_reached_stop(&topics, &progress) {
-            self.still = Some(StillEnds { ends, since });
+        let still = StillEnds::after(previous_ends, ends);
+        let may_grow = still.since.elapsed() < limits::STILL_TIME && !have_reached_stop(&topics, &progress);
+        if may_grow {
+            self.still = Some(still);
             return Err(Waiting::on("waits to see that the source's topics do not grow"));
         }
 
@@ -232,8 +240,13 @@ impl Step<'_> {
         }
         Waiting::on_topics(reasons)?;
 
-        let ids = topics.iter().flat_map(|topic| partitions(topic));
-        Ok(ids.filter_map(|id| Some((id, progress.get(&id)?.end))).collect())
+        let mut ends = Ends::new();
+        for id in topics.iter().flat_map(|topic| partitions(topic)) {
+            if let Some(partition) = progress.get(&id) {
+                ends.insert(id, partition.end);
+            }
+        }
+        Ok(ends)
     }
 
     /// Asks the source for the ends of all partitions that have not reached `stop_at_ms`.
@@ -246,8 +259,7 @@ impl Step<'_> {
             topics.iter().filter(|topic| !have_reached_stop(slice::from_ref(topic), progress)).collect();
         let names: Vec<_> = topics.iter().map(|topic| source_name(topic).to_owned()).collect();
         let metadata = self.source.metadata(Some(&names)).await.map_err(Waiting::on)?;
-        let mismatches = topics.iter().filter_map(|topic| Some((topic.id, mismatch(topic, &metadata)?))).collect();
-        Waiting::on_topics(mismatches)?;
+        check_comparable(&topics, &metadata)?;
 
         // These two lists name the same partitions, as this cluster and as the source knows them.
         let mut ids = Vec::new();
@@ -273,7 +285,9 @@ impl Step<'_> {
         let services = &self.control.services;
         follower.follow_topics(services, self.mirror, self.source, RoundKind::Thorough).await.map_err(Waiting::on)?;
 
-        let offsets = copy_offsets(services, self.mirror, self.source, None).await.map_err(Waiting::on)?;
+        // This is an ordinary copy for all topics. `finish` makes the last one, for the promoted topics.
+        let last_copy_for = None;
+        let offsets = copy_offsets(services, self.mirror, self.source, last_copy_for).await.map_err(Waiting::on)?;
         remove_stale_offsets(services, self.mirror, self.source, &offsets.seen).await.map_err(Waiting::on)?;
 
         AccessFollower::default().follow(services, self.mirror, self.source, Mode::Apply).await.map_err(Waiting::on)?;
@@ -294,10 +308,9 @@ impl Step<'_> {
 
         let compared_sizes = compared_topics.iter().map(|topic| (topic.id, topic.partitions));
         let current_sizes = current_topics.iter().map(|topic| (topic.id, topic.partitions));
-        let is_same = current_sizes.eq(compared_sizes)
-            && image.mirror_by_id(self.mirror.id).is_some_and(|current| **current == *self.mirror)
-            && self.check_other_topics(image).is_ok();
-        if !is_same {
+        let has_same_topics = current_sizes.eq(compared_sizes);
+        let has_same_mirror = image.mirror_by_id(self.mirror.id).is_some_and(|current| **current == *self.mirror);
+        if !has_same_topics || !has_same_mirror || self.check_other_topics(image).is_err() {
             return Vec::new();
         }
 
@@ -310,7 +323,6 @@ impl Step<'_> {
 
     /// Copies the groups' offsets and records the ends, or unseals the topics if the source has grown.
     async fn finish(&self) -> Result<(), Waiting> {
-        let services = &self.control.services;
         let topics = self.topics_in(&PROMOTION_SEALED);
         if topics.is_empty() {
             return Ok(());
@@ -320,28 +332,42 @@ impl Step<'_> {
 
         let progress = self.progress().await;
         let ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
-        // An error is kept until after the comparison below, so that topics whose source has grown are unsealed in any case.
-        let group_findings = if have_reached_stop(&topics, &progress) {
+        let offsets_result = if have_reached_stop(&topics, &progress) {
             // After a stop the source runs on, so its groups have no last offsets to copy.
             Ok(Findings::default())
         } else {
-            copy_offsets(services, self.mirror, self.source, Some(&ids))
-                .await
-                .map(|offsets| offsets.findings)
-                .map_err(|error| Waiting::on(format!("waits for the groups' last offsets: {error}")))
+            self.copy_last_offsets(&ids).await
         };
 
         // The ends are compared after the offsets were copied, so that no offset belongs to a
         // transaction whose records are missing here.
-        let waiting = match self.source_ends(&topics, &progress).await {
-            Ok(at_source) if are_equal(&ends, &at_source) => {
-                return self.end_or_cancel(&topics, &ids, &ends, group_findings?).await;
-            }
-            Ok(_) => Waiting::on("the source's topics have grown again"),
-            Err(waiting) => waiting,
-        };
-        self.unseal(&topics).await?;
-        Err(waiting)
+        if let Err(waiting) = self.check_source_ends_at(&ends, &topics, &progress).await {
+            self.unseal(&topics).await?;
+            return Err(waiting);
+        }
+
+        // A failed copy is reported only now, so that topics whose source has grown are unsealed in any case.
+        let group_findings = offsets_result?;
+        self.end_or_cancel(&topics, &ids, &ends, group_findings).await
+    }
+
+    /// Copies the groups' offsets for these topics for the last time. Returns the problems and warnings about the groups.
+    async fn copy_last_offsets(&self, topic_ids: &[Uuid]) -> Result<Findings, Waiting> {
+        copy_offsets(&self.control.services, self.mirror, self.source, Some(topic_ids))
+            .await
+            .map(|offsets| offsets.findings)
+            .map_err(|error| Waiting::on(format!("waits for the groups' last offsets: {error}")))
+    }
+
+    /// Waits unless the source confirms that its partitions still end at `ends`.
+    async fn check_source_ends_at(
+        &self,
+        ends: &Ends,
+        topics: &[Arc<Topic>],
+        progress: &Progress,
+    ) -> Result<(), Waiting> {
+        let at_source = self.source_ends(topics, progress).await?;
+        if are_equal(ends, &at_source) { Ok(()) } else { Err(Waiting::on("the source's topics have grown again")) }
     }
 
     /// Returns the final ends of sealed topics, or waits if a leader has not reported one.
@@ -405,6 +431,7 @@ impl Step<'_> {
         new_image.apply(&new_mirror.clone().into_record());
 
         let mut records = if is_cancelled {
+            // The mirror and its promoted topics go back to mirroring.
             new_mirror.cancel_records(&new_image, MirrorState::Mirroring)
         } else {
             match end_promotion(&new_image, &new_mirror, topics, ends, now_ms) {
@@ -461,6 +488,17 @@ fn are_equal(ends: &Ends, at_source: &HashMap<PartitionId, SourceEnd>) -> bool {
     at_source
         .iter()
         .all(|(id, source)| ends.get(id).is_some_and(|&end| source.last_stable == end && source.high_watermark == end))
+}
+
+/// Waits if one of the topics has a [`mismatch`].
+fn check_comparable(topics: &[&Arc<Topic>], metadata: &SourceMetadata) -> Result<(), Waiting> {
+    let mut reasons = BTreeMap::new();
+    for topic in topics {
+        if let Some(reason) = mismatch(topic, metadata) {
+            reasons.insert(topic.id, reason);
+        }
+    }
+    Waiting::on_topics(reasons)
 }
 
 /// Why the source's topic cannot be compared with its copy, or `None` if it can. More partitions at the source are no reason:
