@@ -36,8 +36,8 @@ const ROUNDS: usize = 3;
 /// MiB of records in a round at full speed.
 const MIB: u64 = 256;
 /// Records and transactions in a round with one at a time.
-const RECORDS: usize = 300;
-const TRANSACTIONS: usize = 50;
+const RECORDS: usize = 200;
+const TRANSACTIONS: usize = 30;
 
 const ROWS: &[Row] = &[
     Row { name: "journal", title: "Lockgate with the journal", is_default: true, run: |size| lockgate(size, JOURNAL) },
@@ -186,8 +186,8 @@ impl Side {
 
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
-            let_disk_rest()?;
             fill_page_cache(size.folder())?;
+            let_disk_rest()?;
             rounds.push(self.processes.measure(&load)?);
         }
         Ok(rounds)

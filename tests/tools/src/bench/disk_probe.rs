@@ -13,7 +13,7 @@ use super::measure::Latency;
 const INTERVAL: Duration = Duration::from_millis(100);
 const WRITE_BYTES: usize = 16 << 10;
 /// The disk is at rest when no write has taken [`STALL_MS`] for this long.
-const QUIET_TIME: Duration = Duration::from_secs(1);
+const QUIET_TIME: Duration = Duration::from_secs(3);
 const STALL_MS: f64 = 50.0;
 const MAX_REST: Duration = Duration::from_secs(60);
 
@@ -24,7 +24,7 @@ pub(crate) struct Probed<T> {
 }
 
 /// Writes out what earlier loads have left in the page cache, and waits until the disk has stopped stalling.
-/// A virtual disk can stay busy with those pages after the kernel has finished.
+/// A virtual disk can also stall while the machine returns freed memory to its host, which it does every two seconds.
 pub(super) fn let_disk_rest() -> Result<()> {
     rustix::fs::sync();
 

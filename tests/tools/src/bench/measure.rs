@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -10,6 +11,9 @@ use anyhow::{Context, Result};
 use lockgate_harness::broker::{Broker, Usage};
 
 const FILL_STEP_BYTES: u64 = 1 << 30;
+/// Whether the kernel has freed pages that were to fill the cache. Further attempts would only make it free more, and
+/// a virtual machine's disk can stall while that memory is returned to the host.
+static IS_FILLING_FUTILE: AtomicBool = AtomicBool::new(false);
 
 /// What the broker used during a measurement.
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +92,10 @@ pub(super) fn median<T>(mut runs: Vec<T>, key: impl Fn(&T) -> f64) -> T {
 /// Fills the page cache first, as on a server that has run for a while: on some machines the first access to free
 /// memory is slow, which would hide every difference.
 pub(crate) fn fill_page_cache(folder: &Path) -> Result<()> {
+    if IS_FILLING_FUTILE.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+
     let free = || -> Result<u64> {
         let text = std::fs::read_to_string("/proc/meminfo")?;
         let line = text.lines().find_map(|line| line.strip_prefix("MemFree:")).context("no MemFree")?;
@@ -101,10 +109,16 @@ pub(crate) fn fill_page_cache(folder: &Path) -> Result<()> {
         let end = file.seek(SeekFrom::End(0))?;
         file.set_len(end + wanted)?;
         while file.read(&mut piece)? > 0 {}
+        if wanted < FILL_STEP_BYTES {
+            return Ok(());
+        }
+
         // Under a memory limit, or where the kernel reclaims idle pages by itself, the cache stops growing while memory is free.
         let has_grown = before.saturating_sub(free()?) > wanted / 4;
-        if wanted < FILL_STEP_BYTES || !has_grown {
-            return Ok(());
+        if !has_grown {
+            IS_FILLING_FUTILE.store(true, Ordering::Relaxed);
+            // The remaining pages are freed now, instead of during a measurement.
+            return Ok(file.set_len(0)?);
         }
     }
 }

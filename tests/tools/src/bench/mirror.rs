@@ -113,8 +113,8 @@ impl Replication {
 
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
-            let_disk_rest()?;
             fill_page_cache(size.folder())?;
+            let_disk_rest()?;
             rounds.push(self.copy_backlog(size)?);
         }
 

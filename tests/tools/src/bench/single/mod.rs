@@ -131,8 +131,8 @@ impl<'a> Comparison<'a> {
         let mut rounds_by_side = [Vec::new(), Vec::new()];
         for _ in 0..round_count {
             for (side, rounds) in sides.iter().zip(&mut rounds_by_side) {
-                let_disk_rest()?;
                 fill_page_cache(self.folder)?;
+                let_disk_rest()?;
                 rounds.push(self.run_round(side)?);
             }
         }
