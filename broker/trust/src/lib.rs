@@ -16,6 +16,10 @@
 //!
 //! The *bundle* is `public/ca.pem`. The *path* of an authority is its certificate, followed by its issuers up to the
 //! root. A credential is *pending* from the creation of its file until its password is in the catalog.
+//! The *catalog* is the cluster's metadata, against which logins are checked.
+//!
+//! Files are accessed through a `layout`, the folder or bucket. Its `create` returns the text that is stored afterwards,
+//! which may be another broker's. Its `place` is a file's path or URL, for messages.
 
 mod authority;
 mod authority_file;
@@ -175,6 +179,8 @@ async fn open_layout(
 
     let cluster = read_or_create_description(&layout).await?;
     let authority = read_or_create_authority(&layout, &cluster.cluster_id, clock.now_ms()).await?;
+    create_or_correct_bundle(&layout, &authority).await?;
+
     let mut pending = Vec::new();
     for user in FIRST_USERS {
         if read_or_create_user(&layout, user).await?.pending {
@@ -184,6 +190,7 @@ async fn open_layout(
 
     let is_first_start = match &layout {
         TrustStorage::Folder(_) => lacks_client_config,
+        // A bucket has no client config, so what counts is whether this process has just created any file.
         TrustStorage::Bucket(objects) => objects.created(),
     };
     Ok(ClusterTrust {
@@ -206,7 +213,7 @@ async fn read_or_create_description(layout: &TrustStorage) -> Result<ClusterDesc
     // The authority is created after the description. So if the authority exists, the description was lost, and the
     // cluster id is recovered from the authority's name.
     let existing_id = match layout.read(AUTHORITY, FileAccess::Secret).await? {
-        Some(text) => AuthorityFile::read(&text).signing(&layout.place(AUTHORITY))?.cluster_id(),
+        Some(text) => parse_signing_authority(layout, &text)?.cluster_id(),
         None => None,
     };
     let cluster =
@@ -235,8 +242,16 @@ async fn read_or_create_authority(
         Some(text) => text,
         None => create_authority(layout, cluster_id, now_ms).await?,
     };
-    let authority = AuthorityFile::read(&pem).signing(&layout.place(AUTHORITY))?;
+    parse_signing_authority(layout, &pem)
+}
 
+/// Parses the text of `private/ca.pem`, and returns the authority that signs now.
+fn parse_signing_authority(layout: &TrustStorage, text: &str) -> Result<ClusterAuthority, TrustError> {
+    AuthorityFile::read(text).signing(&layout.place(AUTHORITY))
+}
+
+/// Makes sure that the bundle exists, and has the authority's whole path.
+async fn create_or_correct_bundle(layout: &TrustStorage, authority: &ClusterAuthority) -> Result<(), TrustError> {
     let bundle = match layout.read(CA_BUNDLE, FileAccess::Public).await? {
         Some(text) => text,
         None => layout.create(CA_BUNDLE, FileAccess::Public, certificate_text(authority.path())).await?,
@@ -248,7 +263,7 @@ async fn read_or_create_authority(
             .update(CA_BUNDLE, FileAccess::Public, move |text| Ok(corrected_bundle(text.unwrap_or_default(), &path)))
             .await?;
     }
-    Ok(authority)
+    Ok(())
 }
 
 /// Returns a corrected `public/ca.pem`, or `None` if `bundle` already has all of `path`: the signing authority and its
@@ -368,7 +383,7 @@ impl ClusterTrust {
         Ok(self.authority.load().issue_server_certificate(&self.names, self.clock.now_ms())?)
     }
 
-    /// Creates the certificate with which the process with this incarnation connects to other brokers of the cluster.
+    /// Creates the certificate with which a broker connects to the others. `incarnation` identifies its process.
     pub fn issue_broker_certificate(&self, incarnation: Uuid) -> Result<IssuedCertificate, TrustError> {
         let uri = format!("{}{incarnation}", self.broker_uri_prefix());
         Ok(self.authority.load().issue_broker_certificate(&uri, self.clock.now_ms())?)
@@ -427,10 +442,10 @@ impl ClusterTrust {
             .filter(|credential| credential.pending)
             .map(|credential| credential.username.clone())
             .collect();
-        set_passwords(catalog, credentials, |image, user| {
+        let is_missing_or_pending = |image: &CatalogImage, user: &str| {
             !image.users.contains_key(user) || pending_users.iter().any(|name| name == user)
-        })
-        .await?;
+        };
+        set_passwords(catalog, credentials, is_missing_or_pending).await?;
 
         for user in &pending_users {
             self.clear_pending_mark(user).await?;
@@ -480,6 +495,7 @@ async fn set_passwords(
         .await
         .map_err(|error| TrustError::Catalog(CatalogError::Log(error.to_string().into())))?;
 
+    // The closure returns the records to write, and a result for the caller, here `()`. It never refuses the change.
     let change = catalog.change::<(), Infallible>(|image| {
         let needed_records = records
             .iter()

@@ -17,6 +17,10 @@
 //!
 //! Other brokers may write the same files. The closures that change a file are then called again with its new content,
 //! so they return `None` if their change is no longer needed.
+//!
+//! `self.layout` is the folder or bucket with the files, and a `place` is a file's path or URL, for messages.
+//! [`AuthorityFile`] is `private/ca.pem`. Its fields `signing` and `next` are PEM texts, which the methods of the same
+//! names parse.
 
 use std::time::Duration;
 
@@ -31,7 +35,8 @@ use super::files::FileAccess;
 use super::layout::TrustStorage;
 use super::{
     AUTHORITY, AdminCredential, CA_BUNDLE, CLUSTER, ClusterDescription, ClusterTrust, FIRST_USERS, TrustError,
-    credential_file, new_password, parse_json, parse_json_at, set_passwords, signed_authority, to_json,
+    credential_file, new_password, parse_json, parse_json_at, parse_signing_authority, set_passwords, signed_authority,
+    to_json,
 };
 
 /// Time after which a single broker uses a changed authority. It reads the file every 3 s.
@@ -112,7 +117,7 @@ impl ClusterTrust {
     /// the one in use.
     pub async fn refresh_authority(&self) -> Result<(), TrustError> {
         let Some(text) = self.layout.read(AUTHORITY, FileAccess::Secret).await? else { return Ok(()) };
-        let authority = AuthorityFile::read(&text).signing(&self.layout.place(AUTHORITY))?;
+        let authority = parse_signing_authority(&self.layout, &text)?;
         if *authority.certificate() != self.authority_certificate() {
             tracing::info!("certificate authority changed: renewing this broker's certificates");
             self.authority.store(authority.into());
@@ -129,16 +134,11 @@ impl ClusterTrust {
         let certificate_in_use = self.authority_certificate();
         self.refresh_authority().await?;
         let rotation = self.read_rotation().await?;
-        let mut wait_ms = self.remaining_wait_ms(rotation.changed_ms);
-        if *rotation.signing.certificate() != certificate_in_use {
-            // This broker has only now loaded the new authority, and needs time to renew its own certificates.
-            wait_ms = wait_ms.max(SINGLE_BROKER_DELAY_MS);
-        }
+        let wait_seconds = self.seconds_until_next_step(&rotation, &certificate_in_use);
 
         match RotationAction::for_step(step, rotation.stage)? {
             RotationAction::TrustNext => self.trust_next(NextCertificate::Own).await?,
-            RotationAction::SignWithNext | RotationAction::DistrustFormer if wait_ms > 0 => {
-                let wait_seconds = u64::try_from(wait_ms).unwrap_or(0).div_ceil(1000);
+            RotationAction::SignWithNext | RotationAction::DistrustFormer if wait_seconds > 0 => {
                 return Ok(AuthorityProgress { stage: rotation.stage, wait_seconds });
             }
             RotationAction::SignWithNext => self.sign_with_next().await?,
@@ -150,6 +150,22 @@ impl ClusterTrust {
         let stage = self.read_rotation().await?.stage;
         tracing::info!(?step, ?stage, "certificate authority rotation step done");
         Ok(AuthorityProgress { stage, wait_seconds: 0 })
+    }
+
+    /// How long a switch or finish has to wait. `certificate_in_use` is the authority that this broker has used so far.
+    fn seconds_until_next_step(
+        &self,
+        rotation: &AuthorityRotation,
+        certificate_in_use: &CertificateDer<'static>,
+    ) -> u64 {
+        let wait_for_others_ms = self.remaining_wait_ms(rotation.changed_ms);
+
+        // A broker that has only now loaded the new authority needs time to renew its own certificates.
+        let has_just_loaded = rotation.signing.certificate() != certificate_in_use;
+        let own_wait_ms = if has_just_loaded { SINGLE_BROKER_DELAY_MS } else { 0 };
+
+        let wait_ms = wait_for_others_ms.max(own_wait_ms);
+        u64::try_from(wait_ms).unwrap_or(0).div_ceil(1000)
     }
 
     /// Refuses a switch outside of a rotation, unless it repeats the switch of a rotation that has just finished.
@@ -169,12 +185,12 @@ impl ClusterTrust {
             return Err(refusal(UNFINISHED));
         }
 
-        let new_authority = ClusterAuthority::generate(&self.cluster_id, self.clock.now_ms())?;
+        let generated_pem = ClusterAuthority::generate(&self.cluster_id, self.clock.now_ms())?;
         self.change_authority_file(move |file| {
             if file.next.is_some() {
                 return Ok(None);
             }
-            Ok(Some(AuthorityFile { next: Some(new_authority.clone()), ..file }))
+            Ok(Some(AuthorityFile { next: Some(generated_pem.clone()), ..file }))
         })
         .await?;
 
@@ -245,19 +261,20 @@ impl ClusterTrust {
     /// Writes the next authority with its key to `private/ca.pem`.
     async fn store_next_authority(&self, certificate: NextCertificate) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
-        let new_authority = ClusterAuthority::generate(&self.cluster_id, now_ms)?;
+        let generated_pem = ClusterAuthority::generate(&self.cluster_id, now_ms)?;
         let place = self.layout.place(AUTHORITY);
-        let names = self.names.clone();
+        let host_names = self.names.clone();
         self.change_authority_file(move |file| {
-            let next = match &certificate {
-                NextCertificate::Own => file.next.unwrap_or_else(|| new_authority.clone()),
-                NextCertificate::FromPki(certificates) => {
-                    let next = file.next(&place)?.ok_or_else(|| refusal(NO_REQUEST))?;
-                    signed_authority::check(&next, certificates, &names, now_ms).map_err(TrustError::Refused)?;
-                    next.text_with(certificates)
+            let next_pem = match &certificate {
+                NextCertificate::Own => file.next.unwrap_or_else(|| generated_pem.clone()),
+                NextCertificate::FromPki(path) => {
+                    let requested = file.next(&place)?.ok_or_else(|| refusal(NO_REQUEST))?;
+                    // If clients and brokers would accept the PKI's path, it is stored with the key of the request.
+                    signed_authority::check(&requested, path, &host_names, now_ms).map_err(TrustError::Refused)?;
+                    requested.text_with(path)
                 }
             };
-            Ok(Some(AuthorityFile { next: Some(next), changed_ms: now_ms, ..file }))
+            Ok(Some(AuthorityFile { next: Some(next_pem), changed_ms: now_ms, ..file }))
         })
         .await
     }
@@ -381,6 +398,7 @@ impl ClusterTrust {
         }
         let text = self.layout.read(CLUSTER, FileAccess::Public).await?.unwrap_or_default();
         let cluster: ClusterDescription = parse_json(&self.layout, CLUSTER, &text)?;
+        // Publishing the unchanged addresses also writes the client config.
         self.publish_bootstrap(&cluster.bootstrap_servers).await
     }
 

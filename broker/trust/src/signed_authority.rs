@@ -3,6 +3,7 @@
 //!
 //! The *request* is the certificate signing request of the next authority. The *path* is the PKI's answer: the
 //! certificate for the request, followed by its issuers up to the root.
+//! The field `.0` of a [`ParsedCertificate`] is x509-parser's certificate.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +37,14 @@ pub(super) fn check(
     check_authority(&parse_certificate(requested.certificate())?, &path)?;
     let algorithms = crypto::provider().signature_verification_algorithms;
     check_issuers(&path, &algorithms)?;
+    check_validity(&path, now)?;
 
+    let key_and_path_pem = requested.text_with(certificates);
+    let authority = ClusterAuthority::read(&key_and_path_pem)?;
+    try_certificates(&authority, names, now_ms, now, &algorithms)
+}
+
+fn check_validity(path: &[ParsedCertificate<'_>], now: UnixTime) -> Result<(), String> {
     if let Some(invalid) = path.iter().find(|certificate| !certificate.is_valid_at(now)) {
         let validity = invalid.0.validity();
         return Err(format!(
@@ -46,9 +54,7 @@ pub(super) fn check(
             validity.not_after
         ));
     }
-
-    let authority = ClusterAuthority::read(&requested.text_with(certificates))?;
-    try_certificates(&authority, names, now_ms, now, &algorithms)
+    Ok(())
 }
 
 /// The certificate has to be for the requested authority, and allow it to sign certificates of brokers only.

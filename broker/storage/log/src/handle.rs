@@ -6,6 +6,8 @@
 //! The store keeps that state as key-value *entries*, as of its last checkpoint. Opening a handle *restores* these entries, and
 //! then *replays* the batches that were appended after the checkpoint.
 //! For example, with a checkpoint at offset 900 and a log that ends at 1000, the batches in 900..1000 are replayed.
+//!
+//! In a cluster, the store consists of *shards*: databases in a bucket, between which partitions can move.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -144,10 +146,7 @@ impl LogTail {
 
     /// Updates the state for a batch that is already in the log.
     fn replay(&mut self, header: &BatchHeader, batch: &[u8], transactions: &mut PartitionTransactions, now_ms: i64) {
-        // A mirror stores offsets that have no records as an empty batch. If they are more than 2^31, the batch also
-        // stands for *skipped* offsets before its base offset. All other batches skip none.
-        let batch_start = header.base_offset.saturating_sub(header.skipped_offsets());
-        self.epochs.assign(header.leader_epoch, batch_start);
+        self.replay_leader_epoch(header);
 
         if let Some(marker) = EndMarker::read(header, batch) {
             let transaction_start = self.producers.replay_marker(&marker, now_ms);
@@ -162,6 +161,14 @@ impl LogTail {
         if !had_open_transaction && self.producers.has_open_transaction(header.producer_id) {
             transactions.begin(header.producer_id, header.base_offset);
         }
+    }
+
+    /// Notes where the batch's leader epoch begins, if the batch is its first.
+    fn replay_leader_epoch(&mut self, header: &BatchHeader) {
+        // In a topic that is mirrored from another cluster, an empty batch stands for offsets without records. If they are
+        // more than 2^31, it also covers *skipped* offsets before its base offset. All other batches skip none.
+        let batch_start = header.base_offset.saturating_sub(header.skipped_offsets());
+        self.epochs.assign(header.leader_epoch, batch_start);
     }
 }
 
@@ -182,7 +189,9 @@ impl PartitionHandle {
         debug_assert!(loaded_log.log_start <= loaded_log.end, "the log start of an opened log is not above its end");
 
         let (tail, mut transactions) = rebuild_state(&*partition_store, &loaded_log, location, now_ms).await?;
-        let has_unstable = transactions.first_unstable(loaded_log.end).is_some();
+        // All of a log that has just been opened is durable.
+        let high_watermark = loaded_log.end;
+        let has_unstable = transactions.first_unstable(high_watermark).is_some();
         Ok(Self {
             transactions: Mutex::new(transactions),
             has_unstable: AtomicBool::new(has_unstable),
@@ -210,8 +219,7 @@ impl PartitionHandle {
         let log_start = self.log_start.load(Ordering::Acquire);
         let high_watermark = self.high_watermark();
         let log_end = self.log_end.load(Ordering::Acquire).max(high_watermark);
-        let last_stable =
-            if self.has_unstable.load(Ordering::Acquire) { self.last_stable(high_watermark) } else { high_watermark };
+        let last_stable = self.last_stable(high_watermark);
 
         // Failed handles are exempt: one that was replaced while it was being opened reports a high watermark of 0.
         debug_assert!(
@@ -236,6 +244,10 @@ impl PartitionHandle {
 
     /// Returns the last stable offset. Clears `has_unstable` if no transaction holds that offset back any more.
     fn last_stable(&self, high_watermark: Offset) -> Offset {
+        if !self.has_unstable.load(Ordering::Acquire) {
+            return high_watermark;
+        }
+
         let mut transactions = self.transactions.lock();
         match transactions.first_unstable(high_watermark) {
             Some(first_offset) => first_offset.min(high_watermark),
@@ -303,6 +315,7 @@ async fn rebuild_state(
         let last_stored_epoch = tail.epochs.epoch_for_offset(loaded_log.end);
         location.check_leader_epoch(loaded_log.leader_epoch, last_stored_epoch)?;
     }
+    // This opening's epoch begins at the log end.
     tail.epochs.assign(loaded_log.leader_epoch, loaded_log.end);
 
     // Records may have been deleted since the checkpoint.
@@ -323,9 +336,7 @@ async fn replay(
     let mut from = checkpoint_end.max(loaded_log.log_start);
     while from < loaded_log.end {
         let read = ReadRange { from, until: loaded_log.end, max_bytes: REPLAY_READ_BYTES, at_least_one: true };
-        let slice = store.read(read).await?;
-        let next_offset = slice.next_offset;
-        let batches = read_slice(slice).await?;
+        let (batches, next_offset) = read_into_memory(store, read).await?;
         for batch in RecordBatches::new(&batches) {
             let (header, batch) = batch.map_err(|error| {
                 StoreError::Corrupt(Arc::from(format!("no record batch after offset {from}: {error}")))
@@ -342,4 +353,12 @@ async fn replay(
         from = next_offset;
     }
     Ok(())
+}
+
+/// Returns the bytes of the batches in `range`, and the offset at which the next read starts.
+async fn read_into_memory(store: &dyn PartitionStore, range: ReadRange) -> Result<(Bytes, Offset), StoreError> {
+    let slice = store.read(range).await?;
+    let next_offset = slice.next_offset;
+    let batches = read_slice(slice).await?;
+    Ok((batches, next_offset))
 }

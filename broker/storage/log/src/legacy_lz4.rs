@@ -5,6 +5,7 @@
 //! Such frames are called *legacy* here. A fetch first scans the batch headers for them. If it finds none, the offsets
 //! are remembered in [`CheckedLz4Ranges`], so that later fetches skip the scan.
 
+use std::borrow::Cow;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -78,14 +79,14 @@ impl CheckedLz4Ranges {
 }
 
 impl Partition {
-    /// The slice that `read` returned, in a form that every client can read.
+    /// Returns `slice`, which the store has returned for `range`, in a form that every client can read.
     pub(super) async fn with_readable_lz4(
         &self,
         handle: &Arc<PartitionHandle>,
-        read: ReadRange,
+        range: ReadRange,
         slice: BatchSlice,
     ) -> Result<BatchSlice, LogError> {
-        let offsets = read.from..slice.next_offset;
+        let offsets = range.from..slice.next_offset;
         if handle.checked_lz4.covers(&offsets) {
             return Ok(slice);
         }
@@ -97,9 +98,10 @@ impl Partition {
         }
 
         // Recompressed batches are held in memory, so read again with a lower limit.
-        let read = ReadRange { max_bytes: read.max_bytes.min(MAX_RECOMPRESSED_BYTES), ..read };
-        let slice = self.read(handle, read).await?;
-        run_blocking(move || recompress_legacy_lz4(slice, &read)).await.map_err(|error| self.read_error(handle, error))
+        let smaller_range = ReadRange { max_bytes: range.max_bytes.min(MAX_RECOMPRESSED_BYTES), ..range };
+        let smaller_slice = self.read(handle, smaller_range).await?;
+        let result = run_blocking(move || recompress_legacy_lz4(smaller_slice, &smaller_range)).await;
+        result.map_err(|error| self.read_error(handle, error))
     }
 }
 
@@ -162,8 +164,13 @@ impl<'a> BatchPrefixReader<'a> {
     fn refill_from(&mut self, start: usize) -> io::Result<()> {
         let len = READ_BYTES.min(self.range.len - start);
         self.buffered = start..start + len;
-        self.range.file.read_exact_at(&mut self.buffer[..len], self.range.position + start as u64)
+        read_in_range(self.range, start, &mut self.buffer[..len])
     }
+}
+
+/// Fills `buffer` with the bytes that begin `start` bytes into the range.
+fn read_in_range(range: &FileRange, start: usize, buffer: &mut [u8]) -> io::Result<()> {
+    range.file.read_exact_at(buffer, range.position + start as u64)
 }
 
 /// Scans a file range by reading only each batch's header and both ends of its lz4 frame. Blocks.
@@ -179,7 +186,7 @@ fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
         if is_lz4(&header) && batch_end <= range.len {
             let frame_prefix = &batch_prefix[HEADER_LEN..];
             let mut frame_suffix = [0; lz4::END_LEN];
-            range.file.read_exact_at(&mut frame_suffix, range.position + (batch_end - lz4::END_LEN) as u64)?;
+            read_in_range(range, batch_end - lz4::END_LEN, &mut frame_suffix)?;
             if lz4::is_legacy_frame(frame_prefix, &frame_suffix) {
                 return Ok(true);
             }
@@ -194,8 +201,14 @@ fn is_lz4(header: &BatchHeader) -> bool {
 }
 
 fn is_legacy_lz4(header: &BatchHeader, batch: &[u8]) -> bool {
-    // The frame begins after the header, and its last bytes are those of the batch.
-    is_lz4(header) && lz4::is_legacy_frame(&batch[HEADER_LEN..], batch)
+    if !is_lz4(header) {
+        return false;
+    }
+
+    // The check looks only at the first bytes of one argument, and at the last bytes of the other.
+    let from_frame_start = &batch[HEADER_LEN..];
+    let up_to_frame_end = batch;
+    lz4::is_legacy_frame(from_frame_start, up_to_frame_end)
 }
 
 /// Copies as many batches of a slice as fit into `read.max_bytes`, and recompresses the legacy ones among them.
@@ -206,17 +219,25 @@ fn recompress_legacy_lz4(slice: BatchSlice, read: &ReadRange) -> Result<BatchSli
     for parse_result in RecordBatches::new(&bytes) {
         // A slice with a damaged header is sent as it is stored.
         let Ok((header, stored_batch)) = parse_result else { return Ok(slice) };
-        let replacement =
-            if is_legacy_lz4(&header, stored_batch) { with_independent_blocks(&header, stored_batch) } else { None };
-        let batch = replacement.as_deref().unwrap_or(stored_batch);
+        let batch = batch_to_send(&header, stored_batch);
 
         if !read.fits(output.len(), batch.len()) {
             return Ok(BatchSlice { pieces: vec![ByteSource::Memory(output.into())], next_offset });
         }
-        output.extend_from_slice(batch);
+        output.extend_from_slice(&batch);
         next_offset = header.last_offset().saturating_add(1);
     }
     Ok(BatchSlice { pieces: vec![ByteSource::Memory(Bytes::from(output))], next_offset: slice.next_offset })
+}
+
+/// Recompresses an intact legacy batch, and returns any other batch as it is stored.
+fn batch_to_send<'a>(header: &BatchHeader, stored_batch: &'a [u8]) -> Cow<'a, [u8]> {
+    if is_legacy_lz4(header, stored_batch)
+        && let Some(recompressed) = with_independent_blocks(header, stored_batch)
+    {
+        return Cow::Owned(recompressed);
+    }
+    Cow::Borrowed(stored_batch)
 }
 
 /// Recompresses one batch. Returns `None` for a damaged one, because a new CRC would hide the damage.

@@ -6,6 +6,7 @@
 //!
 //! A *handle* is a partition's access to the store. After it has failed, the partition is unusable until it is
 //! reopened. A *checkpoint* stores the partition's state, so that the next opening replays fewer batches.
+//! A cluster's *shared* store is a bucket, in which each *shard* is a database with many partitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +16,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::LogError;
+use super::handle::PartitionHandle;
 use super::log_manager::LogManager;
-use super::partition::{Partition, ReopenBackoff};
+use super::partition::{MaintenanceState, Partition, ReopenBackoff};
 use crate::store::StoreError;
 
 /// How often the task looks for failed handles. A request that meets one wakes the task at once.
@@ -44,22 +46,30 @@ impl LogManager {
     /// Reopens failed partitions in a loop of its own: compaction may take minutes, and a failed partition must not wait for it.
     async fn reopen_failed_partitions(&self, stop: &CancellationToken) {
         while !stop.is_cancelled() {
-            let partitions = self.all_partitions();
-            let mut pause = FAILURE_CHECK_INTERVAL.max(FAILURE_CHECK_INTERVAL_PER_PARTITION * partitions.len() as u32);
-            for partition in partitions {
-                if partition.needs_reopening() && !stop.is_cancelled() {
-                    partition.reopen_when_due().await;
-                    // The attempt may have failed or been put off, so look again soon.
-                    pause = Backoff::FIRST;
-                }
-            }
-
+            let pause = self.reopen_once(stop).await;
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = self.failure_signal.notified() => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
+    }
+
+    /// Visits each partition that needs reopening, and returns the pause until the next check.
+    async fn reopen_once(&self, stop: &CancellationToken) -> Duration {
+        let partitions = self.all_partitions();
+        let idle_pause = FAILURE_CHECK_INTERVAL.max(FAILURE_CHECK_INTERVAL_PER_PARTITION * partitions.len() as u32);
+
+        let mut has_found_failure = false;
+        for partition in partitions {
+            if partition.needs_reopening() && !stop.is_cancelled() {
+                partition.reopen_when_due().await;
+                has_found_failure = true;
+            }
+        }
+
+        // An attempt may have failed or been put off, so look again soon.
+        if has_found_failure { Backoff::FIRST } else { idle_pause }
     }
 
     async fn maintain_partitions(&self, interval: Duration, stop: &CancellationToken) {
@@ -98,6 +108,11 @@ impl LogManager {
 }
 
 impl ReopenBackoff {
+    /// Whether the delay after the last failed attempt is still running.
+    fn is_waiting(&self) -> bool {
+        self.not_before.is_some_and(|moment| moment > Instant::now())
+    }
+
     fn record_failure(&mut self) {
         self.not_before = Some(Instant::now() + self.delays.next_delay());
     }
@@ -108,7 +123,7 @@ impl Partition {
     async fn reopen_when_due(&self) {
         // A compaction may still hold the lock. The failed handle will soon end it, so try again at the next check.
         let Ok(mut maintenance) = self.maintenance.try_lock() else { return };
-        if maintenance.reopen.not_before.is_some_and(|moment| moment > Instant::now()) {
+        if maintenance.reopen.is_waiting() {
             return;
         }
 
@@ -148,6 +163,7 @@ impl Partition {
     async fn expire(&self) {
         let mut maintenance = self.maintenance.lock().await;
         let Ok(handle) = self.handle() else { return };
+        // `expiry_now_ms` is the earlier of this machine's and the cluster's time, so that nothing expires too soon.
         handle.tail.lock().producers.remove_expired(PRODUCER_EXPIRATION_MS, self.clock.expiry_now_ms());
         let result = self.delete_old_segments(&mut maintenance).await;
         self.log_failure(result, "retention");
@@ -165,15 +181,24 @@ impl Partition {
         let mut maintenance = self.maintenance.lock().await;
         let Ok(handle) = self.handle() else { return };
 
-        let has_new_batches = handle.bounds().log_end > maintenance.checkpointed;
-        let has_new_segment =
-            handle.bytes.segments().last().is_some_and(|segment| segment.offsets.start > maintenance.segment_start);
-        // The difference is absolute, so that a clock that was set back does not stop checkpoints.
-        let is_overdue = self.clock.now_ms().abs_diff(maintenance.checkpointed_at) >= CHECKPOINT_MS;
-        if has_new_batches && (has_new_segment || is_overdue) {
+        if self.is_checkpoint_due(&handle, &maintenance) {
             let result = self.checkpoint(&mut maintenance).await;
             self.log_failure(result, "checkpoint");
         }
+    }
+
+    fn is_checkpoint_due(&self, handle: &PartitionHandle, maintenance: &MaintenanceState) -> bool {
+        let log_end_at_checkpoint = maintenance.checkpointed;
+        let has_new_batches = handle.bounds().log_end > log_end_at_checkpoint;
+
+        let active_segment_start_at_checkpoint = maintenance.segment_start;
+        let segments = handle.bytes.segments();
+        let has_new_segment =
+            segments.last().is_some_and(|active| active.offsets.start > active_segment_start_at_checkpoint);
+
+        // The difference is absolute, so that a clock that was set back does not stop checkpoints.
+        let is_overdue = self.clock.now_ms().abs_diff(maintenance.checkpointed_at) >= CHECKPOINT_MS;
+        has_new_batches && (has_new_segment || is_overdue)
     }
 
     fn log_failure(&self, result: Result<(), LogError>, operation: &str) {

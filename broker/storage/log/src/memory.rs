@@ -1,5 +1,7 @@
 //! A store in memory for the log's tests. They can delay flushes, make handles fail, and simulate crashes, which lose
 //! everything that is not durable.
+//!
+//! A *handle* ([`MemoryPartition`]) is one opening of a partition. Each opening ends the previous handle like a crash.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -26,6 +28,17 @@ struct StoredBatch {
     bytes: Bytes,
 }
 
+impl StoredBatch {
+    /// Panics unless `bytes` is exactly one batch.
+    fn parse(bytes: Bytes) -> Self {
+        let (header, whole) = RecordBatches::new(&bytes).next().expect("a batch").expect("a valid batch");
+        assert_eq!(whole.len(), bytes.len(), "one batch at a time");
+        let base = header.base_offset;
+        let last = header.last_offset();
+        Self { base, last, max_timestamp: header.max_timestamp, bytes }
+    }
+}
+
 struct MemorySegment {
     offsets: Range<Offset>,
     batches: Vec<StoredBatch>,
@@ -38,7 +51,9 @@ struct MemoryPartitionData {
     durable: Offset,
     state: Vec<StateEntry>,
     state_end: Offset,
+    /// The number of openings. It is the leader epoch, and identifies the newest handle.
     epoch: i32,
+    /// Tells the live handle what is durable. `None` if no handle is live.
     handle: Option<watch::Sender<DurableEnd>>,
     corrupt: bool,
 }
@@ -55,6 +70,7 @@ struct StoreControls {
     holds_flushes: Mutex<bool>,
     /// The error of the next append.
     next_append_error: Mutex<Option<StoreError>>,
+    /// How many of the next openings fail.
     opens_failing: Mutex<u32>,
     deltas: Mutex<HashMap<Bytes, Bytes>>,
 }
@@ -117,6 +133,7 @@ impl MemoryPartitionData {
         }
     }
 
+    /// Ends the live handle. Closing and deleting do this too.
     fn fail(&mut self) {
         if let Some(handle) = self.handle.take() {
             handle.send_modify(|durable| durable.failed = Some(Arc::from("injected failure")));
@@ -130,6 +147,7 @@ impl MemoryPartitionData {
         }
     }
 
+    /// Loses the batches that are not durable.
     fn crash(&mut self) {
         let durable = self.durable;
         for segment in &mut self.segments {
@@ -170,6 +188,7 @@ impl Store for MemoryStore {
             let stored = self.partition_data(id).ok_or(StoreError::NotFound)?;
             let mut data = stored.lock();
             data.fail();
+
             if data.corrupt {
                 return Err(StoreError::Corrupt(Arc::from("injected corruption")));
             }
@@ -178,11 +197,13 @@ impl Store for MemoryStore {
                 *failing -= 1;
                 return Err(StoreError::Unknown(Arc::from("not now")));
             }
+
             data.crash();
             data.epoch += 1;
             data.options = options;
             let (sender, durable) = watch::channel(DurableEnd { end: data.durable, failed: None });
             data.handle = Some(sender);
+
             let loaded = LoadedLog {
                 log_start: data.log_start,
                 end: data.durable,
@@ -265,16 +286,18 @@ impl PartitionStore for MemoryPartition {
             if batch.base_offset != data.end() {
                 return Err(StoreError::Rejected(Arc::from("not at the end")));
             }
+
             let bytes = Bytes::from(batch.parts.concat());
-            let open = data.segments.last().expect("one segment is always active");
-            let size: usize = open.batches.iter().map(|batch| batch.bytes.len()).sum();
+            let active = data.segments.last().expect("one segment is always active");
+            let size: usize = active.batches.iter().map(|batch| batch.bytes.len()).sum();
             if (size + bytes.len()) as u64 > data.options.segment_bytes {
                 data.roll();
             }
             self.controls.deltas.lock().extend((batch.delta)().into_iter().map(|entry| (entry.key, entry.value)));
-            let open = data.segments.last_mut().expect("one segment is always active");
-            open.offsets.end = batch.last_offset + 1;
-            open.batches.push(StoredBatch {
+
+            let active = data.segments.last_mut().expect("one segment is always active");
+            active.offsets.end = batch.last_offset + 1;
+            active.batches.push(StoredBatch {
                 base: batch.base_offset,
                 last: batch.last_offset,
                 max_timestamp: batch.max_timestamp,
@@ -304,8 +327,7 @@ impl PartitionStore for MemoryPartition {
             let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
             let batches = data.segments.iter().flat_map(|segment| &segment.batches);
             for batch in batches.filter(|batch| batch.last >= from && batch.last < read.until) {
-                let excepted = slice.is_empty() && read.at_least_one;
-                if slice.len() + batch.bytes.len() > read.max_bytes && !excepted {
+                if !read.fits(slice.len(), batch.bytes.len()) {
                     break;
                 }
                 slice.pieces.push(ByteSource::Memory(batch.bytes.clone()));
@@ -317,8 +339,8 @@ impl PartitionStore for MemoryPartition {
 
     fn seek_time(&self, timestamp: i64) -> BoxFuture<'_, Result<Option<Offset>, StoreError>> {
         self.respond(|data| {
-            let found = data.segments.iter().flat_map(|segment| &segment.batches);
-            Ok(found.into_iter().find(|batch| batch.max_timestamp >= timestamp).map(|batch| batch.base))
+            let mut batches = data.segments.iter().flat_map(|segment| &segment.batches);
+            Ok(batches.find(|batch| batch.max_timestamp >= timestamp).map(|batch| batch.base))
         })
     }
 
@@ -347,9 +369,9 @@ impl PartitionStore for MemoryPartition {
                 return Err(StoreError::Rejected(Arc::from("beyond the end")));
             }
             data.log_start = data.log_start.max(log_start);
-            let open = data.segments.pop().expect("one segment is always active");
+            let active = data.segments.pop().expect("one segment is always active");
             data.segments.retain(|segment| segment.offsets.end > log_start);
-            data.segments.push(open);
+            data.segments.push(active);
             Ok(())
         })
     }
@@ -359,24 +381,16 @@ impl PartitionStore for MemoryPartition {
         offsets: Range<Offset>,
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        let batches: Result<Vec<_>, StoreError> = batches
-            .map(|bytes| {
-                let bytes = bytes?;
-                let (header, whole) = RecordBatches::new(&bytes).next().expect("a batch").expect("a valid batch");
-                assert_eq!(whole.len(), bytes.len(), "one batch at a time");
-                let base = header.base_offset;
-                let last = header.last_offset();
-                Ok(StoredBatch { base, last, max_timestamp: header.max_timestamp, bytes })
-            })
-            .collect();
+        let batches: Result<Vec<_>, StoreError> = batches.map(|bytes| bytes.map(StoredBatch::parse)).collect();
         self.respond(|data| {
             let batches = batches?;
             let first = data.segments.iter().position(|segment| segment.offsets.start == offsets.start);
             let last = data.segments.iter().position(|segment| segment.offsets.end == offsets.end);
             let inside = |batch: &StoredBatch| offsets.contains(&batch.base) && offsets.contains(&batch.last);
             let ordered = batches.is_sorted_by_key(|batch| batch.base) && batches.iter().all(inside);
+            let is_closed = |index: usize| index + 1 < data.segments.len();
             match (first, last) {
-                (Some(first), Some(last)) if last + 1 < data.segments.len() && ordered => {
+                (Some(first), Some(last)) if is_closed(last) && ordered => {
                     data.segments.splice(first..=last, [MemorySegment { offsets, batches }]);
                     Ok(())
                 }

@@ -9,6 +9,10 @@
 //! instead of turning 100..120 into a gap.
 //!
 //! A partition is *sealed* if neither the mirror nor producers may write it, so that its log end is final.
+//!
+//! Of an open partition's handle, `bytes` is the store, and `tail` is the *append lock* with the state at the log end.
+//! The *maintenance lock* serializes all other changes. The store flushes a write with [`FlushTiming::Soon`] by itself.
+//! With [`FlushTiming::Now`], the returned [`LogAppendInfo`] requests the flush.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -56,6 +60,7 @@ impl Partition {
         if expected_end < header.base_offset {
             self.write_gap(&handle, &mut tail, expected_end..header.base_offset, FlushTiming::Soon)?;
         }
+        // A mirrored batch has no producer, so there is no producer state to store with it.
         self.write_batch(&handle, &mut tail, &mut header, &records, FlushTiming::Now, &no_state_changes)?;
         drop(tail);
         Ok(Some(append_info(&handle, &header, FlushTiming::Now)))
@@ -95,29 +100,25 @@ impl Partition {
             match LogContent::of(&handle, &bounds) {
                 LogContent::Records => return Ok(bounds.log_end),
                 LogContent::Nothing => {
-                    self.close_segment_at(&handle, bounds.log_end, start).await?;
+                    self.advance_to(bounds.log_end, start)?;
+                    self.close_segment_at(&handle, start).await?;
                     self.follow_log_start(start).await?;
                 }
                 // An interrupted call has left its gap behind. This round deletes it, and the next one finds the log empty
                 // if it does not begin at `start` yet.
                 LogContent::OnlyGap => {
                     let old_gap_end = bounds.log_end;
-                    self.close_segment_at(&handle, bounds.log_end, old_gap_end).await?;
+                    // This appends nothing, but fails unless the mirror may write and the log still ends there.
+                    self.advance_to(old_gap_end, old_gap_end)?;
+                    self.close_segment_at(&handle, old_gap_end).await?;
                     self.follow_log_start(start.min(old_gap_end)).await?;
                 }
             }
         }
     }
 
-    /// Extends the log from `expected_end` to `end` with a gap, unless they are equal. Then waits until the log is
-    /// durable, and closes the active segment.
-    async fn close_segment_at(
-        &self,
-        handle: &Arc<PartitionHandle>,
-        expected_end: Offset,
-        end: Offset,
-    ) -> Result<(), LogError> {
-        self.advance_to(expected_end, end)?;
+    /// Waits until the log is durable up to `end`, and closes the active segment, so that it can be deleted.
+    async fn close_segment_at(&self, handle: &Arc<PartitionHandle>, end: Offset) -> Result<(), LogError> {
         handle.bytes.flush();
         handle.wait_until_durable(end).await?;
 
@@ -201,14 +202,14 @@ fn prepare_without_stalling(
     offsets: Range<Offset>,
     is_compacted: bool,
 ) -> Result<MirroredBatch<'_>, LogError> {
-    let first_offset = offsets.start;
+    let offset_for_message = offsets.start;
     let is_slow = batch.len() > INLINE_DECOMPRESSION_BYTES && needs_decompression(batch, &offsets, is_compacted);
     let result = if is_slow && can_block_in_place() {
         tokio::task::block_in_place(|| prepare(batch, offsets, is_compacted))
     } else {
         prepare(batch, offsets, is_compacted)
     };
-    result.map_err(|error| error.at(first_offset))
+    result.map_err(|error| error.at(offset_for_message))
 }
 
 /// What is between the start and the end of a log.

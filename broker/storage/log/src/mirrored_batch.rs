@@ -74,21 +74,17 @@ pub fn prepare(
 
     let codec = source_header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
     let is_cut = kept_offsets != source_offsets;
-    if codec == Codec::None || is_compacted || is_cut {
+    let is_cheap_to_check = codec == Codec::None;
+    if is_cheap_to_check || is_compacted || is_cut {
         check_records(&source_header, codec, &batch[HEADER_LEN..])?;
     }
 
-    let mut header = BatchHeader {
-        attributes: source_header.attributes.without_transaction(),
-        producer_id: NO_PRODUCER,
-        producer_epoch: -1,
-        base_sequence: -1,
-        ..source_header
-    };
-    let records = if is_cut {
-        Cow::Owned(cut(&mut header, codec, batch, &kept_offsets)?)
+    let uncut_header = without_producer(source_header);
+    let (mut header, records) = if is_cut {
+        let (cut_header, cut_records) = cut(&uncut_header, codec, batch, &kept_offsets)?;
+        (cut_header, Cow::Owned(cut_records))
     } else {
-        Cow::Borrowed(&batch[HEADER_LEN..])
+        (uncut_header, Cow::Borrowed(&batch[HEADER_LEN..]))
     };
 
     // A batch that has changed needs a new length and CRC.
@@ -98,6 +94,16 @@ pub fn prepare(
 
     let stored = if header.count > 0 { Some((header, records)) } else { None };
     Ok(MirroredBatch { end: kept_offsets.end, stored })
+}
+
+fn without_producer(source_header: BatchHeader) -> BatchHeader {
+    BatchHeader {
+        attributes: source_header.attributes.without_transaction(),
+        producer_id: NO_PRODUCER,
+        producer_epoch: -1,
+        base_sequence: -1,
+        ..source_header
+    }
 }
 
 /// Whether [`prepare`] would decompress this batch.
@@ -149,13 +155,20 @@ fn check_records(header: &BatchHeader, codec: Codec, records: &[u8]) -> Result<(
     })
 }
 
-/// Narrows `header` to `offsets`, and returns the records within them, compressed with `codec`.
-fn cut(header: &mut BatchHeader, codec: Codec, batch: &[u8], offsets: &Range<Offset>) -> Result<Vec<u8>, RecordError> {
+/// Returns the header narrowed to `offsets`, and the records within them, compressed with `codec`.
+fn cut(
+    header: &BatchHeader,
+    codec: Codec,
+    batch: &[u8],
+    offsets: &Range<Offset>,
+) -> Result<(BatchHeader, Vec<u8>), RecordError> {
     let mut buffer = Vec::new();
+    let uncompressed = records::plain(header, batch, &mut buffer)?;
+
     let mut kept_records = Vec::new();
     let mut count = 0;
     let mut max_timestamp = NO_TIMESTAMP;
-    for record in records::views(records::plain(header, batch, &mut buffer)?, header.count) {
+    for record in records::views(uncompressed, header.count) {
         let record = record?;
         let offset = header.offset(record.offset_delta);
         if offsets.contains(&offset) {
@@ -166,8 +179,8 @@ fn cut(header: &mut BatchHeader, codec: Codec, batch: &[u8], offsets: &Range<Off
     }
 
     let last_offset_delta = (offsets.end - 1 - offsets.start) as i32;
-    *header = BatchHeader { base_offset: offsets.start, last_offset_delta, count, max_timestamp, ..*header };
-    Ok(codec::compress(codec, &kept_records)?)
+    let cut_header = BatchHeader { base_offset: offsets.start, last_offset_delta, count, max_timestamp, ..*header };
+    Ok((cut_header, codec::compress(codec, &kept_records)?))
 }
 
 /// Builds the empty batch that stands for `offsets`, of which there is at least one. Consumers continue after it.
@@ -176,7 +189,7 @@ fn cut(header: &mut BatchHeader, codec: Codec, batch: &[u8], offsets: &Range<Off
 /// A batch has at most 2^31 offsets. The batch for a wider gap has only the last offset, and counts the others as
 /// [skipped](BatchHeader::skipped_offsets).
 pub(crate) fn gap_batch(offsets: Range<Offset>) -> BatchHeader {
-    let (mut header, _) = records::build_batch(&[]);
+    let (mut header, _no_records) = records::build_batch(&[]);
     let last_offset = offsets.end - 1;
     match i32::try_from(last_offset - offsets.start) {
         Ok(delta) => {

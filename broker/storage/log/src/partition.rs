@@ -1,7 +1,8 @@
-//! One partition of this broker and its phases: open, failed, not opened, offline, closed, deleted.
+//! One partition of this broker, and the changes of its [`PartitionPhase`].
 //!
-//! An open partition has a *handle* ([`PartitionHandle`]): its access to the store, and the state built from its batches.
-//! *Maintenance* is the background task in [`super::maintenance`].
+//! An open partition has a *handle* ([`PartitionHandle`]): its access to the store (`bytes`), and the state built from its
+//! batches (`tail` and `transactions`). *Maintenance* is the background task in [`super::maintenance`].
+//! In a cluster, each partition is in a *shard*: a database in the bucket, which one broker owns at a time.
 //!
 //! After its handle has failed, a partition answers NOT_LEADER_OR_FOLLOWER until maintenance has reopened it. Reopening
 //! runs recovery and begins a new leader epoch, so an offset that was acknowledged as durable never gets another
@@ -70,6 +71,20 @@ impl PartitionPhase {
             | PartitionPhase::Offline(_)
             | PartitionPhase::Closed
             | PartitionPhase::Deleted => None,
+        }
+    }
+
+    /// The error for a client that has found no working handle. In `Open`, the partition has been reopened since.
+    fn unavailable_error(&self) -> LogError {
+        match self {
+            PartitionPhase::Deleted => LogError::UnknownPartition,
+            PartitionPhase::OpenFailed(reason) | PartitionPhase::Offline(reason) => {
+                LogError::Offline(Arc::clone(reason))
+            }
+            PartitionPhase::Open(_)
+            | PartitionPhase::Failed { .. }
+            | PartitionPhase::OnOtherBroker
+            | PartitionPhase::Closed => LogError::NotLeader,
         }
     }
 
@@ -190,34 +205,15 @@ impl Partition {
     pub(super) fn handle(&self) -> Result<Arc<PartitionHandle>, LogError> {
         let handle = match &*self.phase.read() {
             PartitionPhase::Open(handle) => Arc::clone(handle),
-            PartitionPhase::Failed { .. } | PartitionPhase::OnOtherBroker | PartitionPhase::Closed => {
-                return Err(LogError::NotLeader);
-            }
-            PartitionPhase::OpenFailed(reason) | PartitionPhase::Offline(reason) => {
-                return Err(LogError::Offline(Arc::clone(reason)));
-            }
-            PartitionPhase::Deleted => return Err(LogError::UnknownPartition),
+            other_phase => return Err(other_phase.unavailable_error()),
         };
 
         if handle.has_failed() {
             self.mark_failed(&handle, "the store closed the handle");
-            return Err(self.unavailable_error());
+            // The phase is read again, because another task may have changed it meanwhile.
+            return Err(self.phase.read().unavailable_error());
         }
         Ok(handle)
-    }
-
-    /// The error for a client that has met a failed handle. The phase is read again, because it may have changed meanwhile.
-    fn unavailable_error(&self) -> LogError {
-        match &*self.phase.read() {
-            PartitionPhase::Deleted => LogError::UnknownPartition,
-            PartitionPhase::OpenFailed(reason) | PartitionPhase::Offline(reason) => {
-                LogError::Offline(Arc::clone(reason))
-            }
-            PartitionPhase::Open(_)
-            | PartitionPhase::Failed { .. }
-            | PartitionPhase::OnOtherBroker
-            | PartitionPhase::Closed => LogError::NotLeader,
-        }
     }
 
     /// Moves the partition to `Failed` and wakes maintenance, if `handle` is still its open handle.
@@ -284,9 +280,13 @@ impl Partition {
         let config = self.config.load_full();
         let open_result =
             PartitionHandle::open(&*self.store, self.location.as_ref(), self.id, &config, self.clock.now_ms()).await;
+        self.finish_reopening(open_result)
+    }
 
+    /// Sets the phase after an attempt to reopen. If the partition was closed or deleted during the attempt, its result
+    /// is ignored, and this succeeds.
+    fn finish_reopening(&self, open_result: Result<PartitionHandle, StoreError>) -> Result<(), LogError> {
         let mut phase = self.phase.write();
-        // The partition may have been closed or deleted during the opening.
         if !phase.may_reopen() {
             return Ok(());
         }
@@ -300,6 +300,7 @@ impl Partition {
                 // Clients may still retry batches that they had sent before the reopening.
                 handle.is_takeover = true;
                 *phase = PartitionPhase::Open(Arc::new(handle));
+                Ok(())
             }
             Err(error) => {
                 // After a temporary error, a partition stays in `Failed`, so that its old handle still provides the last bounds.
@@ -307,10 +308,9 @@ impl Partition {
                 if is_permanent(&error) || !has_old_handle {
                     *phase = phase_after_open_error(self.id, &error);
                 }
-                return Err(LogError::Store(error));
+                Err(LogError::Store(error))
             }
         }
-        Ok(())
     }
 
     /// Makes callers get UNKNOWN_TOPIC_OR_PARTITION from now on, and returns the handle that is to be closed.

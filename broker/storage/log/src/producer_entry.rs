@@ -1,6 +1,7 @@
 //! The state of one producer in a partition: its last batches and its open transaction.
 //!
 //! Owned by [`ProducerStateManager`](super::producer_state::ProducerStateManager), which replaces it after each append.
+//! A transaction ends with a *marker*, a batch that its coordinator may need several *attempts* to write.
 //!
 //! A producer numbers its records with *sequence numbers*, which begin at 0 in each of its epochs and wrap at 2^31. Its
 //! last five batches are *retained*: a retry of one of them is answered with the original's offsets. A retry of an
@@ -65,6 +66,20 @@ impl BatchMetadata {
     pub(super) fn last_offset(&self) -> Offset {
         self.base_offset.saturating_add(i64::from(self.delta))
     }
+
+    /// Takes one batch off the front of a producer's stored form.
+    fn decode(value: &mut &[u8]) -> Result<Self, String> {
+        let batch = Self {
+            first_sequence: value.try_get_i32().map_err(truncation_error)?,
+            delta: value.try_get_i32().map_err(truncation_error)?,
+            base_offset: value.try_get_i64().map_err(truncation_error)?,
+            timestamp: value.try_get_i64().map_err(truncation_error)?,
+        };
+        if batch.first_sequence < 0 || batch.delta < 0 || batch.base_offset < 0 {
+            return Err("a producer's state has a negative sequence or offset".to_owned());
+        }
+        Ok(batch)
+    }
 }
 
 /// The state of one producer.
@@ -92,6 +107,21 @@ pub(super) struct ProducerStateEntry {
 }
 
 impl ProducerStateEntry {
+    /// A producer without batches and transactions.
+    fn new(epoch: i16, last_seen: i64) -> Self {
+        Self {
+            epoch,
+            last_seen,
+            contiguous_sequences: 0,
+            batches: Default::default(),
+            batch_count: 0,
+            open_transaction: None,
+            coordinator_epoch: -1,
+            attempt: 0,
+            ended_transactions: 0,
+        }
+    }
+
     pub(super) fn last_batch(&self) -> Option<&BatchMetadata> {
         self.batches().last()
     }
@@ -213,17 +243,10 @@ impl ProducerStateEntry {
     /// Copies the previous state, or creates one, for an append in `epoch` at `now_ms`. If the epoch changes, the
     /// retained batches are dropped, because sequence numbers begin at 0 again.
     fn in_epoch(previous_state: Option<&ProducerStateEntry>, epoch: i16, now_ms: i64) -> ProducerStateEntry {
-        let mut producer = previous_state.cloned().unwrap_or(ProducerStateEntry {
-            epoch,
-            last_seen: now_ms,
-            contiguous_sequences: 0,
-            batches: Default::default(),
-            batch_count: 0,
-            open_transaction: None,
-            coordinator_epoch: -1,
-            attempt: 0,
-            ended_transactions: 0,
-        });
+        let mut producer = match previous_state {
+            Some(state) => state.clone(),
+            None => Self::new(epoch, now_ms),
+        };
 
         if producer.epoch != epoch {
             producer.epoch = epoch;
@@ -256,16 +279,20 @@ impl ProducerStateEntry {
             self.open_transaction = None;
         }
 
-        while let Some(&newest_batch) = self.last_batch()
-            && newest_batch.last_offset() >= end
-        {
-            self.batch_count -= 1;
-            let lost_sequences = newest_batch.delta as u32 + 1;
-            self.contiguous_sequences = self.contiguous_sequences.saturating_sub(lost_sequences);
+        while self.last_batch().is_some_and(|newest| newest.last_offset() >= end) {
+            self.drop_newest_batch();
         }
 
         let has_lost_all_batches = had_batches && self.batch_count == 0;
         !has_lost_all_batches
+    }
+
+    /// Forgets the newest batch, which has to exist, and its sequence numbers.
+    fn drop_newest_batch(&mut self) {
+        let newest_batch = self.batches[self.batch_count - 1];
+        self.batch_count -= 1;
+        let lost_sequences = newest_batch.delta as u32 + 1;
+        self.contiguous_sequences = self.contiguous_sequences.saturating_sub(lost_sequences);
     }
 
     /// The stored form; [`Self::decode`] reads it.
@@ -290,36 +317,21 @@ impl ProducerStateEntry {
     }
 
     pub(super) fn decode(mut value: &[u8]) -> Result<Self, String> {
-        let truncation_error = |_| "a producer's state is truncated".to_owned();
         let version = value.try_get_u8().map_err(truncation_error)?;
         if !(1..=VALUE_VERSION).contains(&version) {
             return Err(format!("unsupported version {version} of a producer's state"));
         }
 
-        let mut producer = ProducerStateEntry {
-            epoch: value.try_get_i16().map_err(truncation_error)?,
-            last_seen: value.try_get_i64().map_err(truncation_error)?,
-            contiguous_sequences: value.try_get_u32().map_err(truncation_error)?,
-            batches: Default::default(),
-            batch_count: usize::from(value.try_get_u8().map_err(truncation_error)?),
-            open_transaction: None,
-            coordinator_epoch: -1,
-            attempt: 0,
-            ended_transactions: 0,
-        };
+        let epoch = value.try_get_i16().map_err(truncation_error)?;
+        let last_seen = value.try_get_i64().map_err(truncation_error)?;
+        let mut producer = Self::new(epoch, last_seen);
+        producer.contiguous_sequences = value.try_get_u32().map_err(truncation_error)?;
+        producer.batch_count = usize::from(value.try_get_u8().map_err(truncation_error)?);
 
         let batches =
             producer.batches.get_mut(..producer.batch_count).ok_or("a producer's state has too many batches")?;
         for batch in batches {
-            *batch = BatchMetadata {
-                first_sequence: value.try_get_i32().map_err(truncation_error)?,
-                delta: value.try_get_i32().map_err(truncation_error)?,
-                base_offset: value.try_get_i64().map_err(truncation_error)?,
-                timestamp: value.try_get_i64().map_err(truncation_error)?,
-            };
-            if batch.first_sequence < 0 || batch.delta < 0 || batch.base_offset < 0 {
-                return Err("a producer's state has a negative sequence or offset".to_owned());
-            }
+            *batch = BatchMetadata::decode(&mut value)?;
         }
 
         let has_transaction_fields = version >= 2;
@@ -332,6 +344,10 @@ impl ProducerStateEntry {
         }
         Ok(producer)
     }
+}
+
+fn truncation_error(_: bytes::TryGetError) -> String {
+    "a producer's state is truncated".to_owned()
 }
 
 /// The number of steps from one sequence number forward to another. Sequence numbers wrap at 2^31.

@@ -62,9 +62,10 @@ pub(super) enum SequenceCheck {
 pub(super) fn has_gap_before(check: &Result<SequenceCheck, LogError>) -> bool {
     match check {
         Err(LogError::Refused { code, .. }) => *code == ResponseError::OutOfOrderSequenceNumber,
-        Ok(SequenceCheck::New(Some(ProducerAppendInfo { producer, .. }))) => {
+        Ok(SequenceCheck::New(Some(change))) => {
             // The new state has only this batch if it is the first one that the partition knows of the producer.
-            matches!(producer.batches(), [batch] if batch.first_sequence > 0)
+            let [only_batch] = change.producer.batches() else { return false };
+            only_batch.first_sequence > 0
         }
         _ => false,
     }
@@ -102,36 +103,27 @@ impl ProducerStateManager {
             return Ok(SequenceCheck::New(None));
         }
 
-        let state = self.by_id.get(&header.producer_id);
-        if let Some(state) = state {
-            state.check_epoch(header.producer_id, header.producer_epoch)?;
-            if header.producer_epoch == state.epoch
-                && let Some(duplicate) = state.find_duplicate(header)
-            {
-                return Ok(duplicate);
-            }
+        let Some(state) = self.by_id.get(&header.producer_id) else {
+            // An unknown producer may begin with any epoch and sequence number.
+            check_transaction_is_allowed(header, may_begin_transaction)?;
+            let change = ProducerAppendInfo::for_batch(None, header, base_offset, now_ms);
+            return Ok(SequenceCheck::New(Some(change)));
+        };
+
+        state.check_epoch(header.producer_id, header.producer_epoch)?;
+        if header.producer_epoch == state.epoch
+            && let Some(duplicate) = state.find_duplicate(header)
+        {
+            return Ok(duplicate);
         }
 
-        let continues_transaction = state.is_some_and(|state| has_transaction_in_epoch(state, header.producer_epoch));
-        let may_be_transactional = continues_transaction || may_begin_transaction;
-        if header.attributes.transactional() && !may_be_transactional {
-            return Err(refusal(ResponseError::InvalidTxnState, "the batch is not part of an open transaction"));
-        }
+        let continues_transaction = has_transaction_in_epoch(state, header.producer_epoch);
+        check_transaction_is_allowed(header, continues_transaction || may_begin_transaction)?;
+        state.check_sequence(header)?;
+        check_stays_in_transaction(state, header)?;
 
-        if let Some(state) = state {
-            state.check_sequence(header)?;
-            check_stays_in_transaction(state, header)?;
-        }
-
-        let producer = ProducerStateEntry::after_batch(state, header, base_offset, now_ms);
-        let had_open_transaction = state.is_some_and(|state| state.open_transaction.is_some());
-        let begun_transaction = if had_open_transaction { None } else { producer.open_transaction };
-        Ok(SequenceCheck::New(Some(ProducerAppendInfo {
-            producer_id: header.producer_id,
-            producer,
-            begun_transaction,
-            ended_transaction: None,
-        })))
+        let change = ProducerAppendInfo::for_batch(Some(state), header, base_offset, now_ms);
+        Ok(SequenceCheck::New(Some(change)))
     }
 
     /// Checks a marker, and returns the state change that it makes.
@@ -243,6 +235,7 @@ impl ProducerStateManager {
 
     /// Forgets the batches at or above `end`, which are not in the log, and the producers that lose all their batches by that.
     pub(super) fn truncate(&mut self, end: Offset) {
+        // Each producer's `truncate` drops its lost batches, and returns whether to keep the producer.
         self.by_id.retain(|_, producer| producer.truncate(end));
     }
 
@@ -262,18 +255,18 @@ impl ProducerStateManager {
     }
 
     /// Restores an entry and returns true, or returns false if it is not a producer's.
-    pub(super) fn restore(&mut self, state: &StateEntry) -> Result<bool, String> {
-        let Some((&KEY_TAG, id_bytes)) = state.key.split_first() else { return Ok(false) };
+    pub(super) fn restore(&mut self, stored: &StateEntry) -> Result<bool, String> {
+        let Some((&KEY_TAG, id_bytes)) = stored.key.split_first() else { return Ok(false) };
         let id = id_bytes
             .try_into()
             .map(i64::from_be_bytes)
             .map_err(|_| "a producer's key has an invalid length".to_owned())?;
 
         // An empty value stands for a removed entry.
-        if state.value.is_empty() {
+        if stored.value.is_empty() {
             self.by_id.remove(&id);
         } else {
-            self.by_id.insert(id, ProducerStateEntry::decode(&state.value)?);
+            self.by_id.insert(id, ProducerStateEntry::decode(&stored.value)?);
         }
         Ok(true)
     }
@@ -299,6 +292,13 @@ impl ProducerStateManager {
 
 fn has_transaction_in_epoch(state: &ProducerStateEntry, epoch: i16) -> bool {
     state.epoch == epoch && state.open_transaction.is_some()
+}
+
+fn check_transaction_is_allowed(header: &BatchHeader, may_be_transactional: bool) -> Result<(), LogError> {
+    if header.attributes.transactional() && !may_be_transactional {
+        return Err(refusal(ResponseError::InvalidTxnState, "the batch is not part of an open transaction"));
+    }
+    Ok(())
 }
 
 /// While a producer's transaction is open, all its batches have to be transactional.
@@ -343,6 +343,15 @@ pub(super) enum LastRecord {
 }
 
 impl ProducerAppendInfo {
+    /// The change by a batch that is appended at `base_offset`. `state` is `None` for an unknown producer.
+    fn for_batch(state: Option<&ProducerStateEntry>, header: &BatchHeader, base_offset: Offset, now_ms: i64) -> Self {
+        let producer = ProducerStateEntry::after_batch(state, header, base_offset, now_ms);
+        let had_open_transaction = state.is_some_and(|state| state.open_transaction.is_some());
+        let begun_transaction = if had_open_transaction { None } else { producer.open_transaction };
+        Self { producer_id: header.producer_id, producer, begun_transaction, ended_transaction: None }
+    }
+
+    /// The producer's new state as a key-value entry for the store.
     pub(super) fn entry(&self) -> StateEntry {
         entry(self.producer_id, &self.producer)
     }

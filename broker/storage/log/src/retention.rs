@@ -2,6 +2,8 @@
 //!
 //! Only durable records are deleted. A checkpoint first stores the state of their producers and transactions, which
 //! could not be rebuilt without the records.
+//!
+//! Of an open partition's handle, `bytes` is the store, and `tail` is the append lock with the state at the log end.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -67,9 +69,10 @@ impl Partition {
         let handle = self.handle()?;
         let segments = handle.bytes.segments();
         let high_watermark = handle.bounds().high_watermark;
-        let expired_segments = &segments[..expired_count(&segments, &config, self.clock.expiry_now_ms())];
-        let deletable_segments = expired_segments.iter().take_while(|segment| segment.offsets.end <= high_watermark);
-        let Some(last_segment) = deletable_segments.last() else { return Ok(()) };
+        // The earlier of this machine's and the cluster's time, so that a clock that is ahead deletes nothing too soon.
+        let now_ms = self.clock.expiry_now_ms();
+        let expired_segments = &segments[..expired_count(&segments, &config, now_ms)];
+        let Some(last_segment) = last_durable(expired_segments, high_watermark) else { return Ok(()) };
 
         // The active segment has to be closed before it can be deleted.
         if !last_segment.closed {
@@ -98,7 +101,8 @@ impl Partition {
         }
 
         // Deleted batches cannot be replayed, so the producer state that was made from them is stored first.
-        if new_start > maintenance.checkpointed {
+        let log_end_at_checkpoint = maintenance.checkpointed;
+        if new_start > log_end_at_checkpoint {
             self.checkpoint(maintenance).await?;
         }
 
@@ -116,6 +120,11 @@ impl Partition {
         handle.transactions.lock().forget_aborted_below(new_start);
         Ok(new_start)
     }
+}
+
+/// The newest of these segments whose records are all durable.
+fn last_durable(segments: &[LogSegment], high_watermark: Offset) -> Option<&LogSegment> {
+    segments.iter().take_while(|segment| segment.offsets.end <= high_watermark).last()
 }
 
 /// The used share of a retention limit. A negative limit means that there is none.

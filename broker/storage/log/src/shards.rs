@@ -98,20 +98,27 @@ impl LogManager {
 
         let location = ShardLocation { shard: Arc::downgrade(&shard), number: shard.number(), placement };
         let partition = Arc::new(self.open_stored(id, config, Some(location)).await);
+        // `open_stored` returns a partition even if the opening has failed. Asking for its handle then gives the error.
         let epoch = partition.handle()?.leader_epoch;
+        self.register_unless_stale(&partition, epoch)?;
+        Ok(partition)
+    }
 
+    /// Adds a partition that was opened with this leader epoch to the manager, and closes the one that it replaces.
+    fn register_unless_stale(&self, partition: &Arc<Partition>, epoch: i32) -> Result<(), LogError> {
+        let id = partition.id();
         let mut partitions = self.partitions.write();
-        // If the partition is already open with a higher epoch, `shard` is stale: another broker took it over before the move, and
-        // this instance of it has not noticed yet.
+        // If the partition is already open with a higher epoch, the new opening is in a stale shard: another broker took
+        // that over before the move, and this instance of it has not noticed yet.
         if partitions.get(&id).is_some_and(|other| other.leader_epoch() > epoch) {
             return Err(LogError::NotLeader);
         }
 
-        let old_partition = partitions.insert(id, Arc::clone(&partition));
+        let old_partition = partitions.insert(id, Arc::clone(partition));
         if let Some(old_partition) = old_partition {
             old_partition.close();
         }
-        Ok(partition)
+        Ok(())
     }
 
     /// Seals partitions in `shard`, the source of their moves, and closes them. Returns a result for each move, once the
@@ -119,7 +126,8 @@ impl LogManager {
     ///
     /// It need not wait for compaction or store a checkpoint, because a shard stores the partition's state with every append.
     pub async fn seal(&self, shard: &dyn ShardStore, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
-        shard.seal(moves, &|partition_move| self.release_sealed(shard, partition_move)).await
+        let on_sealed = |partition_move: &PartitionMove| self.release_sealed(shard, partition_move);
+        shard.seal(moves, &on_sealed).await
     }
 
     /// Closes and forgets the partition that `shard` has sealed for this move.

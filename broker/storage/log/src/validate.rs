@@ -180,6 +180,7 @@ fn check_header(header: &BatchHeader) -> Result<(), LogError> {
 /// Checks every record, and returns the largest timestamp.
 fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_ms: i64) -> Result<i64, LogError> {
     let codec = header.attributes.codec().unwrap_or(Codec::None);
+    // Refuses compressed forms that the broker could read, but Kafka's Java client cannot.
     codec::check(codec, records).map_err(|error| refusal(ResponseError::InvalidRecord, RecordError::from(error)))?;
 
     let rules = RecordRules::of(config, now_ms);
@@ -204,6 +205,7 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
     });
 
     match walk_result {
+        // The walk has stopped at that record, so `index` is still its position.
         Err(RecordError::OffsetDelta(delta)) => {
             Err(refusal(ResponseError::InvalidRecord, format!("record {index} has offset delta {delta}")))
         }

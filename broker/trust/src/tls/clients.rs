@@ -14,6 +14,9 @@
 //!
 //! Certificates of brokers are always refused. Otherwise they would be accepted whenever a listed authority has signed
 //! the cluster's authority.
+//!
+//! The field `.0` of a [`ParsedCertificate`] is x509-parser's certificate.
+//! In version 3, `is_authority` needs `CA:TRUE`, while `may_sign` also holds without basic constraints.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -160,11 +163,11 @@ impl ClientCertificateVerifier {
             return if client.is_valid_at(now) { Ok(()) } else { Err(CertificateError::Expired.into()) };
         }
 
-        match self.check_chain_with_rustls(certificate, intermediates, now) {
-            Ok(()) => Ok(()),
-            Err(_) if self.is_acceptable_despite_format(&client, now) => Ok(()),
-            Err(error) => Err(error),
+        let chain_result = self.check_chain_with_rustls(certificate, intermediates, now);
+        if chain_result.is_err() && self.is_acceptable_despite_format(&client, now) {
+            return Ok(());
         }
+        chain_result
     }
 
     fn check_chain_with_rustls(
@@ -213,6 +216,19 @@ impl ClientCertificateVerifier {
                 && client.names_as_issuer(&signer)
                 && client.is_signed_by(&signer, &self.algorithms)
         })
+    }
+
+    /// Whether the client's key has signed `message`. In TLS 1.2, one signature scheme can stand for several algorithms,
+    /// of which one has to verify the signature.
+    fn is_valid_tls12_signature(
+        &self,
+        client: &ParsedCertificate<'_>,
+        message: &[u8],
+        signed: &DigitallySignedStruct,
+    ) -> bool {
+        let scheme_entry = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let Some((_, algorithms)) = scheme_entry else { return false };
+        algorithms.iter().any(|algorithm| client.has_signed(*algorithm, message, signed.signature()))
     }
 
     fn parsed_listed_certificates(&self) -> impl Iterator<Item = ParsedCertificate<'_>> {
@@ -307,12 +323,7 @@ impl ClientCertVerifier for ClientCertificateVerifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let client = parse_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
-        // In TLS 1.2, one signature scheme can stand for several algorithms, of which one has to verify the signature.
-        let scheme_entry = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        let is_signed = scheme_entry.is_some_and(|(_, algorithms)| {
-            algorithms.iter().any(|algorithm| client.has_signed(*algorithm, message, signed.signature()))
-        });
-        if !is_signed {
+        if !self.is_valid_tls12_signature(&client, message, signed) {
             return Err(record_refusal(signature_refusal(certificate), CertificateError::BadSignature.into()));
         }
         Ok(HandshakeSignatureValid::assertion())

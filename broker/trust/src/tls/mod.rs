@@ -166,6 +166,13 @@ struct CertificateRenewal {
     signer: CertificateDer<'static>,
 }
 
+impl CertificateRenewal {
+    /// Keeps the current certificate in use for a while, so that a failed renewal is not retried at every check.
+    fn postpone(&mut self, now_ms: i64) {
+        self.use_ms = now_ms..now_ms + RETRY_DELAY_MS;
+    }
+}
+
 /// TLS of one listener.
 pub struct ListenerTls {
     settings: ListenerTlsSettings,
@@ -221,10 +228,8 @@ impl ListenerTls {
                 Ok(())
             }
             Err(error) => {
-                // Keep the current certificate for a while, so that the renewal is not retried at every check.
                 if let Some(renewal) = &mut reload_state.renewal {
-                    let now_ms = self.clock.now_ms();
-                    renewal.use_ms = now_ms..now_ms + RETRY_DELAY_MS;
+                    renewal.postpone(self.clock.now_ms());
                 }
                 Err(error)
             }
@@ -358,10 +363,7 @@ fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<Listene
     let revocations = Arc::new(Revocations::read(settings)?);
     let builder = match &settings.clients {
         Some(clients) => {
-            let ca_certificates = read_certificates(&clients.ca_file)?;
-            if ca_certificates.contains(&trust.authority_certificate()) {
-                return Err(TlsError::ClusterAuthority(clients.ca_file.clone()));
-            }
+            let ca_certificates = read_client_authorities(clients, trust)?;
             let verifier = client_verifier(clients, ca_certificates, revocations.clone(), provider.clone())?;
             builder.with_client_cert_verifier(verifier)
         }
@@ -376,6 +378,18 @@ fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<Listene
         None => builder.with_single_cert(chain, key)?,
     };
     Ok(ListenerTlsConfig { config: Arc::new(config), renewal, expires_at_ms, revocations })
+}
+
+/// Reads the authorities for client certificates. Fails if the cluster's own is among them.
+fn read_client_authorities(
+    clients: &ClientAuthentication,
+    trust: &ClusterTrust,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let ca_certificates = read_certificates(&clients.ca_file)?;
+    if ca_certificates.contains(&trust.authority_certificate()) {
+        return Err(TlsError::ClusterAuthority(clients.ca_file.clone()));
+    }
+    Ok(ca_certificates)
 }
 
 /// Expiry of a certificate, milliseconds since 1970. A certificate that cannot be parsed counts as expired, at 0.

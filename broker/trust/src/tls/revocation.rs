@@ -13,6 +13,7 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 use lockgate_common::{pem, text};
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{ASN1Time, CertificateRevocationList, FromDer, ParsedExtension, ReasonCode, X509Name};
+use x509_parser::x509::AttributeTypeAndValue;
 
 use super::{ListenerTlsSettings, TlsError, read, read_certificates, subject};
 use crate::certificate::{ParsedCertificate, parse_certificate};
@@ -43,21 +44,33 @@ impl Revocations {
 
         let expected_issuers = expected_list_issuers(&authorities);
 
-        // A damaged list in `client_ca_file` is only a warning, because earlier releases accepted such a file.
-        let lists = pem::revocation_lists(&read(ca_file)?).map_err(|error| error.to_string());
-        let result = lists.and_then(|lists| revocations.add_all(ca_file, &lists, &expected_issuers));
-        if let Err(reason) = result {
-            warn_of_ignored(ca_file, &reason);
-        }
-
+        revocations.add_ca_file(ca_file, &expected_issuers)?;
         if let Some(crl_file) = &settings.revoked {
-            let result =
-                read_lists(crl_file).and_then(|lists| revocations.add_all(crl_file, &lists, &expected_issuers));
-            result.map_err(|reason| TlsError::Unusable { path: crl_file.clone(), reason })?;
+            revocations.add_crl_file(crl_file, &expected_issuers)?;
         }
 
         revocations.add_revoked_authorities(authorities);
         Ok(revocations)
+    }
+
+    /// Adds the lists in `client_ca_file`. A damaged one is only a warning, because earlier releases accepted such a file.
+    fn add_ca_file(&mut self, path: &Path, expected_issuers: &HashSet<Name>) -> Result<(), TlsError> {
+        let pem_text = read(path)?;
+        let result = match pem::revocation_lists(&pem_text) {
+            Ok(blocks) => self.add_all(path, &blocks, expected_issuers),
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(reason) = result {
+            warn_of_ignored(path, &reason);
+        }
+        Ok(())
+    }
+
+    /// Adds the lists in `client_crl_file`. A block without a readable list is an error.
+    fn add_crl_file(&mut self, path: &Path, expected_issuers: &HashSet<Name>) -> Result<(), TlsError> {
+        let unusable = |reason: String| TlsError::Unusable { path: path.to_owned(), reason };
+        let blocks = read_lists(path).map_err(unusable)?;
+        self.add_all(path, &blocks, expected_issuers).map_err(unusable)
     }
 
     /// Records the names of the revoked authorities among `candidates`. Revoking an authority also revokes the
@@ -167,18 +180,16 @@ fn warn_of_ignored(path: &Path, reason: &str) {
 /// Removes the differences of string type, case, Unicode form and spaces.
 /// For example, `CN=Team  ca` and `CN=TEAM CA` become equal.
 fn comparable(name: &X509Name<'_>) -> Name {
-    let mut parts = Name::new();
-    for part in name.iter() {
-        let attributes = part.iter().map(|attribute| {
-            let value = attribute.attr_value();
-            let text = subject::text(value).unwrap_or_else(|| format!("{:?}", value.data));
-            let normalized_text = ComposingNormalizerBorrowed::new_nfkc().normalize(&text).to_uppercase();
-            let words: Vec<_> = normalized_text.split_whitespace().collect();
-            format!("{}={words:?}", attribute.attr_type())
-        });
-        parts.push(attributes.collect());
-    }
-    parts
+    name.iter().map(|part| part.iter().map(comparable_attribute).collect()).collect()
+}
+
+/// One `type=value` of a name. A value that is not text is compared by its bytes.
+fn comparable_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
+    let value = attribute.attr_value();
+    let text = subject::text(value).unwrap_or_else(|| format!("{:?}", value.data));
+    let normalized_text = ComposingNormalizerBorrowed::new_nfkc().normalize(&text).to_uppercase();
+    let words: Vec<_> = normalized_text.split_whitespace().collect();
+    format!("{}={words:?}", attribute.attr_type())
 }
 
 /// Reads a file of revocation lists in DER or PEM, and returns its blocks of DER.

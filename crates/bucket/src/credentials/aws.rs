@@ -5,6 +5,9 @@
 //! 3. a profile in `~/.aws`,
 //! 4. the credential service of a container,
 //! 5. the instance's metadata service.
+//!
+//! [`Variables`] is the environment. A [`CredentialSearch`] lists the places that had no credentials, for error messages.
+//! A [`RenewingProvider`] calls its function for the first credential and for each renewal, with a clone of `source`.
 
 use std::time::Duration;
 
@@ -54,15 +57,9 @@ pub(crate) async fn with_credentials(
 
     // The versions of the files are noted before the profile is read, so that no change is missed.
     let profile_files = CredentialFiles::of(Profile::files(variables));
-    match Profile::read(variables)? {
-        Some(profile) => match profile_credentials(&profile, variables, &search).await? {
-            Some(provider) => {
-                *files = profile_files;
-                return Ok(builder.with_credentials(provider));
-            }
-            None => search.skip(&format!("the profile {:?}", profile.name), "it has no credential settings"),
-        },
-        None => search.skip("~/.aws/config and ~/.aws/credentials", "no default profile"),
+    if let Some(provider) = search_profile(variables, &mut search).await? {
+        *files = profile_files;
+        return Ok(builder.with_credentials(provider));
     }
 
     if variables.has(CONTAINER) || (variables.has(CONTAINER_FULL) && variables.has(CONTAINER_TOKEN)) {
@@ -71,13 +68,28 @@ pub(crate) async fn with_credentials(
     }
     if variables.has(CONTAINER_FULL) {
         // object_store supports the full URI only together with a token file. The aws command needs none.
+        let no_profile = None;
         let provider =
-            fetch_by_command(None, variables).await.map_err(|error| search.failed_at(CONTAINER_FULL, error))?;
+            fetch_by_command(no_profile, variables).await.map_err(|error| search.failed_at(CONTAINER_FULL, error))?;
         return Ok(builder.with_credentials(provider));
     }
     search.skip(CONTAINER, "not set");
 
     with_instance_credentials(builder, variables, search).await
+}
+
+/// The credentials of the chosen or the default profile. If there are none, the reason is noted in `search`.
+async fn search_profile(variables: &Variables, search: &mut CredentialSearch) -> Result<Option<Provider>> {
+    let Some(profile) = Profile::read(variables)? else {
+        search.skip("~/.aws/config and ~/.aws/credentials", "no default profile");
+        return Ok(None);
+    };
+
+    let provider = profile_credentials(&profile, variables, search).await?;
+    if provider.is_none() {
+        search.skip(&format!("the profile {:?}", profile.name), "it has no credential settings");
+    }
+    Ok(provider)
 }
 
 async fn with_instance_credentials(
@@ -98,6 +110,7 @@ async fn with_instance_credentials(
         None => builder,
     };
 
+    // The store is built only for its provider, which `instance_identity` returns if it can fetch a credential.
     let store = builder.clone().build().map_err(setup_error)?;
     let provider = metadata::instance_identity(endpoint.as_deref(), store.credentials(), search, ADVICE).await?;
     Ok(builder.with_credentials(provider))
@@ -118,7 +131,7 @@ async fn profile_credentials(
     variables: &Variables,
     search: &CredentialSearch,
 ) -> Result<Option<Provider>> {
-    let provider = match profile.credential_source() {
+    let fetch_result = match profile.credential_source() {
         CredentialSource::None => return Ok(None),
         CredentialSource::Keys { id, secret, token } => {
             let token = token.map(str::to_owned);
@@ -128,7 +141,8 @@ async fn profile_credentials(
         CredentialSource::Process(line) => fetch_by_process(line, variables).await,
         CredentialSource::Command => fetch_by_command(Some(&profile.name), variables).await,
     };
-    let provider = provider.map_err(|error| search.failed_at(&format!("the AWS profile {:?}", profile.name), error))?;
+    let provider =
+        fetch_result.map_err(|error| search.failed_at(&format!("the AWS profile {:?}", profile.name), error))?;
     Ok(Some(provider))
 }
 

@@ -106,7 +106,8 @@ trait ByteCursor {
         match self.varint()? {
             -1 => Ok(false),
             len => {
-                self.skip(usize::try_from(len).map_err(|_| RecordError::Malformed)?)?;
+                let len = usize::try_from(len).map_err(|_| RecordError::Malformed)?;
+                self.skip(len)?;
                 Ok(true)
             }
         }
@@ -174,7 +175,8 @@ impl RecordInput for SliceInput<'_> {
     #[inline]
     fn record(&mut self) -> Result<RecordHead, RecordError> {
         let length = self.varint()?;
-        let record = take_bytes(&mut self.rest, length)?.ok_or(RecordError::Malformed)?;
+        let nullable_record = take_bytes(&mut self.rest, length)?;
+        let record = nullable_record.ok_or(RecordError::Malformed)?;
         parse_record(record)
     }
 
@@ -209,15 +211,19 @@ impl<R: Read> StreamInput<'_, R> {
         }
         Ok(self.filled > 0)
     }
+
+    /// Makes sure that the buffer has an unread byte. Fails at the end of the stream.
+    #[inline]
+    fn require_byte(&mut self) -> Result<(), RecordError> {
+        let has_bytes = self.fill()?;
+        if has_bytes { Ok(()) } else { Err(RecordError::Malformed) }
+    }
 }
 
 impl<R: Read> ByteCursor for StreamInput<'_, R> {
     #[inline]
     fn byte(&mut self) -> Result<u8, RecordError> {
-        let has_bytes = self.fill()?;
-        if !has_bytes {
-            return Err(RecordError::Malformed);
-        }
+        self.require_byte()?;
         let byte = self.buffer[self.position];
         self.position += 1;
         Ok(byte)
@@ -225,10 +231,7 @@ impl<R: Read> ByteCursor for StreamInput<'_, R> {
 
     fn skip(&mut self, mut len: usize) -> Result<(), RecordError> {
         while len > 0 {
-            let has_bytes = self.fill()?;
-            if !has_bytes {
-                return Err(RecordError::Malformed);
-            }
+            self.require_byte()?;
             let step = len.min(self.filled - self.position);
             self.position += step;
             len -= step;
