@@ -3,6 +3,9 @@
 //! A partition is handed to the mirror's [`Router`] as a [`Replica`], which shares its [`PartitionStatus`] with the assignment. To
 //! take the partition back, the assignment *releases* it: it sets a flag in the status, and the task that has the replica drops it.
 //! To *resume* a released partition, it hands out a new replica with a new status. New partitions begin as released.
+//!
+//! In a cluster, partitions are grouped into *shards*, and a broker leads those of the shards that it owns. A topic's *origin* is
+//! its catalog entry about its mirror.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -68,28 +71,33 @@ enum ReleaseReason {
     Other,
 }
 
+impl ReleaseReason {
+    fn of(state: &TopicMirrorState) -> Self {
+        if matches!(state, TopicMirrorState::Sealed { .. }) { Self::Sealed } else { Self::Other }
+    }
+}
+
 impl LedPartition {
     fn new(shard: Option<OwnShard>) -> Self {
         Self { shard, status: Arc::new(Mutex::new(PartitionStatus::new(Instant::now()))) }
     }
 
-    /// Gives a released partition a new status for being fetched, and returns true. Returns false if it is being fetched already.
-    fn resume(&mut self) -> bool {
-        let new_status = {
-            let status = self.status.lock();
-            if !status.released {
-                return false;
-            }
-            status.resumed()
-        };
-        // The partition gets a new status, because the task that has the old one may not have noticed its release.
+    fn is_released(&self) -> bool {
+        self.status.lock().released
+    }
+
+    /// Gives a released partition a new status, and returns it for the new replica.
+    /// The old status stays released, because the task that has it may not have noticed that yet.
+    fn resume(&mut self) -> Arc<Mutex<PartitionStatus>> {
+        let new_status = self.status.lock().resumed();
         self.status = Arc::new(Mutex::new(new_status));
-        true
+        Arc::clone(&self.status)
     }
 
     /// Marks the partition as released, so that the task that fetches it lets go of it.
     fn release(&self, reason: ReleaseReason) {
         let mut status = self.status.lock();
+        // From now on, the partition's lag grows.
         status.lose_contact();
         status.released = true;
         status.error = None;
@@ -153,7 +161,13 @@ impl Assignment {
         let mut old_partitions = std::mem::take(&mut self.partitions);
         let mut to_fetch = FetchedPartitions::default();
 
-        for (topic, origin) in image.topics_of_mirror(mirror.id).filter(|(topic, _)| topic.active_mirror().is_some()) {
+        for (topic, origin) in image.topics_of_mirror(mirror.id) {
+            let is_writable = topic.active_mirror().is_none();
+            if is_writable {
+                continue;
+            }
+
+            // A read-only topic is not fetched if, for example, it is sealed or its mirror is not running.
             let is_fetched = image.fetching_mirror(topic).is_some();
             if is_fetched {
                 to_fetch.count_in_cluster += topic.partitions as usize;
@@ -164,17 +178,15 @@ impl Assignment {
                 let mut partition = old_partitions.remove(&id).unwrap_or_else(|| LedPartition::new(shard));
                 let has_shard_changed = partition.shard != shard;
                 if !is_fetched || has_shard_changed {
-                    let is_sealed = matches!(origin.state, TopicMirrorState::Sealed { .. });
-                    partition.release(if is_sealed { ReleaseReason::Sealed } else { ReleaseReason::Other });
+                    partition.release(ReleaseReason::of(&origin.state));
                     partition.shard = shard;
                 }
 
                 if is_fetched {
                     to_fetch.count_here += 1;
-                    let has_resumed = partition.resume();
-                    if has_resumed {
-                        let replica = Replica::new(Arc::clone(topic), origin, index, Arc::clone(&partition.status));
-                        to_fetch.replicas_to_start.push(replica);
+                    if partition.is_released() {
+                        let status = partition.resume();
+                        to_fetch.replicas_to_start.push(Replica::new(Arc::clone(topic), origin, index, status));
                     }
                 }
                 self.partitions.insert(id, partition);

@@ -109,9 +109,7 @@ impl<'a> SourceBatches<'a> {
 
     /// Parses and checks the next batch. Returns `None` if no whole batch below the last stable offset is left.
     fn take(&mut self) -> Result<Option<SourceBatch<'a>>, BatchError> {
-        // `self.rest` stays empty on each early return, which ends the iteration.
-        let unparsed_bytes = std::mem::take(&mut self.rest);
-        let Some(FirstBatch { header, bytes, rest }) = split_first_batch(unparsed_bytes)? else { return Ok(None) };
+        let Some(FirstBatch { header, bytes, rest }) = split_first_batch(self.rest)? else { return Ok(None) };
 
         if header.base_offset < self.previous_end || header.last_offset_delta < 0 {
             return Err(BatchError::Offsets);
@@ -119,10 +117,10 @@ impl<'a> SourceBatches<'a> {
 
         let is_unstable = header.last_offset() >= self.wanted.end;
         if is_unstable {
-            self.check_unstable_batch_is_expected()?;
-            return Ok(None);
+            return if self.expects_unstable_batch() { Ok(None) } else { Err(BatchError::Unstable) };
         }
 
+        self.begin_aborted_transactions(header.last_offset());
         let kind = self.classify(&header, &bytes)?;
         // The local log checks the CRC of the batches that are appended. The skipped ones are checked here.
         if kind != BatchKind::Records && crc_of(&bytes) != header.crc {
@@ -137,17 +135,20 @@ impl<'a> SourceBatches<'a> {
     /// A batch beyond the last stable offset is normal after some wanted ones: Kafka reads that offset before the records,
     /// and the next fetch gets the batch again. If it comes in place of the wanted ones, its base offset may be damaged,
     /// which no CRC would show.
-    fn check_unstable_batch_is_expected(&self) -> Result<(), BatchError> {
+    fn expects_unstable_batch(&self) -> bool {
         let has_returned_wanted_batch = self.previous_end > self.wanted.start;
-        if has_returned_wanted_batch || self.wanted.is_empty() { Ok(()) } else { Err(BatchError::Unstable) }
+        has_returned_wanted_batch || self.wanted.is_empty()
     }
 
-    /// Returns the kind of the next batch, and tracks the aborted transactions that begin or end with it.
-    fn classify(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<BatchKind, BatchError> {
-        while let Some(transaction) = self.upcoming.pop_if(|next| next.first_offset <= header.last_offset()) {
+    /// Moves the transactions that begin at or before `offset` from `upcoming` to `aborting`.
+    fn begin_aborted_transactions(&mut self, offset: Offset) {
+        while let Some(transaction) = self.upcoming.pop_if(|next| next.first_offset <= offset) {
             self.aborting.insert(transaction.producer_id);
         }
+    }
 
+    /// Returns the kind of the next batch. An abort marker also removes its producer from `aborting`.
+    fn classify(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<BatchKind, BatchError> {
         let is_aborting = header.attributes.transactional() && self.aborting.contains(&header.producer_id);
         if header.attributes.control() {
             if is_aborting && is_abort_marker(header, bytes)? {
@@ -170,7 +171,12 @@ impl<'a> Iterator for SourceBatches<'a> {
     type Item = Result<SourceBatch<'a>, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.take().transpose()
+        let item = self.take().transpose();
+        let has_ended = matches!(item, None | Some(Err(_)));
+        if has_ended {
+            self.rest = &[];
+        }
+        item
     }
 }
 

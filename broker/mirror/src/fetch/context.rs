@@ -73,6 +73,7 @@ pub(super) struct MirrorUsage {
     pub(super) fetched_bytes: AtomicU64,
     pub(super) errors: AtomicU64,
     pub(super) lost_offsets: AtomicU64,
+    /// These two limit the warnings by topic id. When they admit one, they return how many were omitted before it.
     failure_warnings: LogLimiter<Uuid>,
     loss_warnings: LogLimiter<Uuid>,
 }
@@ -110,14 +111,12 @@ impl MirrorContext {
             if status.released {
                 return;
             }
-            status.lose_contact();
-            status.verified = false;
-            status.stop_offset = None;
-            status.error = Some(error.clone());
+            status.note_failure(error.clone());
         }
 
         self.usage.errors.fetch_add(1, Ordering::Relaxed);
         if matches!(failure, Failure::Diverged(_)) {
+            // The router stops the topic of such a replica instead of fetching it again.
             replica.divergence = Some(error);
         } else {
             self.warn_if_lasting(&mut replica, &error, now);
@@ -153,16 +152,20 @@ impl MirrorContext {
     /// Returns false if there was nothing to change.
     pub(super) async fn record(&self, topic: Uuid, change: impl Fn(&mut CopyHistory) + Sync) -> Result<bool, Failure> {
         let catalog = &self.broker.cluster.catalog;
-        if history_record(&catalog.image(), topic, &change).is_none() {
+        let has_effect = history_record(&catalog.image(), topic, &change).is_some();
+        if !has_effect {
             return Ok(false);
         }
 
+        // The record is computed again, because the catalog may have changed since the check above.
         let catalog_change = catalog.change(|image| {
             let records = Vec::from_iter(history_record(image, topic, &change));
             Ok::<_, Infallible>((records, ()))
         });
-        Box::pin(catalog_change).await.map_err(|ChangeError::Catalog(error)| Failure::Catalog(error))?;
-        Ok(true)
+        match Box::pin(catalog_change).await {
+            Ok(()) => Ok(true),
+            Err(ChangeError::Catalog(error)) => Err(Failure::Catalog(error)),
+        }
     }
 
     /// Stores and reports offsets that the source has deleted before they were copied.

@@ -71,6 +71,8 @@ pub(super) struct Cursor {
     pub(super) newest_ms: Option<i64>,
     /// The transaction markers that were fetched so far. They are collected only if the mirror has a stop.
     pub(super) markers: Markers,
+    /// The batch whose marker the cursor is looking ahead for, if any.
+    pub(super) awaited: Option<TransactionalBatch>,
     /// The offsets of the source's log, as last reported.
     pub(super) source: SourceBounds,
     /// Whether a fetch response has reported on this partition since the cursor began.
@@ -107,6 +109,8 @@ impl SourceBounds {
 enum BatchOutcome {
     /// The batch was compared, copied or left out. The cursor continues at `next_position`.
     Done { next_position: Offset },
+    /// The batch was processed up to `stop_offset`, where the copy ends.
+    ReachedStop { stop_offset: Offset },
     /// The cursor has to look ahead for the marker of the batch's transaction, and then fetch the batch again.
     AwaitsMarker,
 }
@@ -143,8 +147,8 @@ impl Cursor {
         if self.is_looking_ahead() { self.markers.known_until } else { self.position }
     }
 
-    fn is_looking_ahead(&self) -> bool {
-        self.markers.awaited.is_some()
+    pub(super) fn is_looking_ahead(&self) -> bool {
+        self.awaited.is_some()
     }
 
     pub(super) fn is_verified(&self) -> bool {
@@ -166,7 +170,7 @@ impl Cursor {
             self.collect_markers(data, wanted_offsets.clone(), stop)?;
 
             // A response that was fetched to look ahead does not begin at the position, so nothing is copied from it.
-            if let Some(waiting_batch) = self.markers.awaited {
+            if let Some(waiting_batch) = self.awaited {
                 self.end_look_ahead_if_decided(waiting_batch);
                 return Ok(());
             }
@@ -212,7 +216,7 @@ impl Cursor {
     /// Makes the next fetch return to the position, if the markers now show whether the waiting batch is in time.
     fn end_look_ahead_if_decided(&mut self, waiting_batch: TransactionalBatch) {
         match self.markers.is_in_time(waiting_batch, self.source.high_watermark) {
-            InTime::Yes | InTime::No => self.markers.awaited = None,
+            InTime::Yes | InTime::No => self.awaited = None,
             InTime::MarkerNotFetched => {}
         }
     }
@@ -233,14 +237,21 @@ impl Cursor {
                 continue;
             }
 
-            // `compare` acts only while the cursor verifies, and `copy_batch` only beyond the local end. A batch can need both.
-            self.compare(mirror, &batch)?;
+            // A batch that spans the local log end is both compared and copied.
+            if !self.is_verified() {
+                self.compare(mirror, &batch)?;
+            }
             match self.copy_batch(mirror, &batch, stop, appends).await? {
                 BatchOutcome::Done { next_position } => self.advance(next_position, batch.header.leader_epoch),
-                BatchOutcome::AwaitsMarker => break,
-            }
-            if self.stop_offset.is_some() {
-                break;
+                BatchOutcome::ReachedStop { stop_offset } => {
+                    self.advance(stop_offset, batch.header.leader_epoch);
+                    self.stop_offset = Some(stop_offset);
+                    break;
+                }
+                BatchOutcome::AwaitsMarker => {
+                    self.awaited = Some(TransactionalBatch::of(&batch));
+                    break;
+                }
             }
         }
         Ok(())
@@ -292,7 +303,7 @@ impl Cursor {
         follows_hole || contains_hole
     }
 
-    /// Copies the part of a batch that lies before the stop. Sets `stop_offset` if the batch reaches the stop.
+    /// Copies the part of a batch that lies before the stop.
     async fn copy_batch_up_to_stop(
         &mut self,
         mirror: &MirrorContext,
@@ -300,30 +311,34 @@ impl Cursor {
         stop: Stop,
         appends: &mut Appends,
     ) -> Result<BatchOutcome, Failure> {
-        let in_time = self.is_in_time(mirror, batch, stop);
-        match in_time {
-            InTime::Yes => {}
+        let offsets = batch.offsets();
+        let stop_offset = match self.is_in_time(mirror, batch, stop) {
+            InTime::MarkerNotFetched => return Ok(BatchOutcome::AwaitsMarker),
             InTime::No => {
                 // The batch is left out, but the copy goes on: later batches may still be from before the stop.
                 mirror.record(self.replica.topic.id, |history| history.omits_transactions = true).await?;
+                self.find_stop_offset(batch, stop)?
             }
-            InTime::MarkerNotFetched => {
-                // This begins the look-ahead: see `fetch_offset`.
-                self.markers.awaited = Some(TransactionalBatch::of(batch));
-                return Ok(BatchOutcome::AwaitsMarker);
+            InTime::Yes => {
+                let stop_offset = self.find_stop_offset(batch, stop)?;
+                let copy_from = offsets.start.max(self.end);
+                let copy_until = stop_offset.unwrap_or(offsets.end);
+                if copy_from < copy_until {
+                    self.append_committed_records(batch, copy_until, appends)?;
+                }
+                stop_offset
             }
-        }
+        };
 
-        self.stop_offset =
-            stop.in_batch(batch, self.next_offset_to_copy()).map_err(|error| Failure::Records(self.position, error))?;
-
-        let offsets = batch.offsets();
-        let copy_from = offsets.start.max(self.end);
-        let copy_until = self.stop_offset.unwrap_or(offsets.end);
-        if in_time == InTime::Yes && copy_from < copy_until {
-            self.append_committed_records(batch, copy_until, appends)?;
+        match stop_offset {
+            Some(stop_offset) => Ok(BatchOutcome::ReachedStop { stop_offset }),
+            None => Ok(BatchOutcome::Done { next_position: offsets.end }),
         }
-        Ok(BatchOutcome::Done { next_position: copy_until })
+    }
+
+    /// The offset before which the copy ends, or `None` if this batch does not reach the stop.
+    fn find_stop_offset(&self, batch: &SourceBatch<'_>, stop: Stop) -> Result<Option<Offset>, Failure> {
+        stop.in_batch(batch, self.next_offset_to_copy()).map_err(|error| Failure::Records(self.position, error))
     }
 
     /// The first offset that is neither in the local log nor left out.
@@ -420,23 +435,25 @@ impl Cursor {
     }
 
     /// Sets `stop_offset` if nothing is left to copy before the stop, even if no batch has shown that.
-    /// `requested_ms` is when the last fetch was sent.
-    pub(super) fn stop_if_complete(&mut self, mirror: &MirrorContext, requested_ms: i64) {
+    /// `requested_ms` is when the last answered fetch was sent, if there is one.
+    pub(super) fn stop_if_complete(&mut self, mirror: &MirrorContext, requested_ms: Option<i64>) {
+        if self.stop_offset.is_some() {
+            return;
+        }
         let Some(stop) = mirror.stop(&self.replica) else { return };
+
         let has_reached_configured_offset =
             self.is_verified() && stop.offset.is_some_and(|offset| self.position >= offset);
         // A fetch that was sent after the stop has a high watermark beyond all records that were written before it.
-        let has_caught_up_after_stop = stop.at_ms < requested_ms && self.position >= self.source.high_watermark;
+        let has_fetched_after_stop = requested_ms.is_some_and(|requested_ms| requested_ms > stop.at_ms);
+        let has_caught_up_after_stop = has_fetched_after_stop && self.position >= self.source.high_watermark;
         if has_reached_configured_offset || has_caught_up_after_stop {
-            self.stop_offset.get_or_insert(self.end);
+            self.stop_offset = Some(self.end);
         }
     }
 
     /// Fails if a batch of the source contradicts the end of the local log.
     fn compare(&self, mirror: &MirrorContext, batch: &SourceBatch<'_>) -> Result<(), Failure> {
-        if self.is_verified() {
-            return Ok(());
-        }
         let Some(last_record) = self.last_record else { return Ok(()) };
 
         // A stop leaves out transactions that are not in time, so it is no contradiction if the local log lacks such a batch.
@@ -452,8 +469,11 @@ impl Cursor {
             return Err(Failure::Batch(self.position, BatchError::Crc));
         }
 
+        let unverified_offsets = self.position..self.end;
+        // If the local log is compacted, it may lack records that the source still has.
+        let is_compacted = || mirror.is_compacted(self.replica.topic.id);
         let differing_offset = last_record
-            .difference(batch, self.position..self.end, || mirror.is_compacted(self.replica.topic.id))
+            .difference(batch, unverified_offsets, is_compacted)
             .map_err(|error| Failure::Records(self.position, error))?;
         match differing_offset {
             Some(offset) => Err(self.replica.truncated(&format!("offset {offset} differs from the mirrored one"))),

@@ -29,6 +29,13 @@ struct LocalBatch {
     bytes: Bytes,
 }
 
+/// A batch that the search has found, which need not be the last one, because a read is limited in size.
+struct Candidate {
+    batch: LocalBatch,
+    /// The offsets after the batch that may still have records.
+    unsearched: Range<Offset>,
+}
+
 impl LastRecord {
     /// Finds the last record in a range of offsets.
     ///
@@ -36,7 +43,7 @@ impl LastRecord {
     /// exponentially until it finds a record, and then bisects the offsets after that record. If the last record of `0..100`
     /// has offset 94:
     ///
-    /// | `search_range` | reads from     | finds     |
+    /// | unsearched     | reads from     | finds     |
     /// | -------------- | -------------- | --------- |
     /// | `0..100`       | 99 (1 back)    | nothing   |
     /// | `0..99`        | 97 (2 back)    | nothing   |
@@ -44,28 +51,9 @@ impl LastRecord {
     /// | `95..97`       | 96 (the half)  | nothing   |
     /// | `95..96`       | 95 (the half)  | nothing   |
     pub(super) async fn find(log: &Partition, offsets: Range<Offset>) -> Result<Option<Self>, LogError> {
-        // The offsets that may still have a record after `last_batch`.
-        let mut search_range = offsets;
-        let mut step_back = 1_i64;
-        let mut last_batch = None;
-        while !search_range.is_empty() {
-            let read_from = match last_batch {
-                None => search_range.end.saturating_sub(step_back).max(search_range.start),
-                Some(_) => search_range.start + (search_range.end - search_range.start) / 2,
-            };
-            step_back = step_back.saturating_mul(2);
+        let Some(candidate) = step_back_to_records(log, offsets).await? else { return Ok(None) };
+        let batch = bisect_to_last_batch(log, candidate).await?;
 
-            match read_until_records(log, read_from..search_range.end).await? {
-                Some(batch) => {
-                    // A read is limited in size, so there may be more records after this batch.
-                    search_range.start = batch.header.last_offset().max(read_from) + 1;
-                    last_batch = Some(batch);
-                }
-                None => search_range.end = read_from,
-            }
-        }
-
-        let Some(batch) = last_batch else { return Ok(None) };
         let mut last_record = None;
         hash_records(&batch.header, &batch.bytes, |record| last_record = Some(record))?;
         Ok(last_record)
@@ -118,11 +106,42 @@ impl LastRecord {
         if record_at_same_offset_differs {
             return Ok(Some(self.offset));
         }
-        match first_offset_missing_here {
-            Some(offset) if !is_compacted() => Ok(Some(offset)),
-            _ => Ok(None),
+        let Some(missing_offset) = first_offset_missing_here else { return Ok(None) };
+        let may_be_removed_tombstone = is_compacted();
+        if may_be_removed_tombstone { Ok(None) } else { Ok(Some(missing_offset)) }
+    }
+}
+
+/// Searches backwards from the end, in steps that double. Returns `None` if the offsets have no records.
+async fn step_back_to_records(log: &Partition, mut unsearched: Range<Offset>) -> Result<Option<Candidate>, LogError> {
+    let mut step = 1_i64;
+    while !unsearched.is_empty() {
+        let read_from = unsearched.end.saturating_sub(step).max(unsearched.start);
+        if let Some(candidate) = read_candidate(log, read_from..unsearched.end).await? {
+            return Ok(Some(candidate));
+        }
+        unsearched.end = read_from;
+        step = step.saturating_mul(2);
+    }
+    Ok(None)
+}
+
+async fn bisect_to_last_batch(log: &Partition, mut candidate: Candidate) -> Result<LocalBatch, LogError> {
+    while !candidate.unsearched.is_empty() {
+        let Range { start, end } = candidate.unsearched;
+        let middle = start + (end - start) / 2;
+        match read_candidate(log, middle..end).await? {
+            Some(later_candidate) => candidate = later_candidate,
+            None => candidate.unsearched.end = middle,
         }
     }
+    Ok(candidate.batch)
+}
+
+async fn read_candidate(log: &Partition, offsets: Range<Offset>) -> Result<Option<Candidate>, LogError> {
+    let Some(batch) = read_until_records(log, offsets.clone()).await? else { return Ok(None) };
+    let next_offset = batch.header.last_offset().max(offsets.start) + 1;
+    Ok(Some(Candidate { batch, unsearched: next_offset..offsets.end }))
 }
 
 /// Reads until it has found a batch with records, and returns the last such batch of that read.
@@ -130,14 +149,19 @@ impl LastRecord {
 async fn read_until_records(log: &Partition, mut offsets: Range<Offset>) -> Result<Option<LocalBatch>, LogError> {
     while !offsets.is_empty() {
         let slice = log.read_to_log_end(offsets.start, SEARCH_BYTES).await?;
-        // A read that makes no progress is the last one.
-        offsets.start = if slice.next_offset > offsets.start { slice.next_offset } else { offsets.end };
+        let next_offset = slice.next_offset;
         let bytes = read_slice(slice).await?;
 
         let last_batch = last_batch_with_records(&bytes)?;
         if last_batch.is_some() {
             return Ok(last_batch);
         }
+
+        let has_advanced = next_offset > offsets.start;
+        if !has_advanced {
+            break;
+        }
+        offsets.start = next_offset;
     }
     Ok(None)
 }

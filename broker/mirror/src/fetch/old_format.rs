@@ -65,6 +65,7 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
     header.base_offset = outer.offset.checked_sub(header.last_offset_delta.into())?;
     header.attributes = Attributes::new(codec, outer.attributes.log_append_time());
     let body = codec::compress(codec, &encoded_records).ok().filter(|body| body.len() < BODY_BYTES)?;
+    // This sets the header's length and CRC.
     header.seal(&body);
     Some((header, [&header.encode()[..], &body].concat()))
 }
@@ -80,16 +81,19 @@ fn encode_records(outer: &Message<'_>, inner_messages: &[u8]) -> Option<(BatchHe
         let (bytes, after) = split_message(rest)?;
         let message = Message::parse(bytes).filter(|message| message.attributes.codec() == Some(Codec::None))?;
         let timestamp = if outer.attributes.log_append_time() { outer.timestamp } else { message.timestamp };
-        if header.count == 0 {
+        let is_first = header.count == 0;
+        if is_first {
             header.base_offset = message.offset;
             header.base_timestamp = timestamp;
             header.max_timestamp = timestamp;
         }
 
         let offset_delta = i32::try_from(message.offset.checked_sub(header.base_offset)?).ok()?;
-        if offset_delta <= header.last_offset_delta {
+        let is_ascending = is_first || offset_delta > header.last_offset_delta;
+        if !is_ascending {
             return None;
         }
+
         let timestamp_delta = timestamp.checked_sub(header.base_timestamp)?;
         let Message { key, value, .. } = message;
         records::encode(

@@ -13,6 +13,7 @@
 //! The warning suggests a stop at offset 43, which includes it.
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
 
 use futures_util::{StreamExt, stream};
 use kafka_protocol::protocol::StrBytes;
@@ -36,23 +37,28 @@ const SHOWN_WARNINGS: usize = 20;
 const FETCH_WAIT_MS: i32 = 1_000;
 
 /// The offset at which the stop ends one partition, and the records and transactions that the copy will lack.
-#[derive(Default)]
 struct Cut {
     /// The offset before which the copy ends.
     end: Offset,
     /// The source's high watermark.
     source_end: Offset,
-    /// The number of records from `end` on whose timestamps are not later than the stop.
+    omissions: Omissions,
+}
+
+#[derive(Default)]
+struct Omissions {
+    /// The number of records from the cut on whose timestamps are not later than the stop.
     earlier_records: u64,
     /// The offset after the last of those records.
     earlier_until: Offset,
-    /// The number of transactions that have records before `end`, but commit after the stop.
+    /// The number of transactions that have records before the cut, but commit after the stop.
     transactions: u64,
 }
 
 impl Cut {
     fn add_warnings(&self, name: &str, partition: i32, warnings: &mut Vec<String>) {
-        let Self { end, earlier_records: records, earlier_until: until, transactions, .. } = *self;
+        let end = self.end;
+        let Omissions { earlier_records: records, earlier_until: until, transactions } = self.omissions;
         if records > 0 {
             warnings.push(format!(
                 "partition {partition} of topic '{name}' ends at offset {end}, and omits at least {records} earlier records \
@@ -70,8 +76,9 @@ impl Cut {
 /// Finds a partition's cut in its batches, which it visits in ascending order.
 #[derive(Default)]
 struct CutSearch {
-    /// The counts of omitted records and transactions so far. Its `end` and `source_end` are set after the search.
-    cut: Cut,
+    omissions: Omissions,
+    /// The offset up to which the log has been read.
+    position: Offset,
     /// The offset of the cut, once a batch has reached the stop.
     end: Option<Offset>,
     /// The producers with an open transaction that has records before the end.
@@ -81,6 +88,9 @@ struct CutSearch {
 impl CutSearch {
     /// Looks for the cut in the next batch, and counts the records and transactions that the stop leaves out.
     fn visit(&mut self, batch: &SourceBatch<'_>, fetch_offset: Offset, stop: Stop) -> Result<(), RecordError> {
+        self.position = self.position.max(batch.offsets().end);
+
+        // This is `None` unless the batch reaches the stop.
         let end_in_batch = stop.in_batch(batch, fetch_offset)?;
         if self.end.is_none() {
             self.end = end_in_batch;
@@ -98,7 +108,7 @@ impl CutSearch {
     fn visit_marker(&mut self, marker: &SourceBatch<'_>, stop: Stop) {
         let was_open = self.open.remove(&marker.header.producer_id);
         if was_open && marker.header.max_timestamp > stop.at_ms {
-            self.cut.transactions += 1;
+            self.omissions.transactions += 1;
         }
     }
 
@@ -123,8 +133,8 @@ impl CutSearch {
     fn count_earlier_records(&mut self, batch: &SourceBatch<'_>, end: Offset, stop: Stop) -> Result<(), RecordError> {
         each_record(batch, |offset, timestamp| {
             if offset >= end && timestamp <= stop.at_ms {
-                self.cut.earlier_records += 1;
-                self.cut.earlier_until = offset + 1;
+                self.omissions.earlier_records += 1;
+                self.omissions.earlier_until = offset + 1;
             }
         })
     }
@@ -209,41 +219,52 @@ async fn find_cut(
     // A configured stop offset takes precedence over the time. If neither gives an offset, the whole log is copied.
     let estimated_cut = stop.offset.or(first_offset_after_stop).unwrap_or(source_end).min(source_end);
 
+    let read_from = (estimated_cut - PREVIEW_OFFSETS).max(log_start);
+    let read_until = estimated_cut.saturating_add(PREVIEW_OFFSETS).min(source_end);
+    let search = search_offsets(source, metadata, partition, read_from..read_until, stop).await?;
+
+    let end = match search.end {
+        Some(end) => end,
+        // No batch has reached the stop, but the search has not read to the end of the log.
+        None if search.position < source_end => estimated_cut,
+        None => source_end,
+    };
+    Ok(Cut { end, source_end, omissions: search.omissions })
+}
+
+/// Fetches and visits the batches of these offsets. Ends early if a fetch brings no further batch.
+async fn search_offsets(
+    source: &Source,
+    metadata: &SourceMetadata,
+    partition: (String, i32),
+    offsets: Range<Offset>,
+    stop: Stop,
+) -> Result<CutSearch, Failure> {
     let (topic, index) = partition;
     let connection = source.connection(metadata.leader(&topic, index).unwrap_or_default());
     let key = FetchKey { topic: StrBytes::from(topic), index };
 
-    let mut search = CutSearch::default();
-    let mut position = (estimated_cut - PREVIEW_OFFSETS).max(log_start);
-    let read_until = estimated_cut.saturating_add(PREVIEW_OFFSETS).min(source_end);
-    while position < read_until {
-        let fetch_position = FetchPosition { topic_id: None, leader_epoch: None, offset: position };
+    let mut search = CutSearch { position: offsets.start, ..CutSearch::default() };
+    while search.position < offsets.end {
+        let fetch_offset = search.position;
+        let fetch_position = FetchPosition { topic_id: None, leader_epoch: None, offset: fetch_offset };
         let request = sessionless_request([(&key, &fetch_position)], MIRROR_PARTITION_FETCH_BYTES)
             .with_max_wait_ms(FETCH_WAIT_MS);
         let response = connection.fetch_by_name(&request).await?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         // The kind of failure does not matter: `preview` only counts the partition as unread.
-        let data = data.filter(|data| data.error_code == 0).ok_or(Failure::Deleted(position))?;
+        let data = data.filter(|data| data.error_code == 0).ok_or(Failure::Deleted(fetch_offset))?;
 
-        let fetch_offset = position;
         for batch in SourceBatches::of_response(data, fetch_offset..SourceBounds::of(data).last_stable) {
-            let batch = batch.map_err(|error| Failure::Batch(position, error))?;
-            position = position.max(batch.offsets().end);
+            let batch = batch.map_err(|error| Failure::Batch(search.position, error))?;
             search.visit(&batch, fetch_offset, stop).map_err(|error| Failure::Records(fetch_offset, error))?;
         }
-        let has_advanced = position != fetch_offset;
+        let has_advanced = search.position != fetch_offset;
         if !has_advanced {
             break;
         }
     }
-
-    let end = match search.end {
-        Some(end) => end,
-        // No batch has reached the stop, but the search has not read to the end of the log.
-        None if position < source_end => estimated_cut,
-        None => source_end,
-    };
-    Ok(Cut { end, source_end, ..search.cut })
+    Ok(search)
 }
 
 async fn list_offset(

@@ -35,6 +35,37 @@ pub(super) struct Router {
     tasks: JoinSet<()>,
 }
 
+/// The partitions that wait for their back-off. All are retried with the earliest one, so that they share one metadata request.
+#[derive(Default)]
+struct RetryQueue {
+    replicas: Vec<Replica>,
+    /// `None` while the queue is empty.
+    due_at: Option<Instant>,
+}
+
+impl RetryQueue {
+    fn push(&mut self, mut replica: Replica) {
+        let due_at = Instant::now() + replica.backoff.next_delay();
+        if self.due_at.is_none_or(|earliest| due_at < earliest) {
+            self.due_at = Some(due_at);
+        }
+        self.replicas.push(replica);
+    }
+
+    fn take_all(&mut self) -> Vec<Replica> {
+        self.due_at = None;
+        std::mem::take(&mut self.replicas)
+    }
+}
+
+/// Sleeps until the deadline, or forever if there is none.
+async fn sleep_until_due(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
 impl Router {
     pub(super) fn new(context: Arc<MirrorContext>) -> Self {
         Self { context, source: None, fetchers: HashMap::new(), tasks: JoinSet::new() }
@@ -42,27 +73,20 @@ impl Router {
 
     /// Runs until it is dropped, with all its tasks, or until one of them panics and its partitions are lost.
     pub(super) async fn run(mut self, mut inbox: UnboundedReceiver<Replica>) {
-        let mut waiting_replicas = Vec::new();
+        let mut retries = RetryQueue::default();
         let mut refresh_at = Instant::now() + self.context.broker.timing.metadata_interval;
-        let mut retry_at: Option<Instant> = None;
 
         loop {
             tokio::select! {
                 biased;
-                Some(task_result) = self.tasks.join_next() => if task_result.is_err() { return },
-                Some(mut replica) = inbox.recv() => {
-                    let due_at = Instant::now() + replica.backoff.next_delay();
-                    // All waiting partitions are retried with the earliest one, so that they share one metadata request.
-                    if retry_at.is_none_or(|earliest| due_at < earliest) {
-                        retry_at = Some(due_at);
+                Some(task_result) = self.tasks.join_next() => {
+                    let has_panicked = task_result.is_err();
+                    if has_panicked {
+                        return;
                     }
-                    waiting_replicas.push(replica);
                 }
-                // `select!` needs a deadline even while this branch is disabled, so `refresh_at` stands in.
-                () = sleep_until(retry_at.unwrap_or(refresh_at)), if retry_at.is_some() => {
-                    retry_at = None;
-                    self.route(std::mem::take(&mut waiting_replicas)).await;
-                }
+                Some(replica) = inbox.recv() => retries.push(replica),
+                () = sleep_until_due(retries.due_at) => self.route(retries.take_all()).await,
                 () = sleep_until(refresh_at) => {
                     self.refresh().await;
                     refresh_at = Instant::now() + self.context.broker.timing.metadata_interval;
@@ -81,14 +105,14 @@ impl Router {
         }
 
         let topics = replicas.iter().map(|replica| replica.key.topic.as_str()).collect();
-        let (source, metadata) = match self.metadata(topics).await {
-            Ok(source_and_metadata) => source_and_metadata,
-            Err(error) => {
-                self.fail_all(replicas, &Failure::Source(error));
-                return;
-            }
-        };
+        match self.metadata(topics).await {
+            Ok((source, metadata)) => self.start_at_leaders(replicas, source, metadata),
+            Err(error) => self.fail_all(replicas, &Failure::Source(error)),
+        }
+    }
 
+    /// Spawns a task for each leader, which hands its partitions to its fetcher. Partitions that fail return to the inbox.
+    fn start_at_leaders(&mut self, replicas: Vec<Replica>, source: Source, metadata: Arc<SourceMetadata>) {
         let mut by_leader: HashMap<&str, Vec<Replica>> = HashMap::new();
         for replica in replicas {
             match leader_of(&metadata, &replica) {
@@ -173,13 +197,19 @@ impl Router {
 
     /// The inbox of a source broker's fetcher, which is started if necessary. `None` if there are too many fetchers.
     fn fetcher(&mut self, source: &Source, server: &str) -> Option<UnboundedSender<FetcherMessage>> {
-        if !self.fetchers.contains_key(server) && self.fetchers.len() < MIRROR_SOURCE_BROKERS {
-            let (sender, inbox) = unbounded_channel();
-            self.tasks.spawn(Fetcher::new(Arc::clone(&self.context), source.clone(), server).run(inbox));
-            self.fetchers.insert(server.to_owned(), sender);
-            self.context.usage.budget.set_source_brokers(self.fetchers.len());
+        if let Some(sender) = self.fetchers.get(server) {
+            return Some(sender.clone());
         }
-        self.fetchers.get(server).cloned()
+        if self.fetchers.len() >= MIRROR_SOURCE_BROKERS {
+            return None;
+        }
+
+        let (sender, inbox) = unbounded_channel();
+        self.tasks.spawn(Fetcher::new(Arc::clone(&self.context), source.clone(), server).run(inbox));
+        self.fetchers.insert(server.to_owned(), sender.clone());
+        // The fetchers share the mirror's budget of bytes equally.
+        self.context.usage.budget.set_source_brokers(self.fetchers.len());
+        Some(sender)
     }
 }
 
@@ -201,7 +231,7 @@ pub(super) fn leader_of<'a>(metadata: &'a SourceMetadata, replica: &Replica) -> 
     }
 }
 
-/// Opens the cursors of partitions, a limited number at a time, and sends them to their fetcher.
+/// Opens the cursors (read positions) of partitions, a limited number at a time, and sends them to their fetcher.
 async fn start(
     context: Arc<MirrorContext>,
     source: Source,

@@ -19,7 +19,7 @@ const READ_COMMITTED: i8 = 1;
 /// Epoch of a request that names all partitions and begins a session.
 const FIRST_EPOCH: i32 = 0;
 /// Epoch of a request without a session.
-const NO_SESSION: i32 = -1;
+const SESSIONLESS_EPOCH: i32 = -1;
 /// The session id with which a source says that it keeps no session.
 const NO_SESSION_ID: i32 = 0;
 const UNKNOWN_LEADER_EPOCH: i32 = -1;
@@ -100,6 +100,11 @@ impl FetchSession {
         }
     }
 
+    /// Whether the source has yet to answer the request that begins this session.
+    fn is_beginning(&self) -> bool {
+        self.epoch == FIRST_EPOCH
+    }
+
     /// Makes the next request end this session and begin another one.
     fn restart(&mut self) {
         self.epoch = FIRST_EPOCH;
@@ -112,38 +117,34 @@ impl FetchSession {
         let changed = std::mem::take(&mut self.changed);
         let forgotten = std::mem::take(&mut self.forgotten);
 
-        let request = if self.epoch == FIRST_EPOCH {
+        let request = if self.is_beginning() {
             self.by_topic_id =
                 supports_topic_ids && self.positions.values().all(|position| position.topic_id.is_some());
             self.full_request(max_bytes)
         } else {
             let positions = changed.iter().filter_map(|key| self.positions.get_key_value(key));
-            sessionless_request(positions, max_bytes).with_forgotten_topics_data(forgotten_topics(forgotten))
+            fetch_request(positions, max_bytes).with_forgotten_topics_data(forgotten_topics(forgotten))
         };
         (request.with_session_id(self.id).with_session_epoch(self.epoch), self.by_topic_id)
     }
 
     /// A request with all partitions, in which the one that was served last comes last.
     fn full_request(&self, max_bytes: usize) -> FetchRequest {
-        let Some(last) = &self.last_served else { return sessionless_request(&self.positions, max_bytes) };
+        let Some(last) = &self.last_served else { return fetch_request(&self.positions, max_bytes) };
         let after = self.positions.range((Bound::Excluded(last), Bound::Unbounded));
         let before = self.positions.range(..=last);
-        sessionless_request(after.chain(before), max_bytes)
+        fetch_request(after.chain(before), max_bytes)
     }
 
     /// Advances the session after a response without an error. Returns whether the response is complete:
     /// the first response of a session has to report all partitions.
     pub(super) fn accept(&mut self, response: &FetchResponse) -> bool {
         let reported_partitions: usize = response.responses.iter().map(|topic| topic.partitions.len()).sum();
-        let is_complete = self.epoch != FIRST_EPOCH || reported_partitions >= self.positions.len();
+        let is_complete = if self.is_beginning() { reported_partitions >= self.positions.len() } else { true };
+        let has_session = response.session_id != NO_SESSION_ID;
 
         self.id = response.session_id;
-        self.epoch = if self.id == NO_SESSION_ID || !is_complete {
-            FIRST_EPOCH
-        } else {
-            // Epochs wrap around to 1, because 0 would start a new session.
-            self.epoch.checked_add(1).unwrap_or(1)
-        };
+        self.epoch = if has_session && is_complete { next_epoch(self.epoch) } else { FIRST_EPOCH };
         is_complete
     }
 
@@ -154,12 +155,26 @@ impl FetchSession {
 
     /// A request for the next batch of one partition, outside of the session, and whether it names the topic by its id.
     pub(super) fn single_request(&self, key: &FetchKey) -> (FetchRequest, bool) {
-        (sessionless_request(self.positions.get_key_value(key), ONE_BATCH_BYTES), self.by_topic_id)
+        let only_partition = self.positions.get_key_value(key);
+        (sessionless_request(only_partition, ONE_BATCH_BYTES), self.by_topic_id)
     }
 }
 
-/// A fetch of committed records from these partitions, in this order. Consecutive partitions of a topic share one entry.
+/// Epochs wrap around to 1, because 0 would start a new session.
+fn next_epoch(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}
+
+/// A [`fetch_request`] that neither uses nor begins a session.
 pub(super) fn sessionless_request<'a>(
+    partitions: impl IntoIterator<Item = (&'a FetchKey, &'a FetchPosition)>,
+    max_bytes: usize,
+) -> FetchRequest {
+    fetch_request(partitions, max_bytes).with_session_epoch(SESSIONLESS_EPOCH)
+}
+
+/// A fetch of committed records from these partitions, in this order. Consecutive partitions of a topic share one entry.
+fn fetch_request<'a>(
     partitions: impl IntoIterator<Item = (&'a FetchKey, &'a FetchPosition)>,
     max_bytes: usize,
 ) -> FetchRequest {
@@ -186,7 +201,6 @@ pub(super) fn sessionless_request<'a>(
         .with_min_bytes(1)
         .with_max_bytes(max_bytes as i32)
         .with_isolation_level(READ_COMMITTED)
-        .with_session_epoch(NO_SESSION)
         .with_topics(topics)
 }
 

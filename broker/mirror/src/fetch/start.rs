@@ -3,6 +3,7 @@
 //!
 //! Records have the same offsets in both logs. Offsets that the source has deleted before they were copied become a *gap* in the
 //! local log: offsets without records. The result is a [`Cursor`], with which a fetcher reads the partition.
+//! A [`Replica`] has the state of a partition that lasts from one attempt to the next.
 //!
 //! For example, if the local log has records and ends at offset 100:
 //!
@@ -13,6 +14,7 @@
 //! | `0..80`          | The attempt fails. If the source stays that short, it counts as truncated.             |
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, future, stream};
@@ -52,6 +54,7 @@ pub(super) async fn open_cursors(
         .zip(leader_logs)
         .map(|(replica, leader_log)| open(Arc::clone(mirror), replica, leader_log))
         .collect();
+    // `filter_map` drops the `None` of each partition that has failed.
     stream::iter(jobs).buffer_unordered(LOCAL_JOBS).filter_map(future::ready).collect().await
 }
 
@@ -134,6 +137,7 @@ async fn open(mirror: Arc<MirrorContext>, mut replica: Replica, leader: LeaderLo
         last_record,
         newest_ms: last_record.map(|last| last.timestamp),
         markers: Markers::default(),
+        awaited: None,
         source,
         has_response: false,
         stop_offset: None,
@@ -161,31 +165,29 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
     let local_end = local_bounds.log_end;
 
     check_epoch_end(replica, leader.epoch_end, local_end)?;
+    // This fails if the source ends below the local log, and for good once that has lasted for the delay.
     replica.check_source_end(source_end, local_end, mirror.broker.timing.truncation_delay)?;
     if source_start > source_end {
         // The two offsets come from separate requests, so they can contradict each other. The next attempt asks again.
         return Err(Failure::Deleted(source_start));
     }
 
-    // An earlier attempt's search is still valid if nothing was appended since.
-    let last_record = match replica.last_record {
-        Some(cache) if cache.log_end == local_end => cache.record,
-        _ => LastRecord::find(&log, local_start..local_end).await?,
-    };
-    replica.last_record = Some(CachedLastRecord { log_end: local_end, record: last_record });
+    let last_record = find_last_record(replica, &log, local_start..local_end).await?;
 
     let are_next_offsets_deleted = source_start > local_end;
     if are_next_offsets_deleted && deletion_is_loss(mirror, replica, local_end) {
         mirror.note_loss(replica, local_end, source_start).await?;
     }
 
-    // An empty local log takes over the source's log start offset. A log with records gets a gap up to that offset.
-    let end_before_gap = if last_record.is_none() && local_start < source_start {
+    // An empty local log takes over the source's log start offset.
+    let is_local_log_empty = last_record.is_none();
+    let end_before_gap = if is_local_log_empty && local_start < source_start {
         start_log_at(mirror, Arc::clone(&log), source_start).await?
     } else {
         local_end
     };
     if are_next_offsets_deleted {
+        // A log that still ends below the source's start gets a gap up to there. The leader epoch of a gap is not known.
         log.advance_to(end_before_gap, source_start)?;
         replica.last_epoch = None;
     }
@@ -194,6 +196,24 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
     // The last stable offset is not known before the first response, so the log start offset stands in for it.
     let source = SourceBounds { log_start: source_start, last_stable: source_start, high_watermark: source_end };
     Ok(AlignedLog { log, end: local_end.max(source_start), last_record, source })
+}
+
+/// Searches the local log for its last record. An earlier attempt's result is reused if nothing was appended since.
+async fn find_last_record(
+    replica: &mut Replica,
+    log: &Partition,
+    offsets: Range<Offset>,
+) -> Result<Option<LastRecord>, LogError> {
+    let log_end = offsets.end;
+    if let Some(cache) = replica.last_record
+        && cache.log_end == log_end
+    {
+        return Ok(cache.record);
+    }
+
+    let record = LastRecord::find(log, offsets).await?;
+    replica.last_record = Some(CachedLastRecord { log_end, record });
+    Ok(record)
 }
 
 /// Whether records count as lost if the source has deleted them before they were copied.
@@ -207,6 +227,7 @@ fn deletion_is_loss(mirror: &MirrorContext, replica: &Replica, local_end: Offset
 /// Makes a local log without records begin at `log_start`, and returns its new end offset.
 async fn start_log_at(mirror: &MirrorContext, log: Arc<Partition>, log_start: Offset) -> Result<Offset, LogError> {
     let logs = &mirror.broker.cluster.logs;
+    // The change goes on even if this task is dropped. It has no result if it panics or the runtime stops.
     logs.run_to_completion(async move { log.start_at(log_start).await }).await.ok_or(LogError::NotLeader)?
 }
 

@@ -116,6 +116,14 @@ impl PartitionStatus {
         }
     }
 
+    /// Notes a failed attempt to fetch. The next one has to compare the logs and find the stop again.
+    pub(super) fn note_failure(&mut self, error: String) {
+        self.lose_contact();
+        self.verified = false;
+        self.stop_offset = None;
+        self.error = Some(error);
+    }
+
     /// Stops counting the source broker's responses as proof that the partition is caught up, so that its lag begins to grow.
     pub(super) fn lose_contact(&mut self) {
         if let CaughtUp::AtLastContact(contact) = &self.caught_up {

@@ -34,13 +34,9 @@ impl Stop {
     /// The offset before which the partition's copy ends, or `None` if this batch does not reach the stop.
     /// Offsets below `from` are copied already.
     pub(super) fn in_batch(self, batch: &SourceBatch<'_>, from: Offset) -> Result<Option<Offset>, RecordError> {
-        match self.offset {
-            Some(configured_offset) if configured_offset <= batch.offsets().end => {
-                Ok(Some(configured_offset.max(from)))
-            }
-            Some(_) => Ok(None),
-            None => self.in_batch_by_time(batch, from),
-        }
+        let Some(configured_offset) = self.offset else { return self.in_batch_by_time(batch, from) };
+        let is_reached = configured_offset <= batch.offsets().end;
+        if is_reached { Ok(Some(configured_offset.max(from))) } else { Ok(None) }
     }
 
     /// [`Self::in_batch`] for a partition without a configured offset.
@@ -117,14 +113,12 @@ pub(super) struct Markers {
     producers: HashMap<i64, ProducerMarkers>,
     /// All markers below this offset are known.
     pub(super) known_until: Offset,
-    /// The batch whose marker the fetch is looking ahead for, if any.
-    pub(super) awaited: Option<TransactionalBatch>,
 }
 
 #[derive(Default)]
 struct ProducerMarkers {
-    /// The offset of the producer's last marker up to the stop, or 0 if there is none.
-    last_in_time: Offset,
+    /// The offset of the producer's last marker up to the stop.
+    last_in_time: Option<Offset>,
     /// Whether the producer has a marker after the stop.
     has_later: bool,
 }
@@ -138,12 +132,16 @@ impl Markers {
         }
 
         let markers = self.producers.entry(batch.header.producer_id).or_default();
+        // After a producer's first marker beyond the stop, none of its markers counts as in time, even with an earlier timestamp.
+        if markers.has_later {
+            return;
+        }
+
+        let offset = batch.header.base_offset;
         if batch.header.max_timestamp > stop.at_ms {
             markers.has_later = true;
-        }
-        // After a producer's first marker beyond the stop, none of its markers counts as in time, even with an earlier timestamp.
-        if !markers.has_later {
-            markers.last_in_time = markers.last_in_time.max(batch.header.base_offset);
+        } else if markers.last_in_time.is_none_or(|last_offset| last_offset < offset) {
+            markers.last_in_time = Some(offset);
         }
     }
 
@@ -151,7 +149,7 @@ impl Markers {
     pub(super) fn is_in_time(&self, batch: TransactionalBatch, high_watermark: Offset) -> InTime {
         if let Some(markers) = self.producers.get(&batch.producer_id) {
             // The batch's own marker is the producer's next one, so it is in time if any marker after the batch is.
-            if markers.last_in_time > batch.base_offset {
+            if markers.last_in_time.is_some_and(|marker_offset| marker_offset > batch.base_offset) {
                 return InTime::Yes;
             }
             if markers.has_later {

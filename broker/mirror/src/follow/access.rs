@@ -46,15 +46,22 @@ enum ApplyOutcome {
 /// An item that has to change here, so that it is as at the source.
 struct AccessChange<'a> {
     item: &'a AccessItem,
-    /// Whether the source has the item. If not, it is removed.
-    stays: bool,
+    action: AccessAction,
+}
+
+enum AccessAction {
+    Copy,
+    Remove,
 }
 
 impl AccessChange<'_> {
     /// Whether the change may give a principal more rights: it removes a denying ACL, or adds or changes any other item.
     fn may_allow_more(&self) -> bool {
         let is_denying_acl = matches!(self.item, AccessItem::Acl(acl) if acl.permission == Permission::Deny);
-        if self.stays { !is_denying_acl } else { is_denying_acl }
+        match self.action {
+            AccessAction::Copy => !is_denying_acl,
+            AccessAction::Remove => is_denying_acl,
+        }
     }
 }
 
@@ -118,6 +125,7 @@ impl AccessFollower {
         }
 
         let (_, users) = &self.users;
+        // The users that each cluster creates at its first start are not copied.
         for (name, credentials) in users.iter().filter(|(name, _)| !FIRST_USERS.contains(&name.as_str())) {
             match checked_user(services, name, credentials) {
                 Ok(records) => {
@@ -224,12 +232,12 @@ impl SourceAccess {
             let local_records = item.records(image);
             let may_change = local_records.is_empty() || is_own(image, mirror, item);
             if may_change && local_records != *source_records {
-                changes.push(AccessChange { item, stays: true });
+                changes.push(AccessChange { item, action: AccessAction::Copy });
             }
         }
         for item in image.copied_access.keys() {
             if is_own(image, mirror, item) && self.is_followed(mirror, item) && !self.items.contains_key(item) {
-                changes.push(AccessChange { item, stays: false });
+                changes.push(AccessChange { item, action: AccessAction::Remove });
             }
         }
 
@@ -252,15 +260,20 @@ impl SourceAccess {
         records
     }
 
+    /// Works like [`Self::changes`], but returns none if the mirror no longer runs with the settings for which the items were read.
+    fn changes_if_still_wanted(&self, image: &CatalogImage, mirror: &Mirror) -> Vec<AccessItem> {
+        let is_mirror_unchanged =
+            image.mirror_by_id(mirror.id).is_some_and(|current| current.is_running() && current.spec == mirror.spec);
+        if is_mirror_unchanged { self.changes(image, mirror) } else { Vec::new() }
+    }
+
     /// Makes the copies equal to the source, in as many changes of the catalog as that takes.
     async fn apply(&self, services: &Services, mirror: &Mirror) -> Result<ApplyOutcome, FollowError> {
         let session = mirror_session(&mirror.name);
         while !self.changes(&services.cluster.catalog.image(), mirror).is_empty() {
+            // The catalog stores `records`, and passes `changes` on as the result.
             let catalog_change = services.cluster.catalog.change(|image| {
-                let is_mirror_unchanged = image
-                    .mirror_by_id(mirror.id)
-                    .is_some_and(|current| current.is_running() && current.spec == mirror.spec);
-                let changes = if is_mirror_unchanged { self.changes(image, mirror) } else { Vec::new() };
+                let changes = self.changes_if_still_wanted(image, mirror);
                 let records = self.records(image, mirror, &changes);
                 check_limits(image, &records).map(|()| (records, changes))
             });
@@ -281,6 +294,7 @@ impl SourceAccess {
     }
 }
 
+/// Whether the mirror copies an ACL. Those on the cluster resource have a setting of their own.
 fn selects_acl(mirror: &Mirror, is_on_cluster: bool) -> bool {
     if is_on_cluster { mirror.spec.cluster_acls } else { mirror.spec.acls }
 }

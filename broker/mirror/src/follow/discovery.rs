@@ -140,15 +140,17 @@ struct Candidate<'m> {
 
 /// The selected source topics that the mirror does not have yet.
 struct NewTopics<'m> {
-    found: Vec<Candidate<'m>>,
+    candidates: Vec<Candidate<'m>>,
     /// The topics that are skipped because of their metadata or the topic limit.
-    refused: Vec<MirrorTopicStatus>,
+    skipped_topics: Vec<MirrorTopicStatus>,
 }
 
 /// The changes of the catalog that give candidates their local topics.
 struct TopicPlan<'m> {
     creations: Vec<Candidate<'m>>,
     adoptions: Vec<TopicChange>,
+    /// The statuses of the candidates that are adopted or skipped.
+    decided_statuses: Vec<MirrorTopicStatus>,
 }
 
 /// One search for new topics. A dry run only reports their statuses, and changes nothing.
@@ -171,19 +173,22 @@ impl<'a> Discovery<'a> {
     /// Returns a status for each new topic, also for those that are skipped.
     pub(super) async fn run(&mut self, metadata: &SourceMetadata) -> Result<Vec<MirrorTopicStatus>, FollowError> {
         let image = self.services.cluster.catalog.image();
-        let NewTopics { found: candidates, refused: mut statuses } = self.new_topics(&image, metadata);
+        let NewTopics { candidates, skipped_topics } = self.new_topics(&image, metadata);
         if candidates.is_empty() {
-            return Ok(statuses);
+            return Ok(skipped_topics);
         }
 
         let copies = self.copies_at_source().await?;
         let end_offsets = self.ends_of_existing(&image, &candidates, &copies).await;
-        let TopicPlan { creations, adoptions } =
-            self.place_candidates(&image, candidates, &copies, end_offsets, &mut statuses);
+        let TopicPlan { creations, adoptions, decided_statuses } =
+            self.place_candidates(&image, candidates, &copies, end_offsets);
 
         if !self.is_dry_run {
             adoption::replace_topics(self.services, self.mirror, &adoptions).await?;
         }
+
+        let mut statuses = skipped_topics;
+        statuses.extend(decided_statuses);
         for chunk in creations.chunks(TOPICS_AT_ONCE) {
             statuses.extend(self.create(chunk).await);
         }
@@ -192,23 +197,20 @@ impl<'a> Discovery<'a> {
         Ok(statuses)
     }
 
-    /// Decides for each candidate whether it is created, adopted or skipped. Adds those that need no creation to `statuses`.
+    /// Decides for each candidate whether it is created, adopted or skipped.
     fn place_candidates<'m>(
         &mut self,
         image: &CatalogImage,
         candidates: Vec<Candidate<'m>>,
         copies: &HashMap<String, MirrorTopicStatus>,
         mut end_offsets: HashMap<Uuid, Vec<i64>>,
-        statuses: &mut Vec<MirrorTopicStatus>,
     ) -> TopicPlan<'m> {
         let mut creations = Vec::new();
         let mut adoptions = Vec::new();
+        let mut statuses = Vec::new();
         for Candidate { mut status, source_topic } in candidates {
             let copy = copies.get(&status.source_name);
-            // The two clusters would mirror each other's copy if the source is still mirroring this topic from here.
-            let would_form_cycle =
-                copy.is_some_and(|copy| !copy.state.is_final() && !self.is_renamed(image, &status, copy));
-            if would_form_cycle {
+            if copy.is_some_and(|copy| self.would_form_cycle(image, &status, copy)) {
                 statuses.push(skipped(status, MIRRORED_FROM_HERE.to_owned()));
                 continue;
             }
@@ -240,7 +242,7 @@ impl<'a> Discovery<'a> {
             }
         }
 
-        TopicPlan { creations, adoptions }
+        TopicPlan { creations, adoptions, decided_statuses: statuses }
     }
 
     /// Asks the source which of its topics are copies of this cluster's. Returns their statuses, by their names at the source.
@@ -255,6 +257,12 @@ impl<'a> Discovery<'a> {
             }
         };
         Ok(way_back::copies_of(&self.services.cluster.id, origins))
+    }
+
+    /// Whether the two clusters would mirror each other's copy of the topic.
+    fn would_form_cycle(&self, image: &CatalogImage, status: &MirrorTopicStatus, copy: &MirrorTopicStatus) -> bool {
+        let is_still_mirrored_from_here = !copy.state.is_final();
+        is_still_mirrored_from_here && !self.is_renamed(image, status, copy)
     }
 
     /// Whether `rename` gives a free name to a copy at the source. Such a copy may be mirrored back even while the source still
@@ -288,13 +296,7 @@ impl<'a> Discovery<'a> {
                 continue;
             }
 
-            let status = MirrorTopicStatus {
-                name: local_name(spec, name),
-                source_name: name.clone(),
-                source_topic_id: topic.id.map(|id| id.to_string()),
-                partition_count: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-                ..MirrorTopicStatus::default()
-            };
+            let status = self.planned_status(name, topic);
             if mirrored_names.len() + candidates.len() + skipped_topics.len() >= MAX_TOPICS {
                 let reason =
                     format!("topic limit reached: a mirror has at most {MAX_TOPICS} topics; use several mirrors");
@@ -304,22 +306,23 @@ impl<'a> Discovery<'a> {
                 break;
             }
 
-            match topic.error {
-                Some(error) => {
-                    let reason = format!("the source answers {}", code_name(error));
-                    skipped_topics.push(if error.is_retriable() {
-                        self.postpone(status, reason)
-                    } else {
-                        skipped(status, reason)
-                    });
-                }
-                None if status.name == SCHEMAS_TOPIC && status.partition_count != 1 => {
-                    skipped_topics.push(skipped(status, "the registry's topic must have one partition".to_owned()));
-                }
+            match obstacle_in_metadata(&status, topic) {
+                Some(Obstacle::Temporary(reason)) => skipped_topics.push(self.postpone(status, reason)),
+                Some(Obstacle::Lasting(reason)) => skipped_topics.push(skipped(status, reason)),
                 None => candidates.push(Candidate { status, source_topic: topic }),
             }
         }
-        NewTopics { found: candidates, refused: skipped_topics }
+        NewTopics { candidates, skipped_topics }
+    }
+
+    fn planned_status(&self, source_name: &str, topic: &SourceTopic) -> MirrorTopicStatus {
+        MirrorTopicStatus {
+            name: local_name(&self.mirror.spec, source_name),
+            source_name: source_name.to_owned(),
+            source_topic_id: topic.id.map(|id| id.to_string()),
+            partition_count: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            ..MirrorTopicStatus::default()
+        }
     }
 
     /// Whether this cluster is its own source, and the topic is a copy of another topic of this cluster.
@@ -418,7 +421,8 @@ impl<'a> Discovery<'a> {
 
         let image = self.services.cluster.catalog.image();
         let rules = ConfigRules { spec: &self.mirror.spec, defaults: self.services.topic_defaults(&image) };
-        let (configs, _warnings) = rules.follow(&status.name, None, &source_configs);
+        let current_configs = None;
+        let (configs, _warnings) = rules.follow(&status.name, current_configs, &source_configs);
         if !configs.contains_key(CLEANUP_POLICY) {
             return Err(format!(
                 "cannot read its configs: {problem}; allow DescribeConfigs at the source, or set {CLEANUP_POLICY} and \
@@ -449,6 +453,23 @@ impl<'a> Discovery<'a> {
             None => tracing::info!(%mirror, %topic, partitions = status.partition_count, "mirrored topic created"),
         }
     }
+}
+
+/// Why a topic of the source cannot get a local topic.
+enum Obstacle {
+    Temporary(String),
+    Lasting(String),
+}
+
+fn obstacle_in_metadata(status: &MirrorTopicStatus, topic: &SourceTopic) -> Option<Obstacle> {
+    if let Some(error) = topic.error {
+        let reason = format!("the source answers {}", code_name(error));
+        return Some(if error.is_retriable() { Obstacle::Temporary(reason) } else { Obstacle::Lasting(reason) });
+    }
+    if status.name == SCHEMAS_TOPIC && status.partition_count != 1 {
+        return Some(Obstacle::Lasting("the registry's topic must have one partition".to_owned()));
+    }
+    None
 }
 
 fn is_unknown_at_source(topic: &SourceTopic) -> bool {

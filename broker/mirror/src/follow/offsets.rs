@@ -152,9 +152,7 @@ async fn run(
         groups.truncate(MAX_GROUPS);
     }
 
-    let mut groups = groups.into_iter().peekable();
-    while groups.peek().is_some() {
-        let next_groups = groups.by_ref().take(GROUPS_AT_ONCE).collect();
+    for next_groups in groups.chunks(GROUPS_AT_ONCE) {
         for (group, offsets) in read_groups(source, next_groups, purpose).await {
             if may_have_offsets(&offsets) {
                 existing_groups.insert(group.clone());
@@ -162,11 +160,11 @@ async fn run(
             copy.add(group, offsets)?;
         }
         let is_batch_full = copy.bytes >= OFFSET_BATCH_BYTES;
-        let are_all_groups_read = groups.peek().is_none();
-        if is_batch_full || are_all_groups_read {
+        if is_batch_full {
             copy.store().await?;
         }
     }
+    copy.store().await?;
 
     copy.round.findings.warnings = unmatched(&mirror.spec.groups, &existing_groups);
     copy.into_result()
@@ -183,14 +181,14 @@ fn may_have_offsets(read_result: &Result<ReadOffsets, SourceError>) -> bool {
 /// Reads the offsets of these groups concurrently. Returns each group's name with its result.
 async fn read_groups(
     source: &Source,
-    groups: Vec<SelectedGroup>,
+    groups: &[SelectedGroup],
     purpose: Purpose,
 ) -> Vec<(String, Result<ReadOffsets, SourceError>)> {
     let mut reads = Vec::new();
     for SelectedGroup { name, kind } in groups {
         reads.push(async move {
-            let offsets = read_group(source, &name, kind, purpose).await;
-            (name, offsets)
+            let offsets = read_group(source, name, *kind, purpose).await;
+            (name.clone(), offsets)
         });
     }
     join_all(reads).await
@@ -252,15 +250,24 @@ pub(super) async fn read_group(
     kind: GroupKind,
     purpose: Purpose,
 ) -> Result<ReadOffsets, SourceError> {
-    if matches!(kind, GroupKind::Consumer | GroupKind::Unknown) {
-        // The last copy must not miss offsets that an open transaction is about to commit.
-        let require_stable = purpose == Purpose::LastCopy;
-        let offsets = source.group_offsets(group, require_stable).await?;
-        let is_consumer_group = kind == GroupKind::Consumer || !offsets.is_empty();
-        if is_consumer_group {
-            return Ok(ReadOffsets { offsets, is_share: false });
+    match kind {
+        GroupKind::Consumer => read_consumer_group(source, group, purpose).await,
+        GroupKind::Share => read_share_group(source, group).await,
+        GroupKind::Unknown => {
+            let committed = read_consumer_group(source, group, purpose).await?;
+            if committed.offsets.is_empty() { read_share_group(source, group).await } else { Ok(committed) }
         }
     }
+}
+
+async fn read_consumer_group(source: &Source, group: &str, purpose: Purpose) -> Result<ReadOffsets, SourceError> {
+    // The last copy must not miss offsets that an open transaction is about to commit.
+    let require_stable = purpose == Purpose::LastCopy;
+    let offsets = source.group_offsets(group, require_stable).await?;
+    Ok(ReadOffsets { offsets, is_share: false })
+}
+
+async fn read_share_group(source: &Source, group: &str) -> Result<ReadOffsets, SourceError> {
     Ok(ReadOffsets { offsets: source.share_start_offsets(group).await?, is_share: true })
 }
 
@@ -396,12 +403,13 @@ impl<'a> OffsetCopy<'a> {
 
             // `ends` has only the partitions whose leaders have answered.
             let lacks_leader = offsets.iter().any(|offset| !ends.contains_key(&partition_of(offset)));
-            offsets.retain(|offset| ends.contains_key(&partition_of(offset)));
-            for offset in offsets.iter_mut() {
-                offset.offset = offset.offset.min(ends[&partition_of(offset)]);
-            }
             if lacks_leader {
                 self.report(group, "a mirrored partition has no leader", Persistence::Transient);
+                offsets.retain(|offset| ends.contains_key(&partition_of(offset)));
+            }
+
+            for offset in offsets.iter_mut() {
+                offset.offset = offset.offset.min(ends[&partition_of(offset)]);
             }
         }
         Ok(())

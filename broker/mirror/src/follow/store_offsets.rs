@@ -116,10 +116,9 @@ pub(super) async fn store_offsets(
 
     let mut by_broker: BTreeMap<Destination, Vec<GroupOffsets>> = BTreeMap::new();
     for group in groups.into_iter().filter(|group| !group.offsets.is_empty()) {
-        match services.group_coordinator_location(&group.group) {
-            LeaderLocation::ThisBroker => by_broker.entry(Destination::ThisBroker).or_default().push(group),
-            LeaderLocation::Peer(address) => by_broker.entry(Destination::Peer(address)).or_default().push(group),
-            LeaderLocation::Unavailable => {
+        match coordinator_of(services, &group.group) {
+            Some(destination) => by_broker.entry(destination).or_default().push(group),
+            None => {
                 results.insert(group.group, Err(StoreOffsetsError::Other("it has no coordinator here".to_owned())));
             }
         }
@@ -137,6 +136,14 @@ pub(super) async fn store_offsets(
         }
     }
     results
+}
+
+fn coordinator_of(services: &Services, group: &str) -> Option<Destination> {
+    match services.group_coordinator_location(group) {
+        LeaderLocation::ThisBroker => Some(Destination::ThisBroker),
+        LeaderLocation::Peer(address) => Some(Destination::Peer(address)),
+        LeaderLocation::Unavailable => None,
+    }
 }
 
 /// Sends groups to one broker, one request after the other. Returns each group's id and result, once for each request that has it.

@@ -3,6 +3,8 @@
 //!
 //! A round also finishes *adoptions*, in which the mirror continues in an existing local topic. Such a topic is *sealed* (it takes
 //! no records) until its adoption is finished.
+//!
+//! A *promotion* is the planned switch that makes the copies writable. A mirror's *spec* is its settings.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -52,6 +54,13 @@ pub(crate) struct TopicsRound {
     pub(crate) skipped: Vec<MirrorTopicStatus>,
     pub(crate) warnings: Vec<String>,
     pub(crate) findings: Findings,
+}
+
+/// The result of comparing configs with the source, by the ids of the local topics.
+struct ComparedConfigs {
+    /// The configs that each topic should have. A topic is missing if the source's could not be read.
+    new_configs: HashMap<Uuid, Configs>,
+    warnings: HashMap<Uuid, Vec<String>>,
 }
 
 /// The evidence that the source has another topic of the same name.
@@ -104,7 +113,8 @@ impl Follower {
         let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
 
         let mut round = TopicsRound::default();
-        if kind == RoundKind::Thorough || mirror.state == MirrorState::Mirroring {
+        let may_add_topics = kind == RoundKind::Thorough || mirror.state == MirrorState::Mirroring;
+        if may_add_topics {
             let mut discovery = Discovery::new(services, mirror, source, Mode::Apply);
             let new_topics = discovery.run(&metadata).await?;
             if kind == RoundKind::Thorough
@@ -177,7 +187,8 @@ impl Follower {
         let topics = mirrored_topics(&services.cluster.catalog, mirror);
         let due_topics = self.next_to_compare(&topics, ids_at_source, kind);
         self.compared = due_topics.last().map(|topic| topic.name.clone());
-        let mut new_configs = self.read_configs(services, mirror, source, &due_topics).await;
+        let mut comparison = Self::read_configs(services, mirror, source, &due_topics).await;
+        self.config_warnings.extend(comparison.warnings);
         self.config_warnings.retain(|id, topic_warnings| ids_at_source.contains(id) && !topic_warnings.is_empty());
 
         let mut changes = Vec::new();
@@ -186,8 +197,8 @@ impl Follower {
                 warnings.extend_from_slice(topic_warnings);
             }
 
-            // A change of the spec applies to all topics at once.
-            let mut configs = new_configs.remove(&topic.id).unwrap_or_else(|| topic.configs.clone());
+            let mut configs = comparison.new_configs.remove(&topic.id).unwrap_or_else(|| topic.configs.clone());
+            // The spec's own configs override the source's, and apply to all topics at once.
             configs.extend(overrides(&mirror.spec, topic.name.as_str()));
             if configs == topic.configs {
                 continue;
@@ -202,7 +213,8 @@ impl Follower {
             changes.push(TopicChange { before: topic, after: new_topic });
         }
 
-        for topic in adoption::replace_topics(services, mirror, &changes).await? {
+        let reconfigured_topics = adoption::replace_topics(services, mirror, &changes).await?;
+        for topic in reconfigured_topics {
             tracing::info!(mirror = %mirror.name, topic = %topic.name, configs = ?topic.configs, "mirrored topic reconfigured");
             let resource = format!("Topic:{} configs={:?}", topic.name, topic.configs);
             services.audit().log_change(&mirror_session(&mirror.name), "AlterConfigs", &resource);
@@ -222,18 +234,17 @@ impl Follower {
     }
 
     /// Asks the source for the configs of these topics, and returns those that their copies should have.
-    /// Replaces the topics' entries in `self.config_warnings`.
     async fn read_configs(
-        &mut self,
         services: &Services,
         mirror: &Mirror,
         source: &Source,
         topics: &[Arc<Topic>],
-    ) -> HashMap<Uuid, Configs> {
+    ) -> ComparedConfigs {
         let image = services.cluster.catalog.image();
         let rules = ConfigRules { spec: &mirror.spec, defaults: services.topic_defaults(&image) };
 
         let mut new_configs = HashMap::new();
+        let mut warnings_by_topic = HashMap::new();
         for chunk in topics.chunks(TOPICS_AT_ONCE) {
             let names: Vec<_> = chunk.iter().map(|topic| source_name(topic).to_owned()).collect();
             let results = source.topic_configs(&names).await;
@@ -247,10 +258,10 @@ impl Follower {
                     }
                     Err(error) => vec![format!("topic '{}': configs are not followed: {error}", topic.name)],
                 };
-                self.config_warnings.insert(topic.id, warnings);
+                warnings_by_topic.insert(topic.id, warnings);
             }
         }
-        new_configs
+        ComparedConfigs { new_configs, warnings: warnings_by_topic }
     }
 
     /// The topics whose configs this round compares. They take turns, so that a round costs the same however many there are.

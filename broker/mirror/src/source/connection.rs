@@ -122,6 +122,13 @@ struct ConnectionState {
 }
 
 impl ConnectionState {
+    /// Returns the servers in turn, and wraps around after the last one.
+    fn next_server<'a>(&mut self, servers: &'a [String]) -> &'a str {
+        let index = self.attempts % servers.len();
+        self.attempts += 1;
+        &servers[index]
+    }
+
     /// Closes the connection after a failure, and starts the next back-off.
     fn failed(&mut self) {
         self.connection = None;
@@ -189,7 +196,8 @@ impl SourceConnection {
 
     /// Returns the open connection, or opens a new one after the back-off.
     async fn connected<'a>(&self, state: &'a mut ConnectionState) -> Result<&'a mut Connection> {
-        let connection = match state.connection.take().filter(Connection::is_usable) {
+        let usable_connection = state.connection.take().filter(Connection::is_usable);
+        let connection = match usable_connection {
             Some(connection) => connection,
             None => self.connect_after_pause(state).await?,
         };
@@ -203,7 +211,7 @@ impl SourceConnection {
         }
 
         let start = Instant::now();
-        let result = Box::pin(self.connect(&mut state.attempts)).await;
+        let result = Box::pin(self.connect(state)).await;
         if result.is_ok() {
             // Even a successful login delays the next one. Otherwise a source that closes each connection at once would keep this
             // broker busy with logins.
@@ -216,7 +224,7 @@ impl SourceConnection {
     }
 
     /// Tries each server at most once, until one accepts the connection.
-    async fn connect(&self, attempts: &mut usize) -> Result<Connection> {
+    async fn connect(&self, state: &mut ConnectionState) -> Result<Connection> {
         let connector = self.dialer.settings.connector().await?;
         let servers = match &self.server {
             Some(server) => vec![server.clone()],
@@ -225,19 +233,21 @@ impl SourceConnection {
 
         let mut failure = None;
         for _ in 0..servers.len() {
-            let server = &servers[*attempts % servers.len()];
-            *attempts += 1;
-            match self.dialer.connect(&connector, server).await {
+            let server = state.next_server(&servers);
+            let error = match self.dialer.connect(&connector, server).await {
                 Ok(connection) => return Ok(connection),
-                // Other brokers would refuse too, and some sources lock a user after a few failures.
-                Err(error @ (SourceError::Authentication(_) | SourceError::Settings(_))) => return Err(error),
-                // A connection error replaces no earlier error, because that of a server which answers is more useful.
-                Err(error @ SourceError::Connection(_)) => {
-                    if failure.is_none() {
-                        failure = Some(error);
-                    }
-                }
-                Err(error) => failure = Some(error),
+                Err(error) => error,
+            };
+
+            // Other brokers would refuse too, and some sources lock a user after a few failures.
+            if matches!(error, SourceError::Authentication(_) | SourceError::Settings(_)) {
+                return Err(error);
+            }
+
+            // The error of a server that answers is more useful than that of one which cannot be reached.
+            let has_answered = !matches!(error, SourceError::Connection(_));
+            if has_answered || failure.is_none() {
+                failure = Some(error);
             }
         }
         Err(failure.expect("a source has at least one server"))

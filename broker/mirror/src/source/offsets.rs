@@ -45,13 +45,14 @@ pub struct EpochQuery {
 struct LeaderQuestions<'a, T> {
     api: Api,
     /// The open questions, by the `host:port` of their leader and by topic.
-    questions: BTreeMap<&'a str, BTreeMap<&'a str, QuestionsByPartition>>,
+    questions: BTreeMap<&'a str, QuestionsByTopic<'a>>,
     /// The answers so far, by their places in the caller's list.
     answers: HashMap<usize, Result<T>>,
     /// The length of the caller's list.
     count: usize,
 }
 
+type QuestionsByTopic<'a> = BTreeMap<&'a str, QuestionsByPartition>;
 type QuestionsByPartition = BTreeMap<i32, Question>;
 
 struct Question {
@@ -81,6 +82,11 @@ impl<'a, T: Clone> LeaderQuestions<'a, T> {
             question.places.push(place);
         }
         this
+    }
+
+    /// Returns the `host:port` of each leader, with the request that `build_request` makes of its questions.
+    fn requests<R>(&self, build_request: impl Fn(&QuestionsByTopic<'a>) -> R) -> Vec<(String, R)> {
+        self.questions.iter().map(|(server, topics)| ((*server).to_owned(), build_request(topics))).collect()
     }
 
     /// Records the answer for a partition: the error of `code`, or else `value`. It is ignored if the server was not asked.
@@ -123,46 +129,21 @@ impl Source {
         partitions: &[(String, i32)],
         query: OffsetQuery,
     ) -> Vec<Result<Option<i64>>> {
-        let (timestamp, isolation_level) = match query {
-            OffsetQuery::LogStart => (EARLIEST, READ_UNCOMMITTED),
-            OffsetQuery::HighWatermark => (LATEST, READ_UNCOMMITTED),
-            OffsetQuery::LastStable => (LATEST, READ_COMMITTED),
-            // Negative timestamps select other queries.
-            OffsetQuery::Timestamp(timestamp) => (timestamp.max(0), READ_COMMITTED),
-        };
         let names = partitions.iter().map(|(topic, partition)| (topic.as_str(), *partition)).collect();
         let mut leaders = LeaderQuestions::new(LIST_OFFSETS, metadata, names);
+        let requests = leaders.requests(|topics| list_offsets_request(topics, query));
 
-        let mut requests = Vec::new();
-        for (server, topics) in &leaders.questions {
-            let mut request =
-                ListOffsetsRequest::default().with_replica_id(CONSUMER).with_isolation_level(isolation_level);
-            for (topic, questions) in topics {
-                let questions = questions.iter().map(|(partition, question)| {
-                    ListOffsetsPartition::default()
-                        .with_partition_index(*partition)
-                        .with_current_leader_epoch(question.current_epoch)
-                        .with_timestamp(timestamp)
-                });
-                request.topics.push(
-                    ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(questions.collect()),
-                );
-            }
-            requests.push(((*server).to_owned(), request));
-        }
-
-        self.call_brokers(LIST_OFFSETS, requests, |server, response| {
-            let response = match response {
-                Ok(response) => response,
-                Err(error) => return leaders.fail_open_questions(server, &error),
-            };
-            for topic in &response.topics {
-                for partition in &topic.partitions {
-                    let value = listed_offset(server, query, partition.offset);
-                    leaders.answer(server, &topic.name, partition.partition_index, partition.error_code, value);
+        self.call_brokers(LIST_OFFSETS, requests, |server, response| match response {
+            Ok(response) => {
+                for topic in &response.topics {
+                    for partition in &topic.partitions {
+                        let value = listed_offset(server, query, partition.offset);
+                        leaders.answer(server, &topic.name, partition.partition_index, partition.error_code, value);
+                    }
                 }
+                leaders.finish(server);
             }
-            leaders.finish(server);
+            Err(error) => leaders.fail_open_questions(server, &error),
         })
         .await;
         leaders.into_answers()
@@ -173,42 +154,66 @@ impl Source {
     pub async fn epoch_ends(&self, metadata: &SourceMetadata, queries: &[EpochQuery]) -> Vec<Result<Option<i64>>> {
         let names = queries.iter().map(|query| (query.topic.as_str(), query.partition)).collect();
         let mut leaders = LeaderQuestions::new(EPOCH_ENDS, metadata, names);
+        let requests = leaders.requests(|topics| epoch_ends_request(topics, queries));
 
-        let mut requests = Vec::new();
-        for (server, topics) in &leaders.questions {
-            let mut request = OffsetForLeaderEpochRequest::default().with_replica_id(CONSUMER);
-            for (topic, questions) in topics {
-                let questions = questions.iter().map(|(partition, question)| {
-                    let first_query = &queries[question.places[0]];
-                    OffsetForLeaderPartition::default()
-                        .with_partition(*partition)
-                        .with_current_leader_epoch(question.current_epoch)
-                        .with_leader_epoch(first_query.leader_epoch)
-                });
-                request.topics.push(
-                    OffsetForLeaderTopic::default().with_topic(topic_name(topic)).with_partitions(questions.collect()),
-                );
-            }
-            requests.push(((*server).to_owned(), request));
-        }
-
-        self.call_brokers(EPOCH_ENDS, requests, |server, response| {
-            let response = match response {
-                Ok(response) => response,
-                Err(error) => return leaders.fail_open_questions(server, &error),
-            };
-            for topic in &response.topics {
-                for partition in &topic.partitions {
-                    let is_known = partition.leader_epoch >= 0 && partition.end_offset >= 0;
-                    let end_offset = is_known.then_some(partition.end_offset);
-                    leaders.answer(server, &topic.topic, partition.partition, partition.error_code, Ok(end_offset));
+        self.call_brokers(EPOCH_ENDS, requests, |server, response| match response {
+            Ok(response) => {
+                for topic in &response.topics {
+                    for partition in &topic.partitions {
+                        let is_known = partition.leader_epoch >= 0 && partition.end_offset >= 0;
+                        let end_offset = is_known.then_some(partition.end_offset);
+                        leaders.answer(server, &topic.topic, partition.partition, partition.error_code, Ok(end_offset));
+                    }
                 }
+                leaders.finish(server);
             }
-            leaders.finish(server);
+            Err(error) => leaders.fail_open_questions(server, &error),
         })
         .await;
         leaders.into_answers()
     }
+}
+
+fn list_offsets_request(topics: &QuestionsByTopic<'_>, query: OffsetQuery) -> ListOffsetsRequest {
+    let (timestamp, isolation_level) = match query {
+        OffsetQuery::LogStart => (EARLIEST, READ_UNCOMMITTED),
+        OffsetQuery::HighWatermark => (LATEST, READ_UNCOMMITTED),
+        OffsetQuery::LastStable => (LATEST, READ_COMMITTED),
+        // Negative timestamps select other queries.
+        OffsetQuery::Timestamp(timestamp) => (timestamp.max(0), READ_COMMITTED),
+    };
+
+    let mut request = ListOffsetsRequest::default().with_replica_id(CONSUMER).with_isolation_level(isolation_level);
+    for (topic, questions) in topics {
+        let partitions = questions.iter().map(|(partition, question)| {
+            ListOffsetsPartition::default()
+                .with_partition_index(*partition)
+                .with_current_leader_epoch(question.current_epoch)
+                .with_timestamp(timestamp)
+        });
+        request
+            .topics
+            .push(ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(partitions.collect()));
+    }
+    request
+}
+
+/// `queries` is the caller's list. If it has a partition more than once, the epoch of the first query is asked for.
+fn epoch_ends_request(topics: &QuestionsByTopic<'_>, queries: &[EpochQuery]) -> OffsetForLeaderEpochRequest {
+    let mut request = OffsetForLeaderEpochRequest::default().with_replica_id(CONSUMER);
+    for (topic, questions) in topics {
+        let partitions = questions.iter().map(|(partition, question)| {
+            let first_query = &queries[question.places[0]];
+            OffsetForLeaderPartition::default()
+                .with_partition(*partition)
+                .with_current_leader_epoch(question.current_epoch)
+                .with_leader_epoch(first_query.leader_epoch)
+        });
+        request
+            .topics
+            .push(OffsetForLeaderTopic::default().with_topic(topic_name(topic)).with_partitions(partitions.collect()));
+    }
+    request
 }
 
 /// Interprets an offset of a ListOffsets response. A negative one means "no such record", which is valid only for a timestamp.

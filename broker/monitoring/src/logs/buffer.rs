@@ -131,6 +131,27 @@ struct BufferState {
     failed_uploads: u64,
 }
 
+impl BufferState {
+    /// Resets `in_minute` if an entry with this time begins another minute.
+    fn update_minute(&mut self, time_ms: i64) {
+        // The time was read before the lock was taken, so another thread may have begun the next minute already. The
+        // entry then counts towards that minute: going back would reset the count.
+        let minute = time_ms / MINUTE_MS;
+        let is_current_or_previous_minute = minute == self.minute || minute == self.minute - 1;
+        if !is_current_or_previous_minute {
+            self.minute = minute;
+            self.in_minute = BytesByKind::default();
+        }
+    }
+
+    fn count_dropped(&mut self, kind: EntryKind, time_ms: i64) {
+        let dropped = &mut self.dropped[kind as usize];
+        dropped.total += 1;
+        dropped.unreported += 1;
+        dropped.last_ms = time_ms;
+    }
+}
+
 /// The entries that wait for their upload. A process has one buffer.
 pub struct LogBuffer {
     clock: Arc<dyn Clock>,
@@ -152,28 +173,18 @@ impl LogBuffer {
         let line = encode_line(&LogEntry { time_ms, ..entry });
 
         let mut state = self.state.lock();
-        // The time was read before the lock was taken, so another thread may have begun the next minute already. The
-        // entry then counts towards that minute: going back would reset the count.
-        let minute = time_ms / MINUTE_MS;
-        let is_current_or_previous_minute = minute == state.minute || minute == state.minute - 1;
-        if !is_current_or_previous_minute {
-            state.minute = minute;
-            state.in_minute = BytesByKind::default();
+        state.update_minute(time_ms);
+        let is_within_limits = state.in_minute.has_room(kind, line.len(), self.bytes_per_minute)
+            && state.pending.has_room(kind, line.len(), LOG_BUFFER_BYTES);
+        if !is_within_limits {
+            state.count_dropped(kind, time_ms);
+            return;
         }
 
-        if state.in_minute.has_room(kind, line.len(), self.bytes_per_minute)
-            && state.pending.has_room(kind, line.len(), LOG_BUFFER_BYTES)
-        {
-            state.in_minute.add(kind, line.len());
-            state.pending.add(kind, line.len());
-            let batch = self.append(&mut state, kind.stream(), time_ms, &line);
-            batch.reserved.add(kind, line.len());
-        } else {
-            let dropped = &mut state.dropped[kind as usize];
-            dropped.total += 1;
-            dropped.unreported += 1;
-            dropped.last_ms = time_ms;
-        }
+        state.in_minute.add(kind, line.len());
+        state.pending.add(kind, line.len());
+        let batch = self.append(&mut state, kind.stream(), time_ms, &line);
+        batch.reserved.add(kind, line.len());
     }
 
     /// Adds a line to the stream's last batch, or to a new one if that is full or belongs to another hour.
@@ -214,6 +225,7 @@ impl LogBuffer {
             let count = std::mem::take(&mut dropped.unreported);
             let time_ms = dropped.last_ms;
             if count > 0 {
+                // A notice counts towards neither limit, so it is never dropped itself.
                 let notice = encode_line(&dropped_entry(kind, count, time_ms));
                 self.append(&mut state, kind.stream(), time_ms, &notice);
             }

@@ -117,10 +117,10 @@ impl LogReader {
             }
 
             if candidates.are_enough(listed_hour_count) {
-                return Ok(candidates.into_page_with_successor());
+                return Ok(candidates.take_all_but_newest());
             }
         }
-        Ok(candidates.into_last_page())
+        Ok(candidates.take_all())
     }
 
     /// Lists the folders of the hours that overlap the period, oldest first.
@@ -199,14 +199,14 @@ impl CandidateObjects {
     }
 
     /// Leaves the newest object to the next page, and ends this page where that object begins.
-    fn into_page_with_successor(mut self) -> PageObjects {
+    fn take_all_but_newest(mut self) -> PageObjects {
         let first_omitted_object = self.after_start.pop_last();
         let page_end = first_omitted_object.map(|name| LogPosition::at(name.first_ms));
         PageObjects { names: self.into_sorted_names(), page_end }
     }
 
     /// Takes all objects, after the whole period was listed.
-    fn into_last_page(self) -> PageObjects {
+    fn take_all(self) -> PageObjects {
         PageObjects { names: self.into_sorted_names(), page_end: None }
     }
 
@@ -244,6 +244,7 @@ impl PageEntries {
 
     /// Adds the entries of one object that match the query. Damaged lines are skipped.
     fn add_matching_entries(&mut self, name: ObjectName, lines: &[u8], filter: &EntryFilter<'_>) {
+        // `decode` yields each entry with its size, or `None` for a damaged line.
         for (line, decoded_line) in (0..).zip(decode(lines)) {
             let Some((entry, bytes)) = decoded_line else {
                 self.note_damage(name);
@@ -267,11 +268,14 @@ impl PageEntries {
 
         // One entry always stays, however large it is, so that the next page starts later than this one.
         while self.bytes > LOG_PAGE_BYTES && self.entries.len() > 1 {
-            if let Some((dropped_position, dropped_entry)) = self.entries.pop_last() {
-                self.bytes -= dropped_entry.bytes;
-                self.end = Some(dropped_position);
-            }
+            self.leave_newest_to_next_page();
         }
+    }
+
+    fn leave_newest_to_next_page(&mut self) {
+        let Some((position, newest)) = self.entries.pop_last() else { return };
+        self.bytes -= newest.bytes;
+        self.end = Some(position);
     }
 }
 

@@ -54,22 +54,27 @@ struct CursorSurvey {
     stalled_partitions: Vec<StalledPartition>,
 }
 
+/// Whether the source has a record with a later timestamp than all local ones.
+enum NewerRecord {
+    At(Offset),
+    Absent,
+    /// The local log or the source has failed to answer.
+    Unknown,
+}
+
 /// Returns the keys in the order in which they are probed. Ties go to the higher key.
 fn longest_stalled_first(mut partitions: Vec<StalledPartition>) -> Vec<FetchKey> {
-    partitions.sort_unstable_by(|a, b| a.stalled_checks.cmp(&b.stalled_checks).then_with(|| a.key.cmp(&b.key)));
-    partitions.into_iter().rev().map(|partition| partition.key).collect()
+    partitions.sort_unstable_by(|a, b| (b.stalled_checks, &b.key).cmp(&(a.stalled_checks, &a.key)));
+    partitions.into_iter().map(|partition| partition.key).collect()
 }
 
 impl Fetcher {
     pub(super) async fn check(&mut self) {
-        // `finished` has the cursors at their stop. `fail` drops a released partition, and has any other one fetched again.
-        for cursor in self.finished.extract_if(.., |cursor| is_obsolete(cursor)) {
-            self.mirror.fail(cursor.replica, &LogError::NotLeader.into());
-        }
+        self.fail_obsolete_finished_cursors();
 
         let CursorSurvey { obsolete_keys, keys_at_stop, stalled_partitions } = self.survey_cursors();
         for key in &obsolete_keys {
-            self.fail(key, &LogError::NotLeader.into());
+            self.fail(key, &obsolete_cursor_failure());
         }
         for key in &keys_at_stop {
             // This shows the stop in the partition's status, and moves its cursor to `finished`.
@@ -78,6 +83,14 @@ impl Fetcher {
 
         self.follow_log_starts();
         self.probe(longest_stalled_first(stalled_partitions)).await;
+    }
+
+    /// Checks the cursors that have reached their stop. A released partition is dropped, and one that has lost records is
+    /// fetched again.
+    fn fail_obsolete_finished_cursors(&mut self) {
+        for cursor in self.finished.extract_if(.., |cursor| is_obsolete(cursor)) {
+            self.mirror.fail(cursor.replica, &obsolete_cursor_failure());
+        }
     }
 
     /// Updates each cursor's stop offset and its count of stalled checks.
@@ -141,26 +154,27 @@ impl Fetcher {
 
     /// Deletes the local records that the source has deleted, unless the previous deletion is still running.
     fn follow_log_starts(&mut self) {
-        // Remove the previous task if it has finished.
+        // `self.deletions` holds at most one task. Remove it if it has finished.
         self.deletions.try_join_next();
 
-        let mut deletions = Vec::new();
+        let mut jobs = Vec::new();
         for cursor in self.cursors.values() {
             // Before verification, the source's topic may be a different one with the same name.
             let is_due = cursor.is_verified()
                 && cursor.source.log_start > cursor.log.bounds().log_start
                 && self.mirror.follows_log_start(&cursor.replica);
             if is_due {
-                deletions.push(delete_records(Arc::clone(&cursor.log), cursor.source.log_start));
+                jobs.push(delete_records(Arc::clone(&cursor.log), cursor.source.log_start));
             }
         }
 
         let is_previous_task_done = self.deletions.is_empty();
-        if is_previous_task_done && !deletions.is_empty() {
+        if is_previous_task_done && !jobs.is_empty() {
             let logs = Arc::clone(&self.mirror.broker.cluster.logs);
-            let run_deletions = stream::iter(deletions).buffer_unordered(DELETION_JOBS).collect::<()>();
+            let all_jobs = stream::iter(jobs).buffer_unordered(DELETION_JOBS).collect::<()>();
             self.deletions.spawn(async move {
-                logs.run_to_completion(run_deletions).await;
+                // The jobs go on even if this fetcher is dropped.
+                logs.run_to_completion(all_jobs).await;
             });
         }
     }
@@ -172,6 +186,7 @@ impl Fetcher {
         for key in stalled_keys {
             let Some(cursor) = self.cursors.get_mut(&key) else { continue };
             cursor.stalled_checks = 0;
+            // A topic without compaction needs no probe, and does not count towards the limit.
             if !self.mirror.is_compacted(cursor.replica.topic.id) {
                 continue;
             }
@@ -219,20 +234,32 @@ impl Fetcher {
         }
 
         let offsets = self.fetch_empty_offsets(key, cursor).await?;
+        let has_record = match self.find_newer_record(cursor).await {
+            NewerRecord::At(offset) => offsets.contains(&offset),
+            NewerRecord::Absent => false,
+            NewerRecord::Unknown => return None,
+        };
+        if offsets.is_empty() || has_record { None } else { Some(offsets.end) }
+    }
 
-        // Ask the time index for the first record that is later than all local ones.
-        let newest_record = cursor.log.offset_of_max_timestamp().await.ok()?;
+    /// Asks the source's time index for its first record that is later than all local ones.
+    async fn find_newer_record(&self, cursor: &Cursor) -> NewerRecord {
+        let Ok(newest_record) = cursor.log.offset_of_max_timestamp().await else { return NewerRecord::Unknown };
         let next_timestamp = newest_record.map_or(0, |record| record.timestamp.saturating_add(1).max(0));
+
         let partition = cursor.replica.source_partition();
         let (topic_name, _) = &partition;
-        let metadata = self.source.metadata(Some(std::slice::from_ref(topic_name))).await.ok()?;
+        let Ok(metadata) = self.source.metadata(Some(std::slice::from_ref(topic_name))).await else {
+            return NewerRecord::Unknown;
+        };
+
         let mut answers =
             self.source.list_offsets(&metadata, &[partition], OffsetQuery::Timestamp(next_timestamp)).await;
-        let only_answer = answers.pop()?;
-        let next_record_offset = only_answer.ok()?;
-
-        let has_record = next_record_offset.is_some_and(|offset| offsets.contains(&offset));
-        if offsets.is_empty() || has_record { None } else { Some(offsets.end) }
+        match answers.pop() {
+            Some(Ok(Some(offset))) => NewerRecord::At(offset),
+            Some(Ok(None)) => NewerRecord::Absent,
+            Some(Err(_)) | None => NewerRecord::Unknown,
+        }
     }
 
     /// Fetches one partition alone. If the source answers promptly, without records and without an error, returns the offsets from
@@ -242,6 +269,7 @@ impl Fetcher {
         let started = Instant::now();
         let response = self.connection.fetch(&request, by_topic_id).await.ok()?;
         let has_waited = started.elapsed() >= STORED_RECORDS_WAIT || response.throttle_time_ms != 0;
+        // This counts the response towards the bandwidth limit.
         let record_bytes = self.charge(&response);
         if record_bytes > 0 || response.error_code != 0 || has_waited {
             return None;
@@ -261,7 +289,7 @@ impl Fetcher {
 fn update_stalled_checks(cursor: &mut Cursor) {
     let is_stalled = cursor.position == cursor.checked_position
         && cursor.position < cursor.source.last_stable
-        && cursor.markers.awaited.is_none();
+        && !cursor.is_looking_ahead();
     cursor.checked_position = cursor.position;
     cursor.stalled_checks = if is_stalled { cursor.stalled_checks + 1 } else { 0 };
 }
@@ -269,6 +297,11 @@ fn update_stalled_checks(cursor: &mut Cursor) {
 /// Whether the cursor must not be used any more.
 fn is_obsolete(cursor: &Cursor) -> bool {
     cursor.replica.is_released() || has_lost_records(cursor)
+}
+
+/// An obsolete cursor fails as if this broker had lost the partition's leadership.
+fn obsolete_cursor_failure() -> Failure {
+    Failure::Log(LogError::NotLeader)
 }
 
 /// Whether the partition was closed, or reopened without the records that were not durable.

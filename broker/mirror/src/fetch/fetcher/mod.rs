@@ -49,13 +49,12 @@ pub(super) struct Fetcher {
     connection: SourceConnection,
     session: FetchSession,
     cursors: HashMap<FetchKey, Cursor>,
-    /// Partitions that have reached `stop_at_ms`. They are fetched again if their logs lose records.
+    /// Partitions that have reached the time at which the mirror stops. They are fetched again if their logs lose records.
     finished: Vec<Cursor>,
     /// When the source broker last answered a fetch.
     contact: Contact,
     /// When the last fetch was sent that was answered in full, and not withheld by throttling (ms since 1970).
-    /// It is `i64::MIN` before the first such fetch, and so earlier than any time at which the mirror could stop.
-    requested_ms: i64,
+    requested_ms: Option<i64>,
     /// A permit for each byte that may be appended before earlier ones are durable.
     undurable: Arc<Semaphore>,
     /// The tasks that wait until appends are durable, and then return their permits to `undurable`.
@@ -64,9 +63,8 @@ pub(super) struct Fetcher {
     deletions: JoinSet<()>,
 }
 
-/// The result of copying one response.
+/// The result of copying a response, or one partition of it.
 struct Copied {
-    appended: Appends,
     /// Whether the fetch offset of any partition has moved.
     has_advanced: bool,
     /// Whether any partition is still below the source's last stable offset.
@@ -74,6 +72,8 @@ struct Copied {
 }
 
 impl Copied {
+    const NOTHING: Self = Self { has_advanced: false, has_backlog: false };
+
     /// The least time from the fetch that brought this response to the next fetch.
     fn fetch_interval(&self) -> Duration {
         if !self.has_advanced {
@@ -96,7 +96,7 @@ impl Fetcher {
             cursors: HashMap::new(),
             finished: Vec::new(),
             contact: Arc::new(Mutex::new(Instant::now())),
-            requested_ms: i64::MIN,
+            requested_ms: None,
             undurable: Arc::new(Semaphore::new(MIRROR_UNDURABLE_BYTES)),
             flushes: JoinSet::new(),
             deletions: JoinSet::new(),
@@ -213,6 +213,7 @@ impl Fetcher {
         let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64).min(MIRROR_SOURCE_THROTTLE);
         // A source that throttles withholds its response (KIP-219).
         let is_withheld = !throttle.is_zero() && record_bytes == 0;
+        // This advances the session. Only the first response of a session can be incomplete: it has to report all partitions.
         let is_complete = self.session.accept(&response);
         if !is_complete && !is_withheld {
             let server = self.connection.server().to_owned();
@@ -223,7 +224,7 @@ impl Fetcher {
         let outcome = self.copy_response(&response, record_bytes, requested_ms).await;
         if !is_withheld {
             *self.contact.lock() = received_at;
-            self.requested_ms = requested_ms;
+            self.requested_ms = Some(requested_ms);
         }
 
         let interval_ends_at = sent_at + outcome.fetch_interval();
@@ -245,43 +246,59 @@ impl Fetcher {
         let permit_count = record_bytes.min(MIRROR_UNDURABLE_BYTES) as u32;
         let permits = Arc::clone(&self.undurable).acquire_many_owned(permit_count).await;
 
-        let mut outcome = Copied { appended: Appends::new(), has_advanced: false, has_backlog: false };
+        let mut appends = Appends::new();
+        let mut outcome = Copied::NOTHING;
         for topic in &response.responses {
             let Some(name) = self.session.topic_name(topic) else { continue };
             for data in &topic.partitions {
                 let key = FetchKey { topic: name.clone(), index: data.partition_index };
-                let size = size_of_records(data);
-                if size > 0
-                    && let Some(cursor) = self.cursors.get(&key)
-                    && let Some(backpressure) = cursor.log.throttle(size)
-                {
-                    backpressure.await;
-                }
-                self.copy_partition(&key, data, requested_ms, &mut outcome).await;
+                self.wait_for_local_log(&key, size_of_records(data)).await;
+
+                let copied = self.copy_partition(&key, data, requested_ms, &mut appends).await;
+                outcome.has_advanced |= copied.has_advanced;
+                outcome.has_backlog |= copied.has_backlog;
             }
         }
 
-        self.flush(std::mem::take(&mut outcome.appended.unflushed), permits);
+        self.flush(appends.unflushed, permits);
         outcome
     }
 
-    async fn copy_partition(&mut self, key: &FetchKey, data: &PartitionData, requested_ms: i64, outcome: &mut Copied) {
-        let Some(cursor) = self.cursors.get_mut(key) else { return };
+    /// Waits while the partition's local log applies back pressure to an append of `size` bytes.
+    async fn wait_for_local_log(&self, key: &FetchKey, size: usize) {
+        if size > 0
+            && let Some(cursor) = self.cursors.get(key)
+            && let Some(backpressure) = cursor.log.throttle(size)
+        {
+            backpressure.await;
+        }
+    }
+
+    async fn copy_partition(
+        &mut self,
+        key: &FetchKey,
+        data: &PartitionData,
+        requested_ms: i64,
+        appends: &mut Appends,
+    ) -> Copied {
+        let Some(cursor) = self.cursors.get_mut(key) else { return Copied::NOTHING };
         if cursor.replica.is_released() {
             self.remove(key);
-            return;
+            return Copied::NOTHING;
         }
 
         let previous_offset = cursor.fetch_offset();
-        if let Err(failure) = cursor.copy(&self.mirror, data, &mut outcome.appended).await {
+        if let Err(failure) = cursor.copy(&self.mirror, data, appends).await {
             self.fail(key, &failure);
-            return;
+            return Copied::NOTHING;
         }
 
-        cursor.stop_if_complete(&self.mirror, requested_ms);
-        outcome.has_advanced |= cursor.fetch_offset() != previous_offset;
-        outcome.has_backlog |= cursor.position < cursor.source.last_stable;
+        // This sets `cursor.stop_offset` if nothing is left to copy before the mirror's stop.
+        cursor.stop_if_complete(&self.mirror, Some(requested_ms));
+        let has_advanced = cursor.fetch_offset() != previous_offset;
+        let has_backlog = cursor.position < cursor.source.last_stable;
         self.publish(key);
+        Copied { has_advanced, has_backlog }
     }
 
     /// Passes a partition's progress on to the session and to its status. A partition at its stop moves to `self.finished`.
@@ -290,34 +307,14 @@ impl Fetcher {
         // The session gets the replica's key, because `key` may point into a response's buffer and would keep it alive.
         self.session.advance(&cursor.replica.key, cursor.fetch_offset());
 
-        let is_verified = cursor.is_verified();
-        let replica = &mut cursor.replica;
-        let mut status = replica.status.lock();
-        if status.released {
-            return;
-        }
-
-        let source_end = cursor.stop_offset.unwrap_or(cursor.source.high_watermark);
-        status.observe(cursor.position, source_end, &self.contact, Instant::now());
-        status.verified = is_verified;
-        status.stop_offset = cursor.stop_offset;
-
-        // A successful comparison with the source (`is_verified`) alone does not clear the error: the comparison succeeds on each
-        // retry, even if the next batch always fails.
-        let has_advanced = cursor.position > cursor.first_end;
-        let has_caught_up = cursor.position >= cursor.source.last_stable;
-        if is_verified && (has_advanced || has_caught_up) {
-            status.error = None;
-            replica.failing_since = None;
-            replica.backoff.reset();
-        }
-        drop(status);
-
-        if cursor.stop_offset.is_none() {
-            return;
-        }
-        if let Some(finished_cursor) = self.remove(key) {
-            self.finished.push(finished_cursor);
+        match update_status(cursor, &self.contact) {
+            // The next response or periodic check removes a released partition.
+            PartitionState::Fetching | PartitionState::Released => {}
+            PartitionState::AtStop => {
+                if let Some(finished_cursor) = self.remove(key) {
+                    self.finished.push(finished_cursor);
+                }
+            }
         }
     }
 
@@ -336,6 +333,40 @@ impl Fetcher {
             });
         }
     }
+}
+
+enum PartitionState {
+    Fetching,
+    AtStop,
+    Released,
+}
+
+/// Shows a cursor's progress in its partition's status, unless the partition is released.
+fn update_status(cursor: &mut Cursor, contact: &Contact) -> PartitionState {
+    let mut status = cursor.replica.status.lock();
+    if status.released {
+        return PartitionState::Released;
+    }
+
+    let source_end = cursor.stop_offset.unwrap_or(cursor.source.high_watermark);
+    status.observe(cursor.position, source_end, contact, Instant::now());
+    status.verified = cursor.is_verified();
+    status.stop_offset = cursor.stop_offset;
+
+    if has_recovered(cursor) {
+        status.error = None;
+        cursor.replica.failing_since = None;
+        cursor.replica.backoff.reset();
+    }
+    if cursor.stop_offset.is_some() { PartitionState::AtStop } else { PartitionState::Fetching }
+}
+
+/// Whether earlier failures of the partition are over. A successful comparison with the source (`is_verified`) is not enough:
+/// it succeeds on each retry, even if the next batch always fails.
+fn has_recovered(cursor: &Cursor) -> bool {
+    let has_copied_in_this_attempt = cursor.position > cursor.first_end;
+    let has_caught_up = cursor.position >= cursor.source.last_stable;
+    cursor.is_verified() && (has_copied_in_this_attempt || has_caught_up)
 }
 
 fn size_of_records(data: &PartitionData) -> usize {
