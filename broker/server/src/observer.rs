@@ -12,7 +12,7 @@ use lockgate_console::ConsoleSource;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
 use lockgate_coordinator::txn::TransactionStatus;
-use lockgate_log::store::Store;
+use lockgate_log::store::{PartitionId, Store};
 use lockgate_monitoring::metrics::{ObservedGroup, ObservedRequests, ObservedState, ObservedThrottle};
 use lockgate_schema_registry::Replica;
 use lockgate_services::Services;
@@ -87,7 +87,8 @@ impl ServerObserver {
         if cluster.is_some_and(|cluster| !cluster.trusts_clock()) {
             return Some("the system clock is wrong or not checked yet, so the broker accepts no shards".to_owned());
         }
-        if !membership.is_serving(CATALOG_SHARD) {
+        let has_catalog_lease = membership.is_serving(CATALOG_SHARD);
+        if !has_catalog_lease {
             return Some(self.explain_no_contact());
         }
 
@@ -137,10 +138,7 @@ impl ServerObserver {
     fn observe(&self) -> ObservedState {
         let image = self.services.cluster.catalog.image();
         let partition_sizes = self.services.cluster.logs.sizes();
-        let mut bytes_by_topic: HashMap<_, u64> = HashMap::new();
-        for (id, bytes) in &partition_sizes {
-            *bytes_by_topic.entry(id.topic).or_default() += bytes;
-        }
+        let topic_bytes = bytes_by_topic_name(&image, &partition_sizes);
 
         let group_counts = self.services.groups.counts();
         let (single_groups, group_series_omitted) = self.single_groups(&image);
@@ -149,15 +147,14 @@ impl ServerObserver {
         let transaction_counts = self.services.transactions.counts();
         let (denied_operations, authentication_failures) = self.services.clients.authorizer.audit().totals();
         let clock_ms = self.services.clock.now_ms();
-        let oldest_start_ms = self.services.transactions.oldest_start_ms().unwrap_or(clock_ms);
+        let oldest_transaction_seconds = match self.services.transactions.oldest_start_ms() {
+            Some(start_ms) => (clock_ms - start_ms).max(0) / 1_000,
+            None => 0,
+        };
         let tokens = self.services.clients.authenticator.tokens();
 
         ObservedState {
-            topic_bytes: image
-                .topics
-                .values()
-                .map(|topic| (topic.name.as_str().to_owned(), bytes_by_topic.get(&topic.id).copied()))
-                .collect(),
+            topic_bytes,
             partitions: partition_sizes.len(),
             partitions_offline: self.services.cluster.logs.offline_count(),
             scrubbed_bytes: self.store.scrub_status().bytes,
@@ -176,6 +173,7 @@ impl ServerObserver {
                 .map(|status| (status.name(), transaction_counts.get(&status).copied().unwrap_or(0)))
                 .into(),
             timed_out_transactions: self.services.transactions.timed_out_count(),
+            // When the keys that verify tokens were read (seconds since 1970).
             token_keys: tokens.and_then(|tokens| tokens.keys_read_ms()).map(|read_at_ms| read_at_ms / 1000),
             expiring_token_keys: tokens.map(|tokens| Vec::from_iter(tokens.expiring_keys())).unwrap_or_default(),
             // `false` omits the names of the principals that use up a limit: finding them would read much of the catalog.
@@ -190,7 +188,7 @@ impl ServerObserver {
             auto_choices: auto_choices(&self.services),
             authority_validity: self.trust.authority_validity(),
             clock_ms,
-            oldest_transaction_seconds: (clock_ms - oldest_start_ms).max(0) / 1_000,
+            oldest_transaction_seconds,
             problems: self.services.admin.health.problems.lock().clone(),
             bucket_outage: self.bucket_outage().map(|outage| (outage.error, outage.duration.as_secs())),
             bucket_requests: self.requests.as_deref().map(bucket_requests).unwrap_or_default(),
@@ -242,6 +240,18 @@ impl ConsoleSource for ServerObserver {
         let (groups, _omitted) = self.single_groups(&self.services.cluster.catalog.image());
         groups
     }
+}
+
+/// The size of each topic on this broker. It is `None` if `partition_sizes` has no partition of the topic.
+fn bytes_by_topic_name(
+    image: &CatalogImage,
+    partition_sizes: &HashMap<PartitionId, u64>,
+) -> Vec<(String, Option<u64>)> {
+    let mut bytes_by_id: HashMap<_, u64> = HashMap::new();
+    for (partition, bytes) in partition_sizes {
+        *bytes_by_id.entry(partition.topic).or_default() += bytes;
+    }
+    image.topics.values().map(|topic| (topic.name.as_str().to_owned(), bytes_by_id.get(&topic.id).copied())).collect()
 }
 
 fn bucket_requests(stats: &RequestStats) -> Vec<ObservedRequests> {

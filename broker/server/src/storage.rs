@@ -62,6 +62,7 @@ pub(super) async fn open(
         return BrokerStorage::open_data_folder(config, &names, clock, file_system, metrics).await;
     }
 
+    // If the start has to wait for an operator, it publishes the reason in `obstacle`.
     let bootstrap = ClusterBootstrap::open(bucket, config, &names, clock, &obstacle).await?;
     Ok(BrokerStorage::join_cluster(bootstrap, config, listeners, metrics, leave))
 }
@@ -111,9 +112,7 @@ impl BrokerStorage {
         let store = open_store(config, file_system, clock.clone(), metrics)?;
         let (catalog, logs) = open_catalog(config, store.clone(), clock).await?;
 
-        min_insync::mask_in_new_catalog(&catalog).await.context("writing the catalog")?;
-        trust.install_users(&catalog).await?;
-        remembered_defaults::update_on_single_broker(&catalog, &config.topic_defaults).await;
+        prepare_catalog(&catalog, &trust, config).await?;
 
         let membership = Membership::single_broker(config.node_id);
         Ok(Self { trust, store, catalog, logs, membership, joined: None, bucket: None })
@@ -193,7 +192,7 @@ async fn open_catalog(
     let is_first_start = store.list().await.context("listing the partitions")?.is_empty();
     let logs = LogManager::new(store, clock.clone());
     let catalog_config = Arc::new(PartitionCatalogLog::config());
-    logs.open(CATALOG_PARTITION, catalog_config, is_first_start).await.with_context(|| {
+    logs.open(CATALOG_PARTITION, catalog_config, /* create */ is_first_start).await.with_context(|| {
         format!("opening the catalog (partition {} must exist in the data folder)", CATALOG_PARTITION.topic)
     })?;
 
@@ -203,8 +202,21 @@ async fn open_catalog(
     })?;
 
     let partitions = known_partitions(&catalog.image(), config);
-    logs.load(partitions, &[CATALOG_PARTITION]).await.context("opening the partitions")?;
+    // `load` sets aside or deletes the partitions that the catalog does not list, so the catalog's own needs an exception.
+    let unlisted_to_keep = [CATALOG_PARTITION];
+    logs.load(partitions, &unlisted_to_keep).await.context("opening the partitions")?;
     Ok((catalog, logs))
+}
+
+/// Makes the catalog changes with which a single broker starts.
+async fn prepare_catalog(catalog: &Catalog, trust: &ClusterTrust, config: &Config) -> anyhow::Result<()> {
+    // By default, a new installation shows clients a substitute for the value of `min.insync.replicas`.
+    min_insync::mask_in_new_catalog(catalog).await.context("writing the catalog")?;
+    // Add the first users, such as `admin`, if they are missing.
+    trust.install_users(catalog).await?;
+    // Remember the config file's defaults for topics. A failure is only logged.
+    remembered_defaults::update_on_single_broker(catalog, &config.topic_defaults).await;
+    Ok(())
 }
 
 /// All partitions that the catalog lists, each with its log's config.

@@ -125,9 +125,19 @@ struct Admission {
     stop: CancellationToken,
 }
 
+/// The other end of a TCP connection.
+#[derive(Clone, Copy)]
+struct Peer {
+    address: IpAddr,
+    /// Whether it is a load balancer whose PROXY headers are trusted.
+    is_proxy: bool,
+}
+
 /// A connection whose client and target broker are known.
 struct OpenedConnection {
     host: IpAddr,
+    /// Its `target` is the other broker to forward to, if any. Its `hello` has the bytes of the TLS handshake that were read to
+    /// find that out. The default route leads to this broker, with no bytes read.
     route: Route,
     permit: ConnectionPermit,
 }
@@ -164,34 +174,33 @@ impl Admission {
     }
 
     /// Starts the task that serves a new connection, or closes the connection if it is beyond a limit.
-    fn admit(self: &Arc<Self>, stream: TcpStream, peer: IpAddr, connections: &TaskTracker) {
-        let is_proxy = self.proxies.iter().any(|subnet| subnet.contains(peer));
-        // Forwarded connections count for their clients, and not for the broker that they come from.
-        let is_broker = self.forwarder.as_ref().is_some_and(|forwarder| forwarder.is_broker(peer));
-        let limit_result = if is_proxy || is_broker { self.limiter.admit_unknown() } else { self.limiter.admit(peer) };
-        let Some(permit) = self.permit(limit_result, peer) else { return };
+    fn admit(self: &Arc<Self>, stream: TcpStream, address: IpAddr, connections: &TaskTracker) {
+        let peer = Peer { address, is_proxy: self.proxies.iter().any(|subnet| subnet.contains(address)) };
+        let permit = match self.first_permit(peer) {
+            Ok(permit) => permit,
+            Err(limit) => {
+                self.note_refusal(peer.address, &limit.to_string());
+                return;
+            }
+        };
 
         let admission = self.clone();
         connections.spawn(async move {
             lockgate_common::tasks::panic_in_test("connection");
-            if let Err(error) = admission.serve(stream, peer, is_proxy, permit).await {
-                tracing::debug!(host = %peer, listener = &*admission.name, %error, "connection lost");
+            if let Err(error) = admission.serve(stream, peer, permit).await {
+                tracing::debug!(host = %peer.address, listener = &*admission.name, %error, "connection lost");
             }
         });
     }
 
-    /// Returns the permit if the limiter has given one. Otherwise counts and logs the refusal.
-    fn permit(
-        &self,
-        limit_result: Result<ConnectionPermit, ConnectionLimit>,
-        host: IpAddr,
-    ) -> Option<ConnectionPermit> {
-        match limit_result {
-            Ok(permit) => Some(permit),
-            Err(reason) => {
-                self.note_refusal(host, &reason.to_string());
-                None
-            }
+    /// Step 1: gets a permit before any byte is read.
+    fn first_permit(&self, peer: Peer) -> Result<ConnectionPermit, ConnectionLimit> {
+        let is_broker = self.forwarder.as_ref().is_some_and(|forwarder| forwarder.is_broker(peer.address));
+        if peer.is_proxy || is_broker {
+            // The host is not known yet, so the limit per address is left to step 2.
+            self.limiter.admit_unknown()
+        } else {
+            self.limiter.admit(peer.address)
         }
     }
 
@@ -201,22 +210,16 @@ impl Admission {
     }
 
     /// Takes a connection through steps 2 to 5 of the module's description. Returns when the connection has ended.
-    async fn serve(
-        &self,
-        mut stream: TcpStream,
-        peer: IpAddr,
-        is_proxy: bool,
-        permit: ConnectionPermit,
-    ) -> io::Result<()> {
+    async fn serve(&self, mut stream: TcpStream, peer: Peer, permit: ConnectionPermit) -> io::Result<()> {
         set_socket_options(&stream)?;
 
         // Step 2: find the client and the broker that it wants.
         let may_have_header = self.forwarder.is_some() || !self.proxies.is_empty();
         let OpenedConnection { host, route, permit } = if may_have_header {
-            let Some(connection) = self.open_in_time(&mut stream, peer, is_proxy, permit).await? else { return Ok(()) };
+            let Some(connection) = self.open_in_time(&mut stream, peer, permit).await? else { return Ok(()) };
             connection
         } else {
-            OpenedConnection { host: peer, route: Route::default(), permit }
+            OpenedConnection { host: peer.address, route: Route::default(), permit }
         };
 
         let slot = self.take_slot(&permit, &route);
@@ -280,14 +283,13 @@ impl Admission {
     async fn open_in_time(
         &self,
         stream: &mut TcpStream,
-        peer: IpAddr,
-        is_proxy: bool,
+        peer: Peer,
         permit: ConnectionPermit,
     ) -> io::Result<Option<OpenedConnection>> {
         let deadline = Instant::now() + Duration::from_secs(limits::AUTHENTICATION_SECONDS);
-        let timed_open = Box::pin(timeout_at(deadline, self.open(stream, peer, is_proxy, permit)));
+        let timed_open = Box::pin(timeout_at(deadline, self.open(stream, peer, permit)));
         match self.stop.run_until_cancelled(timed_open).await {
-            Some(Ok(open_result)) => open_result.inspect_err(|error| self.audit_if_invalid(peer, error)),
+            Some(Ok(open_result)) => open_result.inspect_err(|error| self.audit_if_invalid(peer.address, error)),
             Some(Err(elapsed)) => Err(elapsed.into()),
             // The broker is stopping.
             None => Ok(None),
@@ -296,8 +298,14 @@ impl Admission {
 
     /// Adds the connection to the count of connections by principal. Its principal is filled in after the authentication.
     fn take_slot(&self, permit: &ConnectionPermit, route: &Route) -> ConnectionSlot {
-        let holding = self.services.clients.connections.take(None, 1);
-        ConnectionSlot { holding, most_held: permit.most_held, names_no_broker: route.names_no_broker }
+        let unknown_principal = None;
+        ConnectionSlot {
+            holding: self.services.clients.connections.take(unknown_principal, 1),
+            // A connection that was accepted beyond a limit stays only if its principal has at most this many.
+            most_held: permit.most_held,
+            // Whether the TLS server name lacks a broker id, which is expected only of a bootstrap connection.
+            names_no_broker: route.names_no_broker,
+        }
     }
 
     /// Logs an invalid PROXY header or server name as a failed authentication.
@@ -325,12 +333,12 @@ impl Admission {
     async fn open(
         &self,
         stream: &mut TcpStream,
-        peer: IpAddr,
-        is_proxy: bool,
+        peer: Peer,
         permit: ConnectionPermit,
     ) -> io::Result<Option<OpenedConnection>> {
         let proxy_header = read_proxy_header(stream).await?;
-        let header::Client { address: host, signature } = header::client_of(proxy_header.as_deref(), peer, is_proxy)?;
+        let header::Client { address: host, signature } =
+            header::client_of(proxy_header.as_deref(), peer.address, peer.is_proxy)?;
         // Free the header's memory before waiting for more bytes.
         drop(proxy_header);
 
@@ -343,7 +351,13 @@ impl Admission {
 
         // From here on, the connection counts for the client's address instead of the peer's.
         drop(permit);
-        let Some(permit) = self.permit(self.limiter.admit(host), host) else { return Ok(None) };
+        let permit = match self.limiter.admit(host) {
+            Ok(permit) => permit,
+            Err(limit) => {
+                self.note_refusal(host, &limit.to_string());
+                return Ok(None);
+            }
+        };
 
         let route = if let Some(route) = forwarded_route {
             route
@@ -371,10 +385,10 @@ impl Admission {
     /// Does the TLS handshake, authenticates the client by its certificate, and serves it.
     async fn serve_tls(&self, stream: TcpSocket, hello: Vec<u8>, tls: &Arc<ListenerTls>, mut info: ConnectionInfo) {
         let host = info.host;
-        let listener = info.listener.clone();
 
         let time_limit = Duration::from_secs(limits::AUTHENTICATION_SECONDS);
         let handshake = timeout(time_limit, TlsSocket::accept(tls.config(), stream, hello));
+        // rustls's error does not say why a client certificate was refused, so that reason is captured separately.
         let (timeout_result, refusal_reason) = with_refusal_reason(handshake).await;
         let stream = match timeout_result {
             Ok(Ok(stream)) => stream,
@@ -395,21 +409,42 @@ impl Admission {
         let chain: Arc<[_]> = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
         let has_client_certificate = !chain.is_empty();
         if has_client_certificate {
-            if logs_in_by_certificate {
-                let session = Session { principal: info.principal.clone(), host, listener: listener.clone() };
-                self.services.audit().log_login(&session, "certificate");
-            }
-            let tls = tls.clone();
-            let chain = chain.clone();
-            info.is_revoked = Some(Arc::new(move || tls.is_revoked(&chain)));
+            self.note_client_certificate(tls, &chain, &mut info);
         }
 
         // This token ends only this connection. A revocation cancels it, and so does the listener's stop.
         let stop = self.stop.child_token();
+        let drop_after_revocation = async {
+            self.stop_when_revoked(tls, &chain, host, &stop).await;
+            match self.api {
+                // It ends by itself after `stop`, and must not be dropped before it has closed its share sessions.
+                ListenerApi::Kafka => std::future::pending::<()>().await,
+                // It does not watch `stop`, so the `select!` has to drop it.
+                ListenerApi::SchemaRegistry(_) => {}
+            }
+        };
         tokio::select! {
             () = self.serve_api(stream, info, stop.clone()) => {}
-            () = self.close_when_revoked(tls, &chain, host, &stop), if has_client_certificate => {}
+            () = drop_after_revocation, if has_client_certificate => {}
         }
+    }
+
+    /// Audits the login, unless SASL is still to follow, and gives the connection a way to check for a revocation.
+    fn note_client_certificate(
+        &self,
+        tls: &Arc<ListenerTls>,
+        chain: &Arc<[CertificateDer<'static>]>,
+        info: &mut ConnectionInfo,
+    ) {
+        if info.sasl.is_none() {
+            let session =
+                Session { principal: info.principal.clone(), host: info.host, listener: info.listener.clone() };
+            self.services.audit().log_login(&session, "certificate");
+        }
+
+        let tls = tls.clone();
+        let chain = chain.clone();
+        info.is_revoked = Some(Arc::new(move || tls.is_revoked(&chain)));
     }
 
     /// Logs a failed TLS handshake, and closes the connection. `refusal_reason` is logged in place of `error`, if there is one.
@@ -431,9 +466,8 @@ impl Admission {
         close_after_alert(stream).await;
     }
 
-    /// Waits until the client's certificate is revoked, and then cancels the connection's token `stop`. If this function
-    /// returns, the caller has to drop the connection.
-    async fn close_when_revoked(
+    /// Waits until the client's certificate is revoked, and then cancels the connection's token `stop`.
+    async fn stop_when_revoked(
         &self,
         tls: &ListenerTls,
         chain: &[CertificateDer<'static>],
@@ -444,11 +478,6 @@ impl Admission {
         let name = chain.first().and_then(|leaf| subject_rfc2253(leaf)).unwrap_or_default();
         self.audit_failure(host, &format!("the client certificate {name:?} is revoked: its connection is closed"));
         stop.cancel();
-
-        // After `stop`, a Kafka connection ends by itself. It must not be dropped before it has closed its share sessions.
-        if matches!(self.api, ListenerApi::Kafka) {
-            std::future::pending::<()>().await;
-        }
     }
 }
 

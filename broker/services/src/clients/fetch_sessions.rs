@@ -18,6 +18,7 @@
 //! the plan. C is not read before it changes or a full read is due.
 //!
 //! The number and the memory of sessions each have a [`SharedLimit`]: when it is reached, only principals that hold little get more.
+//! Its method `admits` takes the current total, the increase, and a function that counts what the principal holds.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -219,10 +220,12 @@ impl FetchSessions {
         let may_keep_subscriptions = table.bytes <= MAX_SUBSCRIBED_BYTES;
         let Some(session) = table.by_id.get_mut(&plan.session_id) else { return };
 
-        session.copy_positions_from(plan);
         if session.is_latest_plan(plan) {
+            session.copy_from_latest_plan(plan);
             session.unfinished = unfinished;
             session.subscriptions = if may_keep_subscriptions { Some(subscriptions) } else { None };
+        } else {
+            session.copy_from_overtaken_plan(plan);
         }
     }
 
@@ -273,7 +276,10 @@ impl FetchSession {
             next_epoch: self.next_epoch,
             catalog_version,
         };
-        let subscriptions = self.take_subscriptions();
+        let subscriptions = self.take_reusable_subscriptions();
+        if subscriptions.is_none() {
+            self.mark_all_unsubscribed();
+        }
 
         for key in &self.unfinished {
             plan.add(key, &self.partitions);
@@ -291,31 +297,46 @@ impl FetchSession {
         self.next_epoch == plan.next_epoch
     }
 
-    /// Notes what the plan's response has told the client. The latest plan also says which partitions are subscribed.
-    fn copy_positions_from(&mut self, plan: &FetchPlan) {
-        let is_latest = self.is_latest_plan(plan);
+    /// Notes what the plan's response has told the client, and which partitions are subscribed.
+    fn copy_from_latest_plan(&mut self, plan: &FetchPlan) {
         for (key, plan_position) in &plan.partitions {
             let Some(position) = self.partitions.get_mut(key) else { continue };
             position.last_sent = plan_position.last_sent;
-            if is_latest {
-                position.is_subscribed = plan_position.is_subscribed;
-            }
+            position.is_subscribed = plan_position.is_subscribed;
         }
     }
 
-    /// Takes the subscriptions out of the session. If there are none to reuse, marks all partitions as unsubscribed.
-    fn take_subscriptions(&mut self) -> Option<Subscriptions> {
+    /// Notes only what the plan's response has told the client.
+    fn copy_from_overtaken_plan(&mut self, plan: &FetchPlan) {
+        for (key, plan_position) in &plan.partitions {
+            let Some(position) = self.partitions.get_mut(key) else { continue };
+            position.last_sent = plan_position.last_sent;
+        }
+    }
+
+    /// Takes the subscriptions out of the session. Returns `None` if it has none, or if they have to be made anew.
+    fn take_reusable_subscriptions(&mut self) -> Option<Subscriptions> {
+        let subscriptions = self.subscriptions.take()?;
         // When the client removes a partition, its subscription stays until it completes. Start over if too many pile up.
         let max_subscriptions = 2 * self.partitions.len();
-        let subscriptions = self.subscriptions.take();
-        if subscriptions.as_ref().is_some_and(|subscriptions| subscriptions.len() <= max_subscriptions) {
-            return subscriptions;
-        }
+        if subscriptions.len() <= max_subscriptions { Some(subscriptions) } else { None }
+    }
 
+    fn mark_all_unsubscribed(&mut self) {
         for position in self.partitions.values_mut() {
             position.is_subscribed = false;
         }
-        None
+    }
+
+    /// Checks that a request with this epoch is the next one of the session, and counts it as a use.
+    fn accept_epoch(&mut self, epoch: i32) -> Result<(), ResponseError> {
+        if self.next_epoch != epoch {
+            return Err(ResponseError::InvalidFetchSessionEpoch);
+        }
+
+        self.next_epoch = if epoch == i32::MAX { FIRST_INCREMENTAL_EPOCH } else { epoch + 1 };
+        self.last_used = Instant::now();
+        Ok(())
     }
 
     fn is_full_read_due(&self, catalog_version: u64) -> bool {
@@ -404,7 +425,7 @@ impl SessionTable {
 
         let partitions = requested_partitions(request);
         let session_id = if request.session_epoch == INITIAL_EPOCH {
-            self.start(principal, &partitions, catalog_version)
+            self.start(principal, &partitions, catalog_version).unwrap_or(NO_SESSION)
         } else {
             NO_SESSION
         };
@@ -421,15 +442,9 @@ impl SessionTable {
     /// Applies an incremental request to its session.
     fn advance(&mut self, request: &FetchRequest, principal: &Principal) -> Result<&mut FetchSession, ResponseError> {
         let id = request.session_id;
-        let epoch = request.session_epoch;
         let session = self.by_id.get_mut(&id).filter(|session| session.principal == *principal);
         let session = session.ok_or(ResponseError::FetchSessionIdNotFound)?;
-        if session.next_epoch != epoch {
-            return Err(ResponseError::InvalidFetchSessionEpoch);
-        }
-
-        session.next_epoch = if epoch == i32::MAX { FIRST_INCREMENTAL_EPOCH } else { epoch + 1 };
-        session.last_used = Instant::now();
+        session.accept_epoch(request.session_epoch)?;
 
         // The update may change the session's size.
         self.bytes -= session.bytes;
@@ -437,7 +452,7 @@ impl SessionTable {
         self.bytes += session.bytes;
 
         // The session's growth is already counted, so no further bytes are needed.
-        if !self.has_memory(principal, 0) {
+        if !self.has_memory(principal, /* further_bytes */ 0) {
             // On this error, the client continues without a session or starts a new one.
             self.remove(id);
             return Err(ResponseError::FetchSessionIdNotFound);
@@ -448,8 +463,8 @@ impl SessionTable {
     /// Whether the limits allow the principal one more session of this size.
     fn has_room(&self, principal: &Principal, session_bytes: usize) -> bool {
         let session_count = self.by_id.len() as u64;
-        COUNT_LIMIT.admits(session_count, 1, || Some(self.sessions_of(principal).count() as u64))
-            && self.has_memory(principal, session_bytes)
+        let count_own_sessions = || Some(self.sessions_of(principal).count() as u64);
+        COUNT_LIMIT.admits(session_count, 1, count_own_sessions) && self.has_memory(principal, session_bytes)
     }
 
     /// Whether the sessions are within the memory limit if the principal gets `further_bytes`.
@@ -480,21 +495,21 @@ impl SessionTable {
         }
     }
 
-    /// Starts a session if there is room or an unused session to evict. Returns its id, or [`NO_SESSION`].
+    /// Starts a session if there is room or an unused session to evict, and returns its id.
     fn start(
         &mut self,
         principal: &Principal,
         partitions: &IndexMap<FetchKey, FetchPosition>,
         catalog_version: u64,
-    ) -> i32 {
+    ) -> Option<i32> {
         let bytes = partitions.keys().map(estimated_bytes).sum();
         if partitions.is_empty() || partitions.len() > limits::PARTITIONS_PER_FETCH {
-            return NO_SESSION;
+            return None;
         }
 
         let now = Instant::now();
         while !self.has_room(principal, bytes) {
-            let Some(old_id) = self.evictable_session(now) else { return NO_SESSION };
+            let old_id = self.evictable_session(now)?;
             self.remove(old_id);
         }
 
@@ -511,7 +526,7 @@ impl SessionTable {
         };
         self.bytes += bytes;
         self.by_id.insert(id, session);
-        id
+        Some(id)
     }
 
     /// The id of the least recently used session, if it is old enough to be evicted.

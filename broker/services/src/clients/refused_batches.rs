@@ -36,7 +36,7 @@ use uuid::Uuid;
 /// For this long after a batch was refused, even retries of later batches wait for it. Some clients retry each request on its
 /// own, so their retries can arrive out of order.
 const REORDER_WINDOW: Duration = Duration::from_secs(10);
-/// The most entries in one generation, one for each producer and partition. Both generations take 7 MiB at most.
+/// The most entries in each of the two [`Generations`], one for each producer and partition. Together they take 7 MiB at most.
 const MAX_ENTRIES: usize = 50_000;
 /// The topic name of a batch whose request has an unknown topic id.
 const UNKNOWN_TOPIC: &str = "";
@@ -52,10 +52,12 @@ pub struct SentBatch<'a> {
     pub records: &'a [u8],
 }
 
+/// The hash of producer id, producer epoch, topic name and partition.
+type EntryId = u64;
+
 /// Where a batch belongs in the table.
 struct BatchKey {
-    /// The hash of producer id, producer epoch, topic name and partition.
-    key: u64,
+    entry_id: EntryId,
     /// The sequence of the batch's first record.
     sequence: i32,
 }
@@ -111,14 +113,14 @@ fn is_before(earlier: i32, later: i32) -> bool {
 /// expire. So a full table still accepts new entries.
 #[derive(Default)]
 struct Generations {
-    current: HashMap<u64, Refusals>,
-    previous: HashMap<u64, Refusals>,
+    current: HashMap<EntryId, Refusals>,
+    previous: HashMap<EntryId, Refusals>,
     rotated_at: Option<Instant>,
 }
 
 impl Generations {
-    fn get(&self, key: u64) -> Option<Refusals> {
-        self.current.get(&key).or_else(|| self.previous.get(&key)).copied()
+    fn get(&self, id: EntryId) -> Option<Refusals> {
+        self.current.get(&id).or_else(|| self.previous.get(&id)).copied()
     }
 
     fn rotate_if_due(&mut self) {
@@ -139,45 +141,47 @@ pub struct RefusedBatches {
 }
 
 impl RefusedBatches {
-    /// Says whether the producer still has to retry batches that come before this one.
+    /// Says whether the producer still has to retry batches that come before this one:
+    ///
+    /// - `Pending`: it has to, so this batch waits.
+    /// - `Completed`: this batch starts a round of retries.
+    /// - `Unknown`: the table has no refusal of this producer in this partition.
     pub fn earlier_than(&self, batch: SentBatch<'_>) -> EarlierBatches {
-        let Some(BatchKey { key, sequence }) = self.key_if_any(batch) else { return EarlierBatches::Unknown };
+        let Some(BatchKey { entry_id, sequence }) = self.key_if_any(batch) else { return EarlierBatches::Unknown };
         // The client may have sent its earlier batches with the id of a deleted topic of this name. The broker could not resolve
         // that id, so it has noted those refusals under `UNKNOWN_TOPIC`.
-        let key_without_topic = self.key(SentBatch { topic: UNKNOWN_TOPIC, ..batch }).map(|batch_key| batch_key.key);
+        let id_without_topic = self.key(SentBatch { topic: UNKNOWN_TOPIC, ..batch }).map(|key| key.entry_id);
 
-        self.update(|entries| {
-            if let Some(refusals) = entries.get(key) {
-                let must_wait = refusals.holds_back(sequence, batch.topic_id);
-                return if must_wait { EarlierBatches::Pending } else { EarlierBatches::Completed };
-            }
-
-            let has_refusal_without_topic = key_without_topic.is_some_and(|key| entries.get(key).is_some());
-            if has_refusal_without_topic { EarlierBatches::Pending } else { EarlierBatches::Unknown }
+        // This only reads, but `update` first expires old entries.
+        self.update(|entries| match entries.get(entry_id) {
+            Some(refusals) if refusals.holds_back(sequence, batch.topic_id) => EarlierBatches::Pending,
+            Some(_) => EarlierBatches::Completed,
+            None if id_without_topic.is_some_and(|id| entries.get(id).is_some()) => EarlierBatches::Pending,
+            None => EarlierBatches::Unknown,
         })
     }
 
     /// Records a refusal, so that the producer's later batches wait for the retry.
     pub fn note_refused(&self, batch: SentBatch<'_>) {
-        let Some(BatchKey { key, sequence }) = self.key(batch) else { return };
+        let Some(BatchKey { entry_id, sequence }) = self.key(batch) else { return };
         self.update(|entries| {
-            let refusals = match entries.get(key) {
+            let refusals = match entries.get(entry_id) {
                 // The retry of an earlier batch is still expected, so that batch stays the lowest.
                 Some(earlier_refusals) if earlier_refusals.awaits_lower_than(sequence, batch.topic_id) => {
                     Refusals { last_sequence: sequence, ..earlier_refusals }
                 }
                 _ => Refusals::starting_at(sequence, batch.topic_id),
             };
-            entries.current.insert(key, refusals);
+            entries.current.insert(entry_id, refusals);
         });
     }
 
     /// Forgets the refusals of the batch's producer in this partition.
     pub fn note_appended(&self, batch: SentBatch<'_>) {
-        if let Some(BatchKey { key, .. }) = self.key_if_any(batch) {
+        if let Some(BatchKey { entry_id, .. }) = self.key_if_any(batch) {
             self.update(|entries| {
-                entries.current.remove(&key);
-                entries.previous.remove(&key);
+                entries.current.remove(&entry_id);
+                entries.previous.remove(&entry_id);
             });
         }
     }
@@ -190,8 +194,8 @@ impl RefusedBatches {
     /// Returns `None` unless the batch has a valid header from an idempotent producer.
     fn key(&self, batch: SentBatch<'_>) -> Option<BatchKey> {
         let header = BatchHeader::parse(batch.records).ok().filter(|header| header.producer_id >= 0)?;
-        let key = (header.producer_id, header.producer_epoch, batch.topic, batch.partition);
-        Some(BatchKey { key: self.hasher.hash_one(key), sequence: header.base_sequence })
+        let entry_id = self.hasher.hash_one((header.producer_id, header.producer_epoch, batch.topic, batch.partition));
+        Some(BatchKey { entry_id, sequence: header.base_sequence })
     }
 
     /// Expires old entries, then runs `change` under the same lock. Lookups also go through here, so that they trigger the expiry too.

@@ -65,11 +65,33 @@ impl Clients {
 
     /// Forgets the clients that departed before `cutoff`. Without a cutoff, every departure counts as recent.
     fn forget_departed(&mut self, cutoff: Option<Instant>) {
-        self.by_name.retain(|_, client| !client.connections.is_empty() || client.has_left_after(cutoff));
+        self.by_name.retain(|_, client| client.is_connected() || client.has_left_after(cutoff));
+    }
+
+    fn end_connection(&mut self, name: &ClientName, id: ConnectionId) {
+        let Some(client) = self.by_name.get_mut(name) else { return };
+        client.connections.remove(&id);
+        client.left = Some(Instant::now());
+    }
+
+    /// Undoes [`ClientRegistry::add`] for a connection. A name that never had another connection is forgotten.
+    fn withdraw_connection(&mut self, name: &ClientName, id: ConnectionId) {
+        let Some(client) = self.by_name.get_mut(name) else { return };
+        client.connections.remove(&id);
+
+        let connects_before = client.activity.counts[Count::Connects as usize].fetch_sub(1, Relaxed);
+        let was_only_connection = connects_before == 1;
+        if was_only_connection {
+            self.by_name.remove(name);
+        }
     }
 }
 
 impl Client {
+    fn is_connected(&self) -> bool {
+        !self.connections.is_empty()
+    }
+
     fn has_left_after(&self, cutoff: Option<Instant>) -> bool {
         let Some(left_at) = self.left else { return false };
         cutoff.is_none_or(|cutoff| left_at > cutoff)
@@ -92,19 +114,11 @@ impl ClientRegistry {
 
     /// Removes a connection that has ended, or, with `is_renamed`, one that counts under another [`ClientName`] from now on.
     pub fn remove(&self, name: &ClientName, id: ConnectionId, is_renamed: bool) {
-        let clients = &mut self.0.lock().by_name;
-        let Some(client) = clients.get_mut(name) else { return };
-        client.connections.remove(&id);
-        if !is_renamed {
-            client.left = Some(Instant::now());
-            return;
-        }
-
-        // Undo the count that `add` has made for this connection. A name that never had another connection is forgotten.
-        let connects_before = client.activity.counts[Count::Connects as usize].fetch_sub(1, Relaxed);
-        let was_only_connection = connects_before == 1;
-        if was_only_connection {
-            clients.remove(name);
+        let mut clients = self.0.lock();
+        if is_renamed {
+            clients.withdraw_connection(name, id);
+        } else {
+            clients.end_connection(name, id);
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Each partition is stored in a *shard*, and the broker that owns the shard leads the partition. A *move* takes a partition to
 //! another shard. The coordinator of a group or transaction is the leader of the internal partition that stores its state.
+//! A *lease* is a broker's right to serve a shard for a limited time.
 
 mod features;
 mod leases;
@@ -98,12 +99,13 @@ impl ClusterServices {
     }
 
     /// Finds the partition's leader by the newest catalog, because `topic` may be from before a move.
+    ///
+    /// [`Membership::leader_of`] chooses between two candidates: this broker, if it has the partition open, and another broker that is
+    /// known as the shard's owner. The higher epoch wins.
     pub fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
         let id = topic.partition_id(index);
         let Some(placement) = self.catalog.image().moves.placed(id) else {
-            // The partition has never moved, so its leader epoch is the epoch of its shard.
-            let epoch = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
-            return self.membership.leader_of(topic.shard(index), epoch);
+            return self.leader_of_unmoved(topic, index);
         };
 
         // The leader epoch of a moved partition is the epoch of its shard plus an offset, so that it never goes back.
@@ -112,6 +114,12 @@ impl ClusterServices {
         let shard_epoch = open_partition.map(|partition| partition.leader_epoch() - placement.epoch_offset);
         let owner = self.membership.leader_of(Some(placement.shard), shard_epoch)?;
         Some(Leader { epoch: owner.epoch.checked_add(placement.epoch_offset)?, ..owner })
+    }
+
+    /// The leader epoch of a partition that has never moved is the epoch of its shard.
+    fn leader_of_unmoved(&self, topic: &Topic, index: i32) -> Option<Leader> {
+        let epoch_if_open_here = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
+        self.membership.leader_of(topic.shard(index), epoch_if_open_here)
     }
 
     pub fn leader_location(&self, topic: &Topic, index: i32) -> LeaderLocation {
@@ -172,11 +180,14 @@ impl ClusterServices {
             return true;
         }
 
-        (0..topic.partitions).any(|index| {
-            let leader = topic.shard(index).and_then(|shard| self.membership.leader(shard));
-            let is_led_by_peer = leader.is_some_and(|leader| leader.id != self.membership.id());
-            !is_led_by_peer && self.partition(topic, index).is_err()
-        })
+        (0..topic.partitions).any(|index| !self.is_served(topic, index))
+    }
+
+    /// Whether a peer leads the partition, or this broker has it open.
+    fn is_served(&self, topic: &Topic, index: i32) -> bool {
+        let leader = topic.shard(index).and_then(|shard| self.membership.leader(shard));
+        let is_led_by_peer = leader.is_some_and(|leader| leader.id != self.membership.id());
+        is_led_by_peer || self.partition(topic, index).is_ok()
     }
 }
 

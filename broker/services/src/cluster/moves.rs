@@ -136,18 +136,11 @@ impl ClusterServices {
                 return Ok(view);
             }
 
-            // The controller may be about to give an unowned shard to one of these brokers, so wait for that first.
-            let all_shards_have_owners = view.shards.len() >= shard_count as usize;
-            if all_shards_have_owners {
-                let is_overdue = !has_added_shards && started.elapsed() >= JOIN_TIME;
-                // The shards that are enough for the last broker in the queue also serve the brokers before it.
-                let new_shards =
-                    brokers_without_shard.iter().map(|id| shards_to_add(&view, *id, is_overdue)).max().unwrap_or(0);
-                if new_shards > 0 {
-                    let total_shards = (shard_count + new_shards).min(lockgate_common::limits::SHARDS);
-                    self.catalog.add_data_shards(total_shards).await?;
-                    has_added_shards = true;
-                }
+            // Only the first addition may be forced by time. After it, the brokers wait for the shards that were added.
+            let is_overdue = !has_added_shards && started.elapsed() >= JOIN_TIME;
+            if let Some(total_shards) = raised_shard_count(&view, shard_count, &brokers_without_shard, is_overdue) {
+                self.catalog.add_data_shards(total_shards).await?;
+                has_added_shards = true;
             }
             sleep(VIEW_CHECK_INTERVAL).await;
         }
@@ -164,6 +157,22 @@ fn start_unless_damaged(
         Some(reason) => Err(MoveRefusal::Damaged(reason.clone())),
         None => plan.start(request),
     }
+}
+
+/// The total of data shards that gives each of `brokers` one, within the cluster's limit. `None` if it is better to wait.
+fn raised_shard_count(view: &View, shard_count: u32, brokers: &[BrokerId], is_overdue: bool) -> Option<u32> {
+    // The controller may be about to give an unowned shard to one of these brokers, so wait for that first.
+    let owned_shards = view.shards.len();
+    if owned_shards < shard_count as usize {
+        return None;
+    }
+
+    // The shards that are enough for the broker that is served last also serve the others.
+    let new_shards = brokers.iter().map(|id| shards_to_add(view, *id, is_overdue)).max()?;
+    if new_shards == 0 {
+        return None;
+    }
+    Some((shard_count + new_shards).min(lockgate_common::limits::SHARDS))
 }
 
 /// Returns how many shards have to be added so that `broker` gets one, or 0 if none should be added now.

@@ -107,12 +107,14 @@ fn change_topic(
     let configs = apply_edits(base_configs, edits, known_topic_config, &old_values, ResponseError::InvalidConfig)?;
 
     topic_config::validate_together(&configs, &defaults).map_err(invalid)?;
+    // A new value of `acknowledge` has to work on all brokers, and the schema registry's topic has to stay compacted.
     acknowledgement::check_change(config, image, &topic.configs, &configs)?;
     schemas::check_configs(config, image, topic, &configs)?;
     if configs == topic.configs {
         return Ok(Vec::new());
     }
 
+    // A mirrored topic takes its configs from its mirror, and no value may move further from a rule of the topic's namespace.
     mirrors::check_own_configs(topic)?;
     namespaces::Rules::check_change(image, topic, &configs, &defaults)?;
     Ok(vec![CatalogRecord::Topic(Topic { configs, ..topic.clone() })])
@@ -162,7 +164,8 @@ fn change_group(
     group_config::validate_together(&configs, default_times, image, session_timeouts).map_err(invalid)?;
     config.share_groups.validate_change(old_configs, &configs).map_err(invalid)?;
 
-    // These two checks also update hidden configs that the broker keeps for the group.
+    // Check the user's right on the dead letter topic, and the limit of groups with configs. Both calls may also note the user in
+    // a hidden config of the group.
     dead_letters::admit(image, access, edits, &mut configs)?;
     group_limit::admit(image, access, old_configs, &mut configs)?;
 
@@ -245,6 +248,7 @@ fn changed_records(
 }
 
 /// Returns `base_configs` with the edits applied. `look_up` finds a config by its name in the request.
+/// A value that its config does not allow is refused with `invalid_value_code`.
 fn apply_edits(
     base_configs: &BTreeMap<String, String>,
     edits: &[(String, ConfigEdit)],
@@ -264,25 +268,33 @@ fn apply_edits(
             Err(error) => return Err(error),
         };
 
-        let value = match edit {
-            ConfigEdit::Delete => {
-                configs.remove(stored_name);
-                continue;
-            }
-            ConfigEdit::Set(value) => topic_config::normalize(definition.kind, value),
-            ConfigEdit::Append(_) | ConfigEdit::Subtract(_) if definition.kind != ConfigType::List => {
-                let verb = if matches!(edit, ConfigEdit::Append(_)) { "append" } else { "subtract" };
-                return Err(invalid(format!("Config value {verb} is not allowed for config key: {name}")));
-            }
-            ConfigEdit::Append(items) => append_items(old_values.get(definition), items),
-            ConfigEdit::Subtract(items) => subtract_items(old_values.get(definition), items),
-        };
-
-        topic_config::check_value(name, definition.kind, definition.valid, &value)
-            .map_err(|reason| (invalid_value_code, reason))?;
-        configs.insert(stored_name.to_owned(), value);
+        if let Some(value) = value_after(edit, name, definition, old_values)? {
+            topic_config::check_value(name, definition.kind, definition.valid, &value)
+                .map_err(|reason| (invalid_value_code, reason))?;
+            configs.insert(stored_name.to_owned(), value);
+        } else {
+            configs.remove(stored_name);
+        }
     }
     Ok(configs)
+}
+
+/// The value that an edit gives the config `name`, or `None` if it deletes the config.
+fn value_after(
+    edit: &ConfigEdit,
+    name: &str,
+    definition: &ConfigDefinition,
+    old_values: &EffectiveValues<'_>,
+) -> Result<Option<String>, ConfigsError> {
+    let is_list = definition.kind == ConfigType::List;
+    match edit {
+        ConfigEdit::Delete => Ok(None),
+        ConfigEdit::Set(value) => Ok(Some(topic_config::normalize(definition.kind, value))),
+        ConfigEdit::Append(items) if is_list => Ok(Some(append_items(old_values.get(definition), items))),
+        ConfigEdit::Subtract(items) if is_list => Ok(Some(subtract_items(old_values.get(definition), items))),
+        ConfigEdit::Append(_) => Err(invalid(format!("Config value append is not allowed for config key: {name}"))),
+        ConfigEdit::Subtract(_) => Err(invalid(format!("Config value subtract is not allowed for config key: {name}"))),
+    }
 }
 
 /// Adds items to a comma-separated list, except those that it already has.

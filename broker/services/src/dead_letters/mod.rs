@@ -141,20 +141,26 @@ fn sets_config(edits: &[(String, ConfigEdit)], config_name: &str) -> bool {
 pub(crate) fn chooses_copies(image: &CatalogImage, alteration: &ConfigAlteration) -> bool {
     let Ok(edits) = &alteration.edits else { return false };
 
-    // Work out the configs after the edits. Append and subtract are valid only for lists, which the dead letter configs are not,
-    // so their results do not matter here.
-    let mut configs = match image.group_configs.get(alteration.resource_name.as_str()) {
+    let base_configs = match image.group_configs.get(alteration.resource_name.as_str()) {
         Some(stored_configs) if !alteration.replace => stored_configs.clone(),
         _ => BTreeMap::new(),
     };
+    dead_letters_after(base_configs, edits).is_some_and(|config| config.copies_records && is_chosen(edits, &config))
+}
+
+/// A group's settings for dead letters after the edits. `None` if it then has no dead letter topic.
+fn dead_letters_after(
+    mut configs: BTreeMap<String, String>,
+    edits: &[(String, ConfigEdit)],
+) -> Option<DeadLetterConfig> {
     for (name, edit) in edits {
         match edit {
             ConfigEdit::Set(value) => configs.insert(name.clone(), value.trim().to_owned()),
+            // Append and subtract are valid only for lists, which the dead letter configs are not, so their results do not matter.
             ConfigEdit::Delete | ConfigEdit::Append(_) | ConfigEdit::Subtract(_) => configs.remove(name),
         };
     }
-
-    DeadLetterConfig::of(&configs).is_some_and(|config| config.copies_records && is_chosen(edits, &config))
+    DeadLetterConfig::of(&configs)
 }
 
 /// Checks that the user may send dead letters to the topic that the edits choose. `configs` are the group's configs after the
@@ -177,6 +183,16 @@ pub fn admit(
         return Ok(());
     }
 
+    check_choice(image, access, &dead_letters)?;
+    if has_copies {
+        let author = CopyAuthor::of(access.session());
+        configs.insert(AUTHOR_CONFIG.to_owned(), serde_json::json!(author).to_string());
+    }
+    Ok(())
+}
+
+/// Checks that the user may write to the dead letter topic. For copies, that right must not depend on a group that owns the namespace.
+fn check_choice(image: &CatalogImage, access: &Access, dead_letters: &DeadLetterConfig) -> Result<(), ConfigsError> {
     let topic = &dead_letters.topic;
     if !access.allows(Operation::Write, ResourceType::Topic, topic) {
         let message =
@@ -185,16 +201,14 @@ pub fn admit(
     }
     check_writable(image, topic).map_err(|message| (ResponseError::InvalidConfig, message))?;
 
-    if has_copies {
-        if !access.without_ownership_through_groups().allows(Operation::Write, ResourceType::Topic, topic) {
-            let message = format!(
-                "{DEAD_LETTER_COPIES} would outlast your membership in the group that owns the namespace; set it as an \
-                 owner that is a user"
-            );
-            return Err((ResponseError::TopicAuthorizationFailed, message));
-        }
-        let author = CopyAuthor::of(access.session());
-        configs.insert(AUTHOR_CONFIG.to_owned(), serde_json::json!(author).to_string());
+    if dead_letters.copies_records
+        && !access.without_ownership_through_groups().allows(Operation::Write, ResourceType::Topic, topic)
+    {
+        let message = format!(
+            "{DEAD_LETTER_COPIES} would outlast your membership in the group that owns the namespace; set it as an \
+             owner that is a user"
+        );
+        return Err((ResponseError::TopicAuthorizationFailed, message));
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ use crate::cluster::{CoordinatorKey, LeaderLocation};
 use crate::control::{ControlError, to_json};
 use crate::namespaces::CheckStage;
 use crate::peers::{PeerApi, RelayedRequest};
-use crate::topics::TopicAdmission;
+use crate::topics::{Addition, TopicAdmission};
 
 /// The reason that is given when the catalog shows no problem. It is vague because only the partition's leader knows more.
 const OTHER_REASON: &str = "they are being written, or wait for a worker's first fetch after a restart or failover; \
@@ -122,7 +122,8 @@ impl Services {
     fn topic_creation_problem(&self, image: &CatalogImage, name: &str) -> Option<String> {
         let partitions = self.config.default_partitions.unsigned_abs().into();
         let mut admission = TopicAdmission::new(self, image, CheckStage::Preliminary);
-        match admission.admit_to_namespace(name, partitions, Some(&new_topic_configs())) {
+        let configs = new_topic_configs();
+        match admission.admit_to_namespace(name, partitions, Addition::Topic { configs: &configs }) {
             Ok(()) => None,
             Err(error) => Some(format!("the dead letter topic cannot be created: {error}")),
         }

@@ -32,11 +32,18 @@ pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>
         }
 
         let is_controller = catalog.leads();
-        if is_controller && let Err(error) = purge_due(&services, &*clock).await {
-            tracing::warn!(reason = error.reason, "deleted topic not purged, retrying");
-            tokio::time::sleep(PURGE_RETRY_PAUSE).await;
+        if is_controller {
+            purge_due_or_pause(&services, &*clock).await;
         }
         tokio::time::sleep(PURGE_CHECK_INTERVAL).await;
+    }
+}
+
+/// Purges the topics that are due. After a failure, it logs the reason and pauses.
+async fn purge_due_or_pause(services: &Services, clock: &dyn Clock) {
+    if let Err(error) = purge_due(services, clock).await {
+        tracing::warn!(reason = error.reason, "deleted topic not purged, retrying");
+        tokio::time::sleep(PURGE_RETRY_PAUSE).await;
     }
 }
 
@@ -66,7 +73,9 @@ async fn purge_for_disk_space(cluster: &ClusterServices, reserve_bytes: u64) -> 
     for (partition, bytes) in cluster.logs.sizes() {
         *bytes_by_topic.entry(partition.topic).or_default() += bytes;
     }
-    for retained in oldest_with(&cluster.catalog.image(), &bytes_by_topic, bytes_to_free) {
+    let image = cluster.catalog.image();
+    let topics_to_purge = oldest_with(&image, &bytes_by_topic, bytes_to_free);
+    for retained in topics_to_purge {
         finish(cluster, retained, "disk space").await?;
         tracing::warn!(topic = %retained.topic.name, "deleted topic purged early: the data volume is almost full");
     }
@@ -84,6 +93,7 @@ async fn finish(cluster: &ClusterServices, retained: &RetainedTopic, cause: &'st
         purge(&cluster, id, cause, |current| current.deletion == deletion).await?;
         Ok(())
     };
+    // There is no result if the task panics or the runtime stops. A topic that is still retained is found by the next check.
     logs.run_to_completion(purge_task).await.unwrap_or(Ok(()))
 }
 

@@ -44,6 +44,24 @@ pub(super) enum NextRecord {
     NoneBelow(Offset),
 }
 
+impl NextRecord {
+    /// Whether a cached value still holds. "No record" does only until the high watermark moves.
+    fn is_valid_at(self, high_watermark: Offset) -> bool {
+        match self {
+            Self::Found { .. } => true,
+            Self::NoneBelow(watermark) => watermark == high_watermark,
+        }
+    }
+
+    /// A record from the last stable offset on may belong to an open transaction, and may still be aborted.
+    fn may_be_cached(self, last_stable: Offset) -> bool {
+        match self {
+            Self::Found { offset, .. } => offset < last_stable,
+            Self::NoneBelow(_) => true,
+        }
+    }
+}
+
 /// The broker that is asked for the backlog of a position.
 #[derive(PartialEq, Eq, Hash)]
 enum Source {
@@ -68,12 +86,11 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// How long a record has waited: the age of its timestamp, unless it is known to have arrived later. `None` without an age.
-    fn estimate_wait(&self, partition: PartitionId, offset: Offset, age_ms: Option<u64>) -> Option<Duration> {
-        let age = Duration::from_millis(age_ms?);
+    /// How long a record has waited: the `age` of its timestamp, unless it is known to have arrived later.
+    fn estimate_wait(&self, partition: PartitionId, offset: Offset, age: Duration) -> Duration {
         match self.longest_wait(partition, offset) {
-            Some(longest_wait) => Some(age.min(longest_wait)),
-            None => Some(age),
+            Some(longest_wait) => age.min(longest_wait),
+            None => age,
         }
     }
 
@@ -182,7 +199,8 @@ impl Services {
 
         // A negative timestamp means that the record has none.
         let age_ms = if timestamp < 0 { None } else { Some((self.clock.now_ms() - timestamp).max(0) as u64) };
-        let wait = self.admin.health.arrivals.lock().estimate_wait(partition.id(), offset, age_ms);
+        let age = age_ms.map(Duration::from_millis);
+        let wait = age.map(|age| self.admin.health.arrivals.lock().estimate_wait(partition.id(), offset, age));
         Some(Backlog {
             log_start,
             seconds: wait.map(|wait| wait.as_secs()),
@@ -196,27 +214,27 @@ impl Services {
         let bounds = partition.bounds();
         let key = (partition.id(), from);
         let cache_entry = self.admin.health.timestamps.lock().get(&key).copied();
-        match cache_entry {
-            Some(NextRecord::Found { .. }) => return cache_entry,
-            // "No record" is valid only until the high watermark moves.
-            Some(NextRecord::NoneBelow(watermark)) if watermark == bounds.high_watermark => return cache_entry,
-            Some(NextRecord::NoneBelow(_)) | None => {}
+        if let Some(cached) = cache_entry
+            && cached.is_valid_at(bounds.high_watermark)
+        {
+            return Some(cached);
         }
 
         let next = match partition.next_record(from).await.ok()? {
             Some(record) => NextRecord::Found { offset: record.offset, timestamp: record.timestamp },
             None => NextRecord::NoneBelow(bounds.high_watermark),
         };
-        // A record of an open transaction may still be aborted, so it is not cached.
-        if matches!(next, NextRecord::Found { offset, .. } if offset >= bounds.last_stable) {
-            return Some(next);
+        if next.may_be_cached(bounds.last_stable) {
+            self.cache_next_record(key, next);
         }
+        Some(next)
+    }
 
+    fn cache_next_record(&self, key: (PartitionId, Offset), next: NextRecord) {
         let mut cache = self.admin.health.timestamps.lock();
         if cache.len() >= MAX_CACHED {
             cache.clear();
         }
         cache.insert(key, next);
-        Some(next)
     }
 }

@@ -47,6 +47,15 @@ impl Effective<'_> {
     }
 }
 
+/// What a topic was before the change that is checked.
+#[derive(Clone, Copy)]
+enum Before<'a> {
+    /// It is checked as a new topic, and has to meet all rules.
+    NoTopic,
+    /// It had these configs. A value that was wrong in them may stay, or come closer to its rule.
+    Configs(Effective<'a>),
+}
+
 /// How a value misses its rule.
 struct Deviation {
     /// How far a number is outside of its range, or [`MAX_DISTANCE`].
@@ -74,14 +83,18 @@ impl<'a> Rules<'a> {
 
     /// Returns all violations of a topic.
     pub(crate) fn of_topic(&self, name: &str, configs: &Configs, defaults: &TopicDefaults<'_>) -> Vec<String> {
-        let Some(name_to_check) = self.subject_to_rules(name) else { return Vec::new() };
+        if self.is_exempt(name) {
+            return Vec::new();
+        }
+
+        let name_to_check = self.name_to_check(name);
         let mut violations = Vec::new();
         if let Some(pattern) = &self.namespace.spec.topics.name_pattern
             && self.name.as_ref().is_some_and(|regex| !regex.is_match(name_to_check))
         {
             violations.push(format!("topic '{name}': the name does not match {pattern}"));
         }
-        violations.extend(self.of_new_configs(name, Effective { own: configs, defaults }));
+        violations.extend(self.of_configs(name, Before::NoTopic, Effective { own: configs, defaults }));
         violations
     }
 
@@ -89,7 +102,8 @@ impl<'a> Rules<'a> {
     pub(super) fn warnings(&self, defaults: &TopicDefaults<'_>) -> Vec<String> {
         let prefix = &self.namespace.spec.prefix;
         let only_defaults = Effective { own: &Configs::new(), defaults };
-        let mut warnings = self.of_new_configs(&format!("{prefix}*"), only_defaults);
+        let mut warnings = self.of_configs(&format!("{prefix}*"), Before::NoTopic, only_defaults);
+        // `excludes_prefix` returns `None` if it cannot decide, which gives no warning.
         if let Some(pattern) = &self.name
             && excludes_prefix(pattern, prefix) == Some(true)
         {
@@ -109,45 +123,43 @@ impl<'a> Rules<'a> {
         let Some(namespace) = image.namespaces.of(ResourceType::Topic, name) else { return Ok(()) };
         let before = Effective { own: &topic.configs, defaults };
         let after = Effective { own: configs, defaults };
-        let violations = Rules::new(namespace).of_configs(name, Some(before), after);
+        let violations = Rules::new(namespace).of_configs(name, Before::Configs(before), after);
         enforce(namespace, violations, CheckStage::Final)
     }
 
-    /// Returns the name that the rules apply to, or `None` if the topic is exempt.
+    /// Returns the name that the rules apply to.
     /// In the namespace `shop.`, the dead letter topic `dlq.shop.orders` is checked as `shop.orders`.
-    fn subject_to_rules<'n>(&self, name: &'n str) -> Option<&'n str> {
+    fn name_to_check<'n>(&self, name: &'n str) -> &'n str {
         let StoredNamespace { spec, dead_letter_prefix, .. } = self.namespace;
-        let name_to_check = match dead_letter_prefix {
+        match dead_letter_prefix {
             Some(prefix) if name.starts_with(prefix) => {
                 // `prefix` is `dlq.shop.` in the example. Strip only the part before the namespace's own prefix.
                 let marker_length = prefix.len() - spec.prefix.len();
                 &name[marker_length..]
             }
             _ => name,
-        };
-
-        let is_exempt = self.exempt.iter().any(|regex| regex.is_match(name) || regex.is_match(name_to_check));
-        if is_exempt { None } else { Some(name_to_check) }
+        }
     }
 
-    /// Returns the violations of the rules for configs by a new topic, which has no earlier configs.
-    fn of_new_configs(&self, topic: &str, configs: Effective<'_>) -> Vec<String> {
-        self.of_configs(topic, None, configs)
+    fn is_exempt(&self, name: &str) -> bool {
+        let name_to_check = self.name_to_check(name);
+        self.exempt.iter().any(|regex| regex.is_match(name) || regex.is_match(name_to_check))
     }
 
-    /// Returns the violations of the rules for configs. A value that was wrong `before` may stay, or come closer to its rule.
-    fn of_configs(&self, topic: &str, before: Option<Effective<'_>>, after: Effective<'_>) -> Vec<String> {
-        let mut violations = Vec::new();
-        let is_exempt = self.subject_to_rules(topic).is_none();
-        if is_exempt {
-            return violations;
+    /// Returns the violations of the rules for configs.
+    fn of_configs(&self, topic: &str, before: Before<'_>, after: Effective<'_>) -> Vec<String> {
+        if self.is_exempt(topic) {
+            return Vec::new();
         }
 
+        let mut violations = Vec::new();
         for (name, rule) in &self.namespace.spec.topics.configs {
             let Some(config) = topic_config::find(name) else { continue };
             let value = after.value_of(config);
             let Some(Deviation { distance, expected }) = deviation(rule, &value) else { continue };
-            if before.is_some_and(|before| is_tolerated(rule, &before.value_of(config), &value, distance)) {
+            if let Before::Configs(old_configs) = before
+                && is_tolerated(rule, &old_configs.value_of(config), &value, distance)
+            {
                 continue;
             }
 
@@ -233,7 +245,7 @@ pub(crate) fn check_new_defaults(
         for topic in namespace.topics(image) {
             let before = Effective { own: &topic.configs, defaults: old_defaults };
             let after = Effective { own: &topic.configs, defaults: new_defaults };
-            let violations = rules.of_configs(topic.name.as_str(), Some(before), after);
+            let violations = rules.of_configs(topic.name.as_str(), Before::Configs(before), after);
             // One topic is enough to refuse the change, or to report it.
             if !violations.is_empty() {
                 enforce(namespace, violations, CheckStage::Final)?;

@@ -50,6 +50,15 @@ pub(crate) struct TopicAdmission<'a> {
     namespaces: HashMap<&'a str, NamespaceState<'a>>,
 }
 
+/// What a request adds, which decides whether the namespace's rules are checked besides its limit.
+#[derive(Clone, Copy)]
+pub(crate) enum Addition<'a> {
+    /// A topic whose name and configs have to meet the rules.
+    Topic { configs: &'a BTreeMap<String, String> },
+    /// Further partitions of an existing topic.
+    Partitions,
+}
+
 struct NamespaceState<'a> {
     rules: Rules<'a>,
     /// Includes the partitions that were admitted so far.
@@ -62,12 +71,12 @@ impl<'a> TopicAdmission<'a> {
     }
 
     pub(crate) fn admit_topic(&mut self, topic: &Topic) -> Result<(), TopicError> {
-        self.admit(topic, topic.partitions, Some(&topic.configs))
+        self.admit(topic, topic.partitions, Addition::Topic { configs: &topic.configs })
     }
 
     /// Admits further partitions of an existing topic. Its name and configs are not checked again.
     pub(crate) fn admit_partitions(&mut self, topic: &Topic, new_partitions: i32) -> Result<(), TopicError> {
-        self.admit(topic, new_partitions, None)
+        self.admit(topic, new_partitions, Addition::Partitions)
     }
 
     /// Admits a deleted topic that is restored under another name. Its partitions kept counting while it was deleted, so they
@@ -76,19 +85,14 @@ impl<'a> TopicAdmission<'a> {
         let old_namespace = self.image.namespaces.of(ResourceType::Topic, old_name);
         let new_namespace = self.image.namespaces.of(ResourceType::Topic, topic.name.as_str());
         let new_partitions = if old_namespace == new_namespace { 0 } else { topic.partitions.unsigned_abs() };
-        self.admit_to_namespace(topic.name.as_str(), new_partitions.into(), Some(&topic.configs))
+        self.admit_to_namespace(topic.name.as_str(), new_partitions.into(), Addition::Topic { configs: &topic.configs })
     }
 
     /// Checks the limit of the cluster, then calls [`Self::admit_to_namespace`], and counts the partitions as added.
-    fn admit(
-        &mut self,
-        topic: &Topic,
-        new_partitions: i32,
-        configs: Option<&BTreeMap<String, String>>,
-    ) -> Result<(), TopicError> {
+    fn admit(&mut self, topic: &Topic, new_partitions: i32, addition: Addition<'_>) -> Result<(), TopicError> {
         let new_partitions = u64::from(new_partitions.unsigned_abs());
         self.check_cluster_limit(topic, new_partitions)?;
-        self.admit_to_namespace(topic.name.as_str(), new_partitions, configs)?;
+        self.admit_to_namespace(topic.name.as_str(), new_partitions, addition)?;
         self.added += new_partitions;
         Ok(())
     }
@@ -120,7 +124,9 @@ impl<'a> TopicAdmission<'a> {
         let Some(holder) = topic.holder.as_deref() else { return false };
         let by_holder = self.held.get_or_init(|| partitions_by_holder(self.image));
         let own_partitions = by_holder.get(holder).copied().unwrap_or(0);
-        if limit.admits(partition_count, new_partitions, || Some(own_partitions + self.added)) {
+        let count_held_partitions = || Some(own_partitions + self.added);
+        let fits_into_reserve = limit.admits(partition_count, new_partitions, count_held_partitions);
+        if fits_into_reserve {
             return true;
         }
 
@@ -129,13 +135,12 @@ impl<'a> TopicAdmission<'a> {
         limit.admits_after_failover(by_holder.values().copied(), own_partitions, self.added + new_partitions)
     }
 
-    /// Checks that the topic's namespace has room for the new partitions. For a new topic, its name and `configs` are also checked
-    /// against the namespace's rules. For a topic that only grows, `configs` is `None`.
+    /// Checks that the topic's namespace has room for the new partitions, and that a new topic meets the namespace's rules.
     pub(crate) fn admit_to_namespace(
         &mut self,
         name: &str,
         new_partitions: u64,
-        configs: Option<&BTreeMap<String, String>>,
+        addition: Addition<'_>,
     ) -> Result<(), TopicError> {
         let image = self.image;
         let Some(namespace) = image.namespaces.of(ResourceType::Topic, name) else { return Ok(()) };
@@ -146,9 +151,9 @@ impl<'a> TopicAdmission<'a> {
             });
 
         let defaults = self.services.topic_defaults(image);
-        let mut violations = match configs {
-            Some(configs) => rules.of_topic(name, configs, &defaults),
-            None => Vec::new(),
+        let mut violations = match addition {
+            Addition::Topic { configs } => rules.of_topic(name, configs, &defaults),
+            Addition::Partitions => Vec::new(),
         };
         if let Some(limit) = namespace.spec.limits.partitions
             && new_partitions > 0

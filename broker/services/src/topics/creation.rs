@@ -80,6 +80,7 @@ async fn create(
         return topics;
     }
 
+    // Refuse the topics with `acknowledge = "auto"` unless all brokers support it.
     acknowledgement::admit_topics(services, &mut topics).await;
     if services.cluster.membership.is_single_broker() {
         create_on_disk(services, &mut topics).await;
@@ -95,10 +96,10 @@ async fn create(
 async fn create_on_disk(services: &Services, topics: &mut [Result<Arc<Topic>, TopicError>]) {
     for PartitionFailure { topic_position, error } in create_partitions(services, topics).await {
         // Several partitions of a topic may fail. Only the first failure finds the topic here, and cleans up.
-        let previous_result = std::mem::replace(&mut topics[topic_position], Err(TopicError::Log(error)));
-        if let Ok(topic) = previous_result {
-            delete_partitions(&services.cluster, &topic, FIRST_PARTITION).await;
+        if let Ok(topic) = &topics[topic_position] {
+            delete_partitions(&services.cluster, topic, FIRST_PARTITION).await;
         }
+        topics[topic_position] = Err(TopicError::Log(error));
     }
 }
 
@@ -148,7 +149,7 @@ async fn record_topics(
     let valid_topics: Vec<_> = topics.iter().flatten().cloned().collect();
     let change =
         services.cluster.catalog.change(|image| Ok::<_, Infallible>(decide_records(services, image, &valid_topics)));
-    let mut errors_by_id = match change.await {
+    let errors_by_id = match change.await {
         Ok(errors_by_id) => errors_by_id,
         // The result of the change is unknown, so the partitions stay. The next start sets them aside if their topics do not exist.
         Err(ChangeError::Catalog(error)) => {
@@ -159,23 +160,29 @@ async fn record_topics(
         }
     };
 
-    for result in &mut topics {
-        let Ok(topic) = result else { continue };
-        let refusal = errors_by_id.remove(&topic.id);
-        if let Some(error) = refusal {
-            if services.cluster.membership.is_single_broker() {
-                delete_partitions(&services.cluster, topic, FIRST_PARTITION).await;
-            }
-            *result = Err(error);
-        }
-    }
-
+    undo_refused(services, &mut topics, errors_by_id).await;
     for topic in topics.iter().flatten() {
         for (name, value) in &topic.configs {
             crate::configs::warn_of_tiered_storage(&services.cluster, topic.name.as_str(), name, value);
         }
     }
     topics
+}
+
+/// Replaces the topics that the catalog change has refused with their errors. A single broker deletes their partitions.
+async fn undo_refused(
+    services: &Services,
+    topics: &mut [Result<Arc<Topic>, TopicError>],
+    mut errors_by_id: HashMap<Uuid, TopicError>,
+) {
+    for result in topics {
+        let Ok(topic) = result else { continue };
+        let Some(error) = errors_by_id.remove(&topic.id) else { continue };
+        if services.cluster.membership.is_single_broker() {
+            delete_partitions(&services.cluster, topic, FIRST_PARTITION).await;
+        }
+        *result = Err(error);
+    }
 }
 
 /// Returns the records of the topics that can still be created, and the errors of the others. Another request may have taken
@@ -191,17 +198,29 @@ fn decide_records(
     let mut records = Vec::new();
     let mut errors_by_id = HashMap::new();
     for topic in topics {
-        if image.topics.contains_key(&topic.name) || collision_keys.colliding(&topic.name).is_some() {
-            errors_by_id.insert(topic.id, TopicError::Exists(topic.name.clone()));
-        } else if topic.mirror.is_some() && image.fetching_mirror(topic).is_none() {
-            errors_by_id.insert(topic.id, TopicError::Protected("its mirror is not running".to_owned()));
-        } else if let Err(error) = admission.admit_topic(topic) {
+        if let Err(error) = admit_again(image, &collision_keys, &mut admission, topic) {
             errors_by_id.insert(topic.id, error);
         } else {
             records.push(CatalogRecord::Topic(Topic::clone(topic)));
         }
     }
     (records, errors_by_id)
+}
+
+/// Checks a validated topic against the newest catalog. If it passes, `admission` counts its partitions.
+fn admit_again(
+    image: &CatalogImage,
+    collision_keys: &CollisionKeys,
+    admission: &mut TopicAdmission<'_>,
+    topic: &Topic,
+) -> Result<(), TopicError> {
+    if image.topics.contains_key(&topic.name) || collision_keys.colliding(&topic.name).is_some() {
+        return Err(TopicError::Exists(topic.name.clone()));
+    }
+    if topic.mirror.is_some() && image.fetching_mirror(topic).is_none() {
+        return Err(TopicError::Protected("its mirror is not running".to_owned()));
+    }
+    admission.admit_topic(topic)
 }
 
 pub(crate) fn check_name_is_free(image: &CatalogImage, name: &TopicName) -> Result<(), TopicError> {

@@ -27,7 +27,7 @@ use thiserror::Error;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::admission::{TopicAdmission, partition_limit, partitions_by_holder};
+pub(crate) use self::admission::{Addition, TopicAdmission, partition_limit, partitions_by_holder};
 pub use self::creation::create_topics;
 pub(crate) use self::creation::{check_name_is_free, create_with_origins};
 pub(crate) use self::deletion::delete_partitions;

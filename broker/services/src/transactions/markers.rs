@@ -42,10 +42,10 @@ pub struct LocalMarkerWriter {
 impl LocalMarkerWriter {
     /// Appends the marker to a partition of this broker, and waits until it is durable.
     pub async fn try_write(&self, topic_name: &str, index: i32, marker: EndMarker) -> Result<(), LogError> {
-        match CoordinatorKind::from_topic(topic_name) {
+        let is_offsets_topic = matches!(CoordinatorKind::from_topic(topic_name), Some(CoordinatorKind::Group));
+        if is_offsets_topic {
             // The marker also commits or drops the transaction's pending offsets.
-            Some(CoordinatorKind::Group) => return self.groups.end_transaction(index, marker).await,
-            Some(CoordinatorKind::Transaction) | None => {}
+            return self.groups.end_transaction(index, marker).await;
         }
 
         let image = self.cluster.catalog.image();
@@ -55,17 +55,27 @@ impl LocalMarkerWriter {
         };
         let partition = self.local_partition(topic, index)?;
 
-        if is_former_topic {
-            // If the producer has no open transaction here, it wrote to another topic of this name, and no marker is needed.
-            let bounds = self.cluster.partition(topic, index)?.bounds();
-            let has_no_pending_records = bounds.last_stable == bounds.log_end;
-            if has_no_pending_records && !has_open_transaction(&partition.active_producers()?, marker.producer_id) {
-                // Without the lease, another broker may lead the partition by now, and the state that was read may be stale.
-                return self.cluster.confirm_lease(topic, index).await;
-            }
+        if is_former_topic && !self.may_need_marker(&partition, topic, index, marker.producer_id)? {
+            // That answer counts only if this broker still leads the partition, which its lease proves.
+            return self.cluster.confirm_lease(topic, index).await;
         }
 
         partition.append_marker(marker)?.wait_until_durable().await
+    }
+
+    /// Whether the producer may have an open transaction in this partition of a former topic. If not, it wrote to another topic of
+    /// the same name.
+    fn may_need_marker(
+        &self,
+        partition: &Partition,
+        topic: &Topic,
+        index: i32,
+        producer_id: i64,
+    ) -> Result<bool, LogError> {
+        // Unlike `local_partition`, this lookup fails if the partition has moved to another shard.
+        let bounds = self.cluster.partition(topic, index)?.bounds();
+        let has_pending_records = bounds.last_stable != bounds.log_end;
+        Ok(has_pending_records || has_open_transaction(&partition.active_producers()?, producer_id))
     }
 
     /// Finds the open log of a partition that the catalog has.
@@ -145,7 +155,8 @@ fn find_topic<'a>(image: &'a CatalogImage, name: &str, partition: i32) -> Option
 /// Writes markers to the leaders of their partitions, wherever they are.
 pub struct ClusterMarkerWriter {
     local: LocalMarkerWriter,
-    /// The number of markers that were sent to peers. Each marker carries this count as its `attempt`.
+    /// The number of markers that were sent to peers. Each marker carries this count as its `attempt`, so that the peer can refuse a
+    /// delayed copy of an earlier attempt.
     sent: AtomicU64,
 }
 
@@ -190,7 +201,13 @@ impl ClusterMarkerWriter {
 impl MarkerWriter for ClusterMarkerWriter {
     /// Returns false if the coordinator has to retry.
     fn write<'a>(&'a self, topic: &'a str, partition: i32, marker: EndMarker) -> BoxFuture<'a, bool> {
-        Box::pin(async move { self.write_to_leader(topic, partition, marker).await != MarkerOutcome::Retry })
+        Box::pin(async move {
+            match self.write_to_leader(topic, partition, marker).await {
+                // A fenced marker has an outdated epoch, and must never be written.
+                MarkerOutcome::Written | MarkerOutcome::Fenced => true,
+                MarkerOutcome::Retry => false,
+            }
+        })
     }
 
     fn former_topics(&self, name: &str) -> Vec<(Uuid, i64)> {

@@ -2,6 +2,9 @@
 //!
 //! This *frees* room under the cluster's limits. The request goes to every broker. Each one selects the unused entries that it
 //! coordinates, leaves out those that the caller may not delete, and deletes the rest up to a maximum for one request.
+//!
+//! An entry's *holder* is the principal against whose share of a limit it counts. Groups and transactional ids are deleted inside
+//! `as_coordinator`, which uses `leases` to check before and afterwards that this broker is their coordinator.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -31,8 +34,8 @@ const CONFIGS_PER_REQUEST: usize = 1_000;
 struct Selection<'a> {
     groups: &'a [Arc<str>],
     transactional_ids: &'a [Arc<str>],
-    /// The missing groups whose configs are deleted.
-    configs: &'a [Arc<str>],
+    /// Groups that do not exist. Their configs are deleted.
+    missing_groups: &'a [Arc<str>],
 }
 
 /// The outcome of [`delete_all`].
@@ -70,21 +73,22 @@ impl Services {
         let mut transactional_ids = self.transactions.find_unused(request);
         report.denied += remove_denied(&mut transactional_ids, access, Operation::Write, ResourceType::TransactionalId);
 
-        let mut configs = self.find_unused_configs(request, leases);
-        report.denied += remove_denied(&mut configs, access, Operation::AlterConfigs, ResourceType::Group);
+        let mut missing_groups = self.find_unused_configs(request, leases);
+        report.denied += remove_denied(&mut missing_groups, access, Operation::AlterConfigs, ResourceType::Group);
 
         if request.dry_run {
             report.groups = groups.len() as u64;
             report.group_names = groups.iter().take(FREED_PER_REQUEST).map(|id| id.to_string()).collect();
             report.transactional_ids = transactional_ids.len() as u64;
-            report.group_configs = configs.len() as u64;
+            report.group_configs = missing_groups.len() as u64;
             return report;
         }
 
         groups.truncate(FREED_PER_REQUEST);
         transactional_ids.truncate(FREED_PER_REQUEST);
-        configs.truncate(CONFIGS_PER_REQUEST);
-        let selection = Selection { groups: &groups, transactional_ids: &transactional_ids, configs: &configs };
+        missing_groups.truncate(CONFIGS_PER_REQUEST);
+        let selection =
+            Selection { groups: &groups, transactional_ids: &transactional_ids, missing_groups: &missing_groups };
         self.delete_selection(access, leases, request, selection, &mut report).await;
         report
     }
@@ -98,9 +102,9 @@ impl Services {
         selection: Selection<'_>,
         report: &mut Freed,
     ) {
-        let Selection { groups, transactional_ids, configs } = selection;
+        let Selection { groups, transactional_ids, missing_groups } = selection;
         // The audit entry names one id as an example. Without any id, there is nothing to delete or audit.
-        let Some(first_id) = groups.iter().chain(transactional_ids).chain(configs).next() else { return };
+        let Some(first_id) = groups.iter().chain(transactional_ids).chain(missing_groups).next() else { return };
 
         let resource = format!(
             "prefix={:?} holder={:?} groups={} transactional_ids={} group_configs={} first={first_id}",
@@ -108,7 +112,7 @@ impl Services {
             request.holder.as_deref().unwrap_or_default(),
             groups.len(),
             transactional_ids.len(),
-            configs.len()
+            missing_groups.len()
         );
         let entry = self.audit().begin(access.session(), "FreeUnused", resource);
 
@@ -119,19 +123,25 @@ impl Services {
         let id_deletions = delete_all(transactional_ids, |id| self.free_transactional_id(leases, request, id)).await;
         report.transactional_ids = id_deletions.deleted_ids.len() as u64;
 
-        // Only one error is reported: that of the last step that failed.
-        let mut error = id_deletions.first_error.or(group_deletions.first_error);
-        let change = self.cluster.catalog.change(|image| Ok::<_, Infallible>((config_deletions(image, configs), ())));
-        match change.await {
-            Ok(()) => report.group_configs = configs.len() as u64,
-            Err(ChangeError::Catalog(failure)) => error = Some(failure.code()),
+        let configs_result = self.free_group_configs(missing_groups).await;
+        if configs_result.is_ok() {
+            report.group_configs = missing_groups.len() as u64;
         }
+
+        // Only one error is reported: that of the last step that failed.
+        let error = configs_result.err().or(id_deletions.first_error).or(group_deletions.first_error);
 
         // Some deletions may have succeeded despite an error. So audit any error as a timeout, which stands for "outcome unknown".
         entry.end(error.map(|_| ResponseError::RequestTimedOut));
         if let Some(error) = error {
             report.errors.push(format!("broker {}: {error}", self.cluster.membership.id()));
         }
+    }
+
+    /// Deletes all configs of these groups in one catalog change.
+    async fn free_group_configs(&self, groups: &[Arc<str>]) -> Result<(), ResponseError> {
+        let change = self.cluster.catalog.change(|image| Ok::<_, Infallible>((config_deletions(image, groups), ())));
+        change.await.map_err(|ChangeError::Catalog(error)| error.code())
     }
 
     /// Deletes a transactional id if it is still unused. Returns whether it was deleted.

@@ -62,6 +62,9 @@ const STRAINED_WINDOWS: u32 = 3;
 const MIN_ACTIVE_RATE: f64 = 1.0;
 /// A producer counts as sending one request at a time if the sum of its waits is at most this multiple of its busy time.
 const MAX_OVERLAP: f64 = 1.05;
+/// A topic leaves the bucket if the journal would cost less than this in a month ($). It is half of the saving that a switch to the
+/// bucket needs.
+const NEGLIGIBLE_COST: f64 = MIN_SAVING / 2.0;
 
 #[derive(Default)]
 pub(super) struct AutoChoices {
@@ -100,9 +103,17 @@ struct ShardChoices {
     topics: HashMap<Uuid, TopicChoice>,
 }
 
-/// Totals of one window, or rates per second: each use says which.
+/// A topic's traffic in one window.
 #[derive(Clone, Copy, Default)]
-struct Traffic {
+struct Totals {
+    requests: f64,
+    batches: f64,
+    bytes: f64,
+}
+
+/// Traffic per second.
+#[derive(Clone, Copy, Default)]
+struct Rates {
     requests: f64,
     batches: f64,
     bytes: f64,
@@ -111,8 +122,7 @@ struct Traffic {
 /// What has happened to a topic since the last decision.
 #[derive(Default)]
 struct Window {
-    /// The totals of the window.
-    traffic: Traffic,
+    traffic: Totals,
     /// The highest strain of any of the topic's producers. It is measured only while the topic uses the bucket.
     strain: u32,
     /// Whether the bucket would limit one of the topic's producers. It is estimated only while the topic uses the journal.
@@ -123,11 +133,11 @@ struct Window {
 struct TopicChoice {
     uses_bucket: bool,
     window: Window,
-    /// The moving average of the traffic per second.
-    average: Traffic,
+    /// The moving average of the traffic.
+    average: Rates,
     /// The period that `average` covers. It grows until it reaches the averaging period.
     measured: Duration,
-    /// The sum of the windows' strain. Each window without strain lowers it by one.
+    /// The sum of the windows' strain since the last switch to the bucket. Each window without strain lowers it by one.
     strain: u32,
     /// The length of the current or latest stay.
     stay: Duration,
@@ -231,15 +241,12 @@ impl AutoChoices {
 impl ShardChoices {
     /// Updates the averages of all topics, then chooses journal or bucket for each.
     fn decide(&mut self, shard: u32, round: &Round<'_>) {
-        let mut shared_traffic = Traffic::default();
         for choice in self.topics.values_mut() {
-            choice.update(round);
-            if choice.shares_flushes(round) {
-                shared_traffic.requests += choice.average.requests;
-                shared_traffic.bytes += choice.average.bytes;
-            }
+            choice.update_average(round);
+            choice.extend_stay_if_limited(round.now);
         }
 
+        let shared_traffic = self.shared_traffic(round);
         for (topic_id, choice) in &mut self.topics {
             let used_bucket = choice.uses_bucket;
             choice.decide(shared_traffic, round);
@@ -250,26 +257,38 @@ impl ShardChoices {
 
         self.topics.retain(|_, choice| choice.is_worth_tracking(round.now));
     }
+
+    /// The sum of the averages of the topics that share flushes.
+    fn shared_traffic(&self, round: &Round<'_>) -> Rates {
+        let mut sum = Rates::default();
+        for choice in self.topics.values().filter(|choice| choice.shares_flushes(round)) {
+            sum.requests += choice.average.requests;
+            sum.batches += choice.average.batches;
+            sum.bytes += choice.average.bytes;
+        }
+        sum
+    }
 }
 
-impl Traffic {
+impl Totals {
     fn add_request(&mut self, batches: &[SampledBatch]) {
         self.requests += 1.0;
         self.batches += batches.len() as f64;
         self.bytes += batches.iter().map(|batch| batch.bytes as f64).sum::<f64>();
     }
 
+    fn per_second(self, elapsed: Duration) -> Rates {
+        let seconds = elapsed.as_secs_f64();
+        Rates { requests: self.requests / seconds, batches: self.batches / seconds, bytes: self.bytes / seconds }
+    }
+}
+
+impl Rates {
     /// Moves these average rates towards `current`. With a weight of 0.05, an average of 100 and a current rate of 300 give 110.
     fn move_towards(&mut self, current: Self, weight: f64) {
         self.requests += (current.requests - self.requests) * weight;
         self.batches += (current.batches - self.batches) * weight;
         self.bytes += (current.bytes - self.bytes) * weight;
-    }
-
-    /// Converts the totals of a window to rates.
-    fn per_second(self, elapsed: Duration) -> Self {
-        let seconds = elapsed.as_secs_f64();
-        Self { requests: self.requests / seconds, batches: self.batches / seconds, bytes: self.bytes / seconds }
     }
 }
 
@@ -278,7 +297,7 @@ impl TopicChoice {
         Self {
             uses_bucket: false,
             window: Window::default(),
-            average: Traffic::default(),
+            average: Rates::default(),
             measured: Duration::ZERO,
             strain: 0,
             stay: first_stay,
@@ -305,25 +324,22 @@ impl TopicChoice {
         }
     }
 
-    /// Adds the window that has just ended to the moving averages and to the strain.
-    fn update(&mut self, round: &Round<'_>) {
+    /// Adds the window that has just ended to the moving average.
+    fn update_average(&mut self, round: &Round<'_>) {
         let current = self.window.traffic.per_second(round.elapsed);
 
         // The window counts in proportion to its share of the averaged period, which is never shorter than the window.
         self.measured = (self.measured + round.elapsed).min(round.averaged).max(round.elapsed);
         let weight = round.elapsed.div_duration_f64(self.measured);
         self.average.move_towards(current, weight);
+    }
 
-        if self.window.strain == NO_STRAIN {
-            self.strain = self.strain.saturating_sub(1);
-        } else {
-            self.strain += self.window.strain;
-        }
-
+    /// Keeps the topic in the journal while the bucket would limit one of its producers.
+    fn extend_stay_if_limited(&mut self, now: Instant) {
         if self.window.would_be_limited {
             // Extend the stay beyond the next decision. If the load falls in the middle of the next window, that window has many
             // bytes but a low average batch size, so the producer would wrongly seem able to send larger batches.
-            self.stay_ends = self.stay_ends.max(round.now + 2 * WINDOW);
+            self.stay_ends = self.stay_ends.max(now + 2 * WINDOW);
         }
     }
 
@@ -335,22 +351,24 @@ impl TopicChoice {
     }
 
     /// Chooses journal or bucket for the next window. `shared_traffic` is the total of the shard's topics that share flushes.
-    fn decide(&mut self, shared_traffic: Traffic, round: &Round<'_>) {
+    fn decide(&mut self, shared_traffic: Rates, round: &Round<'_>) {
         let ended_window = std::mem::take(&mut self.window);
         let costs = MonthlyCosts {
+            // The journal's cost is that of copying the records to brokers in other zones.
             journal: round.prices.of_copies(self.average.bytes),
             bucket: self.flush_cost(shared_traffic, round),
         };
 
         if self.uses_bucket {
+            self.add_strain(ended_window.strain);
             self.decide_in_bucket(&costs, round);
-        } else {
-            self.decide_in_journal(&costs, &ended_window, round);
+        } else if round.now >= self.stay_ends && is_bucket_worth_trying(&costs, &ended_window, round) {
+            self.switch_to_bucket();
         }
     }
 
     /// The monthly price of the topic's own flushes, or its part of the shared flushes if that is less.
-    fn flush_cost(&self, shared_traffic: Traffic, round: &Round<'_>) -> f64 {
+    fn flush_cost(&self, shared_traffic: Rates, round: &Round<'_>) -> f64 {
         let cost_alone = round.prices.of_flushes(self.average.requests);
         if !self.shares_flushes(round) {
             return cost_alone;
@@ -361,15 +379,17 @@ impl TopicChoice {
         cost_alone.min(shared_cost * self.average.bytes / shared_traffic.bytes)
     }
 
-    /// Switches to the bucket if the stay is over and the bucket is cheaper.
-    fn decide_in_journal(&mut self, costs: &MonthlyCosts, ended_window: &Window, round: &Round<'_>) {
-        let is_cheaper_on_average = is_cheaper(costs.bucket, costs.journal);
-        // The average stays high for a while after the load has fallen, so the last window has to justify the switch too.
-        let current_rates = ended_window.traffic.per_second(round.elapsed);
-        let is_cheaper_now = is_cheaper(costs.bucket, round.prices.of_copies(current_rates.bytes));
+    fn switch_to_bucket(&mut self) {
+        self.uses_bucket = true;
+        self.strain = NO_STRAIN;
+    }
 
-        self.uses_bucket = round.now >= self.stay_ends && is_cheaper_now && is_cheaper_on_average;
-        self.strain = 0;
+    fn add_strain(&mut self, window_strain: u32) {
+        if window_strain == NO_STRAIN {
+            self.strain = self.strain.saturating_sub(1);
+        } else {
+            self.strain += window_strain;
+        }
     }
 
     /// Returns to the journal if the strain is too high, or the bucket no longer saves money.
@@ -377,7 +397,7 @@ impl TopicChoice {
         if self.strain >= STRAINED_WINDOWS {
             self.double_stay(round);
             self.return_to_journal(round.now);
-        } else if costs.journal <= costs.bucket || costs.journal < MIN_SAVING / 2.0 {
+        } else if costs.journal <= costs.bucket || costs.journal < NEGLIGIBLE_COST {
             // These thresholds are below those for choosing the bucket, so that a topic near them does not flap.
             self.return_to_journal(round.now);
         }
@@ -394,6 +414,15 @@ impl TopicChoice {
         self.uses_bucket = false;
         self.stay_ends = now + self.stay;
     }
+}
+
+/// Whether the bucket would save enough money. [`is_cheaper`] demands a margin of at least [`MIN_SAVING`].
+fn is_bucket_worth_trying(costs: &MonthlyCosts, ended_window: &Window, round: &Round<'_>) -> bool {
+    let is_cheaper_on_average = is_cheaper(costs.bucket, costs.journal);
+    // The average stays high for a while after the load has fallen, so the last window has to justify the switch too.
+    let current_rates = ended_window.traffic.per_second(round.elapsed);
+    let is_cheaper_now = is_cheaper(costs.bucket, round.prices.of_copies(current_rates.bytes));
+    is_cheaper_now && is_cheaper_on_average
 }
 
 /// Whether a producer sends full batches of the default size, and would need more requests in flight than Java allows.

@@ -157,6 +157,7 @@ impl ProduceSample {
     pub fn route(&mut self, services: &Services, topic: &Topic, partition: &Partition, bytes: u64) {
         let config = &services.config;
         let cluster = &services.cluster;
+        // Topics can differ in their acknowledgement only since the storage format that has data objects.
         let may_choose = is_auto(config, topic) && cluster.catalog.image().has_format(Feature::DataObjects);
 
         if may_choose
@@ -178,19 +179,19 @@ impl ProduceSample {
             self.batches.push(SampledBatch { topic: topic.id, shard, bytes });
         }
     }
-}
 
-impl Drop for ProduceSample {
-    fn drop(&mut self) {
-        self.batches.sort_unstable();
-        let now = Instant::now();
+    /// Reports the request to [`AutoChoices`], if it had batches of `auto` topics.
+    fn report_auto_batches(&mut self, now: Instant) {
         if let Some(auto) = self.load.auto.get()
             && !self.auto_batches.is_empty()
         {
             self.auto_batches.sort_unstable();
             auto.lock().add(self.connection, &self.auto_batches, now - self.started);
         }
+    }
 
+    /// Counts the request in the current interval. `self.batches` has to be sorted.
+    fn add_to_interval(&self, now: Instant) {
         let mut intervals = self.load.intervals.lock();
         intervals.advance(now);
         for batches in self.batches.chunk_by(|one, other| one.topic == other.topic) {
@@ -199,6 +200,15 @@ impl Drop for ProduceSample {
                 intervals.current.entry(topic).or_default().add(self.connection, batches, now - self.started);
             }
         }
+    }
+}
+
+impl Drop for ProduceSample {
+    fn drop(&mut self) {
+        self.batches.sort_unstable();
+        let now = Instant::now();
+        self.report_auto_batches(now);
+        self.add_to_interval(now);
     }
 }
 
@@ -211,14 +221,21 @@ impl TopicLoad {
             shard_load.bytes += shard_batches.iter().map(|batch| batch.bytes).sum::<u64>();
         }
 
-        // Start to measure a new connection if there is room for it.
-        if self.connections.len() < MEASURED_CONNECTIONS
-            && self.connections.iter().all(|connection| connection.id != connection_id)
-        {
-            self.connections.push(ConnectionLoad { id: connection_id, ..ConnectionLoad::default() });
-        }
-        if let Some(connection) = self.connections.iter_mut().find(|connection| connection.id == connection_id) {
+        if let Some(connection) = self.find_or_add_connection(connection_id) {
             connection.add(batches.iter().map(|batch| batch.bytes), wait_time);
         }
+    }
+
+    /// Returns `None` for a new connection if [`MEASURED_CONNECTIONS`] others are measured already.
+    fn find_or_add_connection(&mut self, id: usize) -> Option<&mut ConnectionLoad> {
+        if let Some(index) = self.connections.iter().position(|connection| connection.id == id) {
+            return Some(&mut self.connections[index]);
+        }
+        if self.connections.len() >= MEASURED_CONNECTIONS {
+            return None;
+        }
+
+        self.connections.push(ConnectionLoad { id, ..ConnectionLoad::default() });
+        self.connections.last_mut()
     }
 }

@@ -38,8 +38,9 @@ const WRITE_PRICE: f64 = 13.0;
 const TRANSFER_PRICE: f64 = 50.6;
 /// Brokers that get a copy of each record.
 const JOURNAL_MEMBERS: usize = 2;
-/// A switch has to save both this share of the cost and this amount in a month ($). The margin allows for varying prices and loads.
+/// A switch has to save this share of the cost. The margin allows for varying prices and loads.
 const MIN_SAVED_SHARE: f64 = 1.0 / 3.0;
+/// A switch also has to save this amount in a month ($).
 const MIN_SAVING: f64 = 10.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -80,13 +81,8 @@ pub fn auto_choices(services: &Services) -> Vec<AutoChoice> {
 fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &View) -> Vec<(TopicName, Advice)> {
     let topics: Vec<_> = loads.iter().filter_map(|(id, load)| Some((image.topic_by_id(*id)?, load))).collect();
 
-    // Count the requests that wait for the bucket, by shard.
-    let mut bucket_requests: HashMap<u32, u64> = HashMap::new();
-    for (_, load) in topics.iter().filter(|(topic, _)| !is_journaled(config, topic)) {
-        for (shard, shard_load) in &load.shards {
-            *bucket_requests.entry(*shard).or_default() += shard_load.requests;
-        }
-    }
+    let bucket_loads = topics.iter().filter(|(topic, _)| !is_journaled(config, topic)).map(|(_, load)| *load);
+    let bucket_requests = requests_by_shard(bucket_loads);
 
     let prices = Prices::of(config, view);
     let mut advice = Vec::new();
@@ -99,19 +95,34 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
         }
 
         // A journal needs other brokers as its members, so the only broker of a cluster has nothing to compare.
-        if view.brokers.len() <= 1 {
-            continue;
-        }
-        if !has_journal && is_cheaper(costs.journal, costs.bucket) {
-            advice.push((topic.name.clone(), Advice::JournalCheaper));
-        }
-        if has_journal && is_cheaper(costs.bucket, costs.journal) {
-            advice.push((topic.name.clone(), Advice::BucketCheaper));
+        if view.brokers.len() > 1
+            && let Some(switch) = cheaper_alternative(&costs, has_journal)
+        {
+            advice.push((topic.name.clone(), switch));
         }
     }
 
     advice.sort();
     advice
+}
+
+fn requests_by_shard<'a>(loads: impl Iterator<Item = &'a TopicLoad>) -> HashMap<u32, u64> {
+    let mut requests: HashMap<u32, u64> = HashMap::new();
+    for load in loads {
+        for (shard, shard_load) in &load.shards {
+            *requests.entry(*shard).or_default() += shard_load.requests;
+        }
+    }
+    requests
+}
+
+/// Advises the kind of acknowledgement that the topic does not have, if that saves enough.
+fn cheaper_alternative(costs: &MonthlyCosts, has_journal: bool) -> Option<Advice> {
+    if has_journal {
+        is_cheaper(costs.bucket, costs.journal).then_some(Advice::BucketCheaper)
+    } else {
+        is_cheaper(costs.journal, costs.bucket).then_some(Advice::JournalCheaper)
+    }
 }
 
 /// The monthly cost of a topic with each kind of acknowledgement ($).
