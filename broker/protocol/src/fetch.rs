@@ -1,9 +1,12 @@
 //! Fetch responses, encoded around records that stay in files or shared buffers.
 //!
 //! Field order and versions follow Kafka's `FetchResponse.json`.
+//!
+//! A [`FrameEncoder`] writes fields into its buffer `frame`, and links records in without copying them. In *flexible*
+//! versions, each struct ends with its tagged fields: their number, and then the tag, size and value of each.
+//! `put_no_tags` ends a struct that has none.
 
 use bytes::{BufMut, BytesMut};
-use kafka_protocol::messages::FetchResponse as Message;
 use kafka_protocol::protocol::{HeaderVersion, StrBytes};
 use lockgate_log::store::{BatchSlice, Offset};
 use uuid::Uuid;
@@ -33,6 +36,8 @@ const DIVERGING_EPOCH_BYTES: usize = size_of::<i32>() + size_of::<i64>() + 1;
 const CURRENT_LEADER_BYTES: usize = size_of::<i32>() + size_of::<i32>() + 1;
 /// The tagged field of the whole response.
 const NODE_ENDPOINTS_TAG: u32 = 0;
+
+const NO_PREFERRED_READ_REPLICA: i32 = -1;
 
 #[derive(Debug, Default)]
 pub struct FetchResponse {
@@ -95,8 +100,11 @@ impl FetchedPartition {
 impl FetchResponse {
     pub fn encode(self, version: i16, correlation_id: i32) -> EncodedResponse {
         let records_len = self.records_len();
-        let frame = start_frame(Message::header_version(version), correlation_id, self.size_hint());
-        let mut encoder = FrameEncoder::new(version, version >= FLEXIBLE, frame);
+        let header_version = kafka_protocol::messages::FetchResponse::header_version(version);
+        let frame = start_frame(header_version, correlation_id, self.size_hint());
+        let is_flexible = version >= FLEXIBLE;
+
+        let mut encoder = FrameEncoder::new(version, is_flexible, frame);
         encoder.put_response(self);
         encoder.finish(records_len)
     }
@@ -159,8 +167,7 @@ impl FrameEncoder {
 
         self.put_aborted_transactions(partition.aborted.as_deref());
         if self.version >= READ_REPLICA {
-            // -1 means that there is no preferred read replica.
-            self.frame.put_i32(-1);
+            self.frame.put_i32(NO_PREFERRED_READ_REPLICA);
         }
 
         self.put_records(partition.records);
@@ -188,8 +195,12 @@ impl FrameEncoder {
         }
     }
 
+    fn put_tag_and_size(&mut self, tag: u32, value_bytes: usize) {
+        self.put_varint(tag);
+        self.put_varint(value_bytes as u32);
+    }
+
     fn put_partition_tags(&mut self, diverging: Option<(i32, Offset)>, leader: Option<(i32, i32)>) {
-        // The number of fields comes first. Each field has its tag, its size and its value.
         let field_count = match (diverging, leader) {
             (Some(_), Some(_)) => 2,
             (Some(_), None) | (None, Some(_)) => 1,
@@ -198,16 +209,14 @@ impl FrameEncoder {
         self.put_varint(field_count);
 
         if let Some((epoch, end_offset)) = diverging {
-            self.put_varint(DIVERGING_EPOCH_TAG);
-            self.put_varint(DIVERGING_EPOCH_BYTES as u32);
+            self.put_tag_and_size(DIVERGING_EPOCH_TAG, DIVERGING_EPOCH_BYTES);
             self.frame.put_i32(epoch);
             self.frame.put_i64(end_offset);
             self.put_no_tags();
         }
 
         if let Some((node_id, epoch)) = leader {
-            self.put_varint(CURRENT_LEADER_TAG);
-            self.put_varint(CURRENT_LEADER_BYTES as u32);
+            self.put_tag_and_size(CURRENT_LEADER_TAG, CURRENT_LEADER_BYTES);
             self.frame.put_i32(node_id);
             self.frame.put_i32(epoch);
             self.put_no_tags();
@@ -224,10 +233,9 @@ impl FrameEncoder {
         let mut field = FrameEncoder::for_flexible_version(self.version, BytesMut::new());
         field.put_node_endpoints(leaders);
 
-        // The number of tagged fields, and then that one field.
-        self.put_varint(1);
-        self.put_varint(NODE_ENDPOINTS_TAG);
-        self.put_varint(field.frame.len() as u32);
+        let field_count = 1;
+        self.put_varint(field_count);
+        self.put_tag_and_size(NODE_ENDPOINTS_TAG, field.frame.len());
         self.frame.put_slice(&field.frame);
     }
 }

@@ -1,5 +1,7 @@
 //! Takes one request to its response: catches up with the topic, decides, and stores the change.
 //!
+//! The registry's changes are records in the topic `_schemas`. The *replica* is this broker's copy of the state that they make.
+//!
 //! To *decide* is to compute the response, and the records that it needs, from the replica's state. The records are appended only
 //! if the topic still ends at that state's position. Otherwise the request is decided again.
 //!
@@ -15,7 +17,7 @@
 //! A decision first runs as *small* [`Work`], with a low budget. If it exceeds that, it is repeated as *large* work.
 //!
 //! Each write ends with an [`OwnerMark`]. If the topic does not end with one, another registry has written to it, and changes are
-//! refused until a *take-over*: a request that only appends such a mark.
+//! refused until a *take-over*: a request that only appends such a mark. Otherwise the topic is Lockgate's *own*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,8 +67,30 @@ pub(crate) async fn run(
 /// The lock on changes, if a request holds it.
 type Turn<'a> = Option<MutexGuard<'a, ()>>;
 
-/// The outcome of an attempt to append a decision's records.
-#[derive(PartialEq)]
+/// The outcome of one pass through the steps 1 to 3.
+enum Attempt {
+    /// The request changes nothing.
+    Answered {
+        body: String,
+    },
+    /// The request's change is in the topic.
+    Stored {
+        body: String,
+    },
+    StartOver,
+}
+
+/// The outcome of bringing the replica up to date.
+enum CatchUp {
+    Done,
+    Failed {
+        reason: String,
+    },
+    /// The leader has not answered within [`LEADER_TIMEOUT`].
+    TimedOut,
+}
+
+/// The outcome of appending a decision's records.
 enum StoreOutcome {
     Stored,
     /// The topic is missing or has changed since the decision.
@@ -127,42 +151,59 @@ struct Exchange<'a> {
     checked: Option<Arc<CheckedSchema>>,
 }
 
-impl Exchange<'_> {
+impl<'a> Exchange<'a> {
     async fn answer(&mut self) -> Result<String, ApiError> {
-        let registry = self.registry;
         // Once taken, the lock is kept for the retries, so that other changes at this broker cannot overtake this one again.
         let mut change_lock = None;
         loop {
-            if let Err(retry_reason) = self.catch_up().await {
-                if let Some(body) = self.answer_without_leader(&mut change_lock).await {
+            let attempt = self.attempt(&mut change_lock).await?;
+            match attempt {
+                Attempt::StartOver => {}
+                Attempt::Answered { body } => return Ok(body),
+                Attempt::Stored { body } => {
+                    self.services.audit().log_change(self.session, self.request.method(), self.request.target());
+                    drop(change_lock);
+                    self.record_max_id().await;
                     return Ok(body);
                 }
-                self.pause(retry_reason).await;
-                continue;
             }
+        }
+    }
 
-            let decision = self.decide(&mut change_lock).await?;
-            if !decision.needs_append(&self.request) {
-                return Ok(decision.response.body);
+    /// Catches up, decides, and stores the change. Takes `change_lock` if there is a change, and leaves it to the caller.
+    async fn attempt(&mut self, change_lock: &mut Turn<'a>) -> Result<Attempt, ApiError> {
+        let catch_up = self.catch_up().await;
+        if !matches!(catch_up, CatchUp::Done) {
+            if let Some(body) = self.answer_without_leader(change_lock).await {
+                return Ok(Attempt::Answered { body });
             }
+            if let CatchUp::Failed { reason } = catch_up {
+                self.retry_reason = reason;
+            }
+            sleep(RETRY_PAUSE).await;
+            return Ok(Attempt::StartOver);
+        }
 
-            let Decision { response, position } = decision;
-            self.checked = response.checked;
-            if change_lock.is_none() {
-                change_lock = Some(registry.changing.lock().await);
-            }
-            if registry.replica.position() != position {
-                // Another change was stored after the decision, so the request is decided again.
-                continue;
-            }
+        let decision = self.decide(change_lock).await?;
+        if !decision.needs_append(&self.request) {
+            return Ok(Attempt::Answered { body: decision.response.body });
+        }
+        let Decision { response, position } = decision;
+        self.checked = response.checked;
 
-            let outcome = self.store(&response.records, position).await?;
-            if outcome == StoreOutcome::Stored {
-                self.services.audit().log_change(self.session, self.request.method(), self.request.target());
-                drop(change_lock);
-                self.record_max_id().await;
-                return Ok(response.body);
-            }
+        let registry = self.registry;
+        if change_lock.is_none() {
+            *change_lock = Some(registry.changing.lock().await);
+        }
+        let is_decision_outdated = registry.replica.position() != position;
+        if is_decision_outdated {
+            return Ok(Attempt::StartOver);
+        }
+
+        let outcome = self.store(&response.records, position).await?;
+        match outcome {
+            StoreOutcome::Stored => Ok(Attempt::Stored { body: response.body }),
+            StoreOutcome::DecideAgain => Ok(Attempt::StartOver),
         }
     }
 
@@ -174,19 +215,26 @@ impl Exchange<'_> {
     }
 
     /// Brings the replica up to date. A request that an older state can answer waits only briefly for that.
-    /// The error is the reason for a retry.
-    async fn catch_up(&self) -> Result<(), String> {
+    async fn catch_up(&self) -> CatchUp {
         let replica = &self.registry.replica;
-        let can_use_older_state = self.request.has_lasting_answer() && replica.is_loaded();
-        if !can_use_older_state {
-            return replica.catch_up(self.services).await.map_err(|error| error.to_string());
-        }
+        let result = if self.can_use_older_state() {
+            match timeout(LEADER_TIMEOUT, replica.catch_up(self.services)).await {
+                Ok(result) => result,
+                Err(_elapsed) => return CatchUp::TimedOut,
+            }
+        } else {
+            replica.catch_up(self.services).await
+        };
 
-        match timeout(LEADER_TIMEOUT, replica.catch_up(self.services)).await {
-            Ok(result) => result.map_err(|error| error.to_string()),
-            // The timeout reveals no cause, so the previous reason is kept.
-            Err(_elapsed) => Err(self.retry_reason.clone()),
+        match result {
+            Ok(()) => CatchUp::Done,
+            Err(error) => CatchUp::Failed { reason: error.to_string() },
         }
+    }
+
+    /// Whether the request's answer stays true until the schema is deleted, and the replica has read the whole topic once.
+    fn can_use_older_state(&self) -> bool {
+        self.request.has_lasting_answer() && self.registry.replica.is_loaded()
     }
 
     fn timeout_error(&self) -> ApiError {
@@ -209,8 +257,8 @@ impl Exchange<'_> {
     /// Answers from the replica as it is, if later changes cannot alter the answer. `None` if the request needs the leader.
     async fn answer_without_leader(&mut self, change_lock: &mut Turn<'_>) -> Option<String> {
         // The catalog has to be current, because an old one may still grant rights that the user has lost.
-        let is_usable = self.services.cluster.membership.confirm_catalog().await && self.registry.replica.is_loaded();
-        if !is_usable || !self.request.has_lasting_answer() {
+        let is_catalog_current = self.services.cluster.membership.confirm_catalog().await;
+        if !is_catalog_current || !self.can_use_older_state() {
             return None;
         }
 
@@ -219,13 +267,13 @@ impl Exchange<'_> {
         if response.records.is_empty() { Some(response.body) } else { None }
     }
 
-    /// Decides on the request, first as small work and if necessary as large work.
+    /// Decides on the request, first as small work and if necessary as large work. Large work releases `change_lock`.
     async fn decide(&mut self, change_lock: &mut Turn<'_>) -> Result<Decision, ApiError> {
         let workers = &self.registry.replica.workers;
         let job = self.decision();
-        // `run_small` returns `None` if the job has exceeded the small budget.
-        if let Some(decision) = workers.run_small(move |work| job.run(work)).await? {
-            return decision;
+        // `?` passes on a failure of the worker. `None` means that the job has exceeded the small budget.
+        if let Some(job_result) = workers.run_small(move |work| job.run(work)).await? {
+            return job_result;
         }
 
         // Large work can take long, so the lock on changes is released for other requests.
@@ -237,8 +285,8 @@ impl Exchange<'_> {
         let outcome = workers.run_large(&self.session.principal, move |work| job.run(work)).await;
         self.is_large = false;
 
-        let (decision, _permit) = outcome?;
-        decision
+        let (job_result, _worker_permit) = outcome?;
+        job_result
     }
 
     /// Collects the inputs for one decision.
@@ -266,7 +314,7 @@ impl Exchange<'_> {
         Ok(())
     }
 
-    /// Appends the records and an owner mark at `position`.
+    /// Appends the records and an owner mark at `position`. If the topic is missing, only creates it.
     async fn store(&mut self, records: &[RegistryRecord], position: Position) -> Result<StoreOutcome, ApiError> {
         let Some(topic) = position.topic else {
             // This is the first change. It is decided again once the topic exists.
@@ -278,18 +326,22 @@ impl Exchange<'_> {
 
         self.check_ownership(position)?;
 
-        let mark = RegistryRecord::Owner(OwnerMark { lockgate_topic_id: topic, max_id: position.max_id });
-        let encoded_records = records.iter().chain([&mark]).map(RegistryRecord::encode);
-        let records = encoded_records.map(|(key, value)| (key.into(), value.map(Into::into))).collect();
-        let request = SchemaLogRequest { topic, offset: position.next_offset, records };
+        let mark = OwnerMark { lockgate_topic_id: topic, max_id: position.max_id };
+        let request = append_request(records, mark, position);
+        self.append_until_answered(request).await
+    }
 
-        // After a failure it is unknown whether the records were stored, so the request is repeated. That cannot store them
-        // twice, because the leader appends them only at the request's offset.
+    /// Sends the request to the topic's leader. After a failure it is unknown whether the records were stored, so the request is
+    /// repeated. That cannot store them twice, because the leader appends them only at the request's offset.
+    async fn append_until_answered(&mut self, request: SchemaLogRequest) -> Result<StoreOutcome, ApiError> {
         loop {
+            // This fails if the topic's config would lose or refuse the records.
             let topic_exists = log::check_topic(self.services, &request)?;
             if !topic_exists {
                 return Ok(StoreOutcome::DecideAgain);
             }
+
+            // The replica sends the request, and applies the records that the leader returns.
             match self.registry.replica.exchange(self.services, request.clone()).await {
                 Ok(outcome) if outcome.is_stored => return Ok(StoreOutcome::Stored),
                 Ok(_) => return Ok(StoreOutcome::DecideAgain),
@@ -297,4 +349,12 @@ impl Exchange<'_> {
             }
         }
     }
+}
+
+/// The request that appends the records and then the mark to the mark's topic, if that still ends at `position`.
+fn append_request(records: &[RegistryRecord], mark: OwnerMark, position: Position) -> SchemaLogRequest {
+    let mark_record = RegistryRecord::Owner(mark);
+    let encoded_records = records.iter().chain([&mark_record]).map(RegistryRecord::encode);
+    let records = encoded_records.map(|(key, value)| (key.into(), value.map(Into::into))).collect();
+    SchemaLogRequest { topic: mark.lockgate_topic_id, offset: position.next_offset, records }
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
-use hyper::body::{Body, Incoming};
+use hyper::body::{Body, Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use hyper::{Request, StatusCode};
 use lockgate_auth::Session;
@@ -24,11 +24,13 @@ use crate::{Reply, SchemaRegistry};
 pub(super) const MAX_BODY_BYTES: usize = 5 << 20;
 /// The largest size of all bodies in memory, over all connections (bytes).
 const BODY_BYTES: usize = 64 << 20;
-/// Has one permit for each of these bytes.
+/// Derives two sizes from that limit: a `reserve` on top of it, and how `little` a principal has to hold to use the reserve.
+const BODY_LIMIT: SharedLimit = SharedLimit(BODY_BYTES as u64);
+/// Has one permit for each of the `BODY_BYTES`.
 static BODY_BUDGET: Semaphore = Semaphore::const_new(BODY_BYTES);
 /// Further memory that only principals with few bytes in flight may use. So they need not wait if another principal's slow requests
 /// have taken all of `BODY_BUDGET`.
-static BODY_RESERVE: Semaphore = Semaphore::const_new(SharedLimit(BODY_BYTES as u64).reserve() as usize);
+static BODY_RESERVE: Semaphore = Semaphore::const_new(BODY_LIMIT.reserve() as usize);
 /// The bytes of the bodies that each principal has in flight.
 static HELD_BODIES: LazyLock<Arc<Holdings>> = LazyLock::new(Arc::default);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -53,12 +55,14 @@ pub async fn serve(
         async move {
             let reply = match answer(&registry, &services, peer, request).await {
                 Ok(reply) => reply,
+                // `finish` turns the error into a reply, and counts the request in the metrics.
                 Err(error) => super::finish(&services.metrics, Err(error)),
             };
             response(reply)
         }
     };
-    serve_requests(stream, respond, IDLE_TIMEOUT, HTTP_HEADER_BYTES + TOKEN_BYTES, stop).await;
+    let max_header_bytes = HTTP_HEADER_BYTES + TOKEN_BYTES;
+    serve_requests(stream, respond, IDLE_TIMEOUT, max_header_bytes, stop).await;
 }
 
 /// Authenticates a request, reads its body, and passes it to the registry. Fails if the request is refused before that last step.
@@ -84,16 +88,21 @@ async fn answer(
 
     // Count the body towards its principal, and reserve memory for it. Both last until the response is ready.
     let holding = HELD_BODIES.take(Some(session.principal.as_str()), length);
-    let _permit = acquire_body_memory(length as u32, holding.held()).await;
-
-    let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect())
-        .await
-        .map_err(|_| ApiError::new(408, "Timed out reading the request body."))?
-        .map_err(|_| body_too_large())?;
+    let principal_bytes = holding.held();
+    let _permit = acquire_body_memory(length as u32, principal_bytes).await;
+    let body = read_body(body).await?;
 
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
-    let request = crate::model::Request::new(head.method.as_str(), target, body.to_bytes().into());
-    Ok(super::respond(registry, services, &session, request).await)
+    let request_or_error = crate::model::Request::new(head.method.as_str(), target, body.into());
+    Ok(super::respond(registry, services, &session, request_or_error).await)
+}
+
+async fn read_body(body: Incoming) -> Result<Bytes, ApiError> {
+    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await {
+        Ok(Ok(collected)) => Ok(collected.to_bytes()),
+        Ok(Err(_)) => Err(body_too_large()),
+        Err(_elapsed) => Err(ApiError::new(408, "Timed out reading the request body.")),
+    }
 }
 
 /// Waits until there is memory for a body. `principal_bytes` is the size of all bodies that its principal has in flight.
@@ -101,7 +110,7 @@ async fn acquire_body_memory(
     body_bytes: u32,
     principal_bytes: Option<u64>,
 ) -> Result<SemaphorePermit<'static>, AcquireError> {
-    let max_bytes_for_reserve = SharedLimit(BODY_BYTES as u64).little();
+    let max_bytes_for_reserve = BODY_LIMIT.little();
     let may_use_reserve = principal_bytes.is_none_or(|bytes| bytes <= max_bytes_for_reserve);
     if may_use_reserve && let Ok(permit) = BODY_RESERVE.try_acquire_many(body_bytes) {
         return Ok(permit);

@@ -53,6 +53,14 @@ struct PersistedEnd {
     offset: Offset,
 }
 
+#[derive(PartialEq)]
+enum AppendOutcome {
+    /// The request only reads.
+    NoRecords,
+    Appended,
+    Conflict,
+}
+
 impl SchemaLog {
     /// Sends a request to the topic's leader. All errors may be temporary.
     pub(super) async fn send(
@@ -86,30 +94,29 @@ impl SchemaLog {
         let topic = topic.ok_or(LogError::UnknownPartition)?;
         let partition = services.cluster.partition(&topic, PARTITION)?;
 
-        let is_appended = if request.records.is_empty() {
-            false
+        let append_outcome = if request.records.is_empty() {
+            AppendOutcome::NoRecords
         } else {
             self.append(&partition, &request, services.clock.now_ms()).await?
         };
 
         let bounds = partition.bounds();
         let start_offset = request.offset.min(bounds.high_watermark).max(bounds.log_start);
-        // `true` asks for at least one batch, even if it is larger than `READ_BYTES`.
-        let fetch = partition.fetch(start_offset, READ_BYTES, true, IsolationLevel::ReadUncommitted).await?;
+        let at_least_one_batch = true;
+        let fetch =
+            partition.fetch(start_offset, READ_BYTES, at_least_one_batch, IsolationLevel::ReadUncommitted).await?;
         let high_watermark = fetch.bounds.high_watermark;
         let next_offset = if fetch.slice.is_empty() { high_watermark } else { fetch.slice.next_offset };
         let batches = read_slice(fetch.slice).await?;
 
-        let persisted_end = *self.persisted.lock();
-        let is_in_bucket = persisted_end.topic == topic.id && persisted_end.offset >= next_offset;
-        if !is_in_bucket {
-            // Records are returned only once they are in the bucket. If they were lost with the journal, their schema ids would
-            // be given to other schemas.
+        // Records are returned only once they are in the bucket. Until then they may be only in the journal, the copies that
+        // brokers keep. If they were lost with it, their schema ids would be given to other schemas.
+        if !self.is_persisted_up_to(topic.id, next_offset) {
             partition.persist().await?;
             *self.persisted.lock() = PersistedEnd { topic: topic.id, offset: high_watermark };
         }
 
-        if is_appended && self.has_recent_conflict() {
+        if append_outcome == AppendOutcome::Appended && self.has_recent_conflict() {
             tokio::time::sleep(YIELD_PAUSE).await;
         }
 
@@ -118,18 +125,23 @@ impl SchemaLog {
         Ok(SchemaLogResponse { batches, next_offset, high_watermark })
     }
 
+    fn is_persisted_up_to(&self, topic: Uuid, offset: Offset) -> bool {
+        let persisted_end = *self.persisted.lock();
+        persisted_end.topic == topic && persisted_end.offset >= offset
+    }
+
     fn has_recent_conflict(&self) -> bool {
         self.last_conflict.lock().is_some_and(|conflict_at| conflict_at.elapsed() < COMPETITION_TIME)
     }
 
-    /// Appends the records if the log ends at the request's offset, and returns whether it did. In both cases it waits until the
-    /// batch at that offset is durable.
+    /// Appends the records if the log ends at the request's offset. Even after a conflict, it waits until the batch at that offset
+    /// is durable.
     async fn append(
         &self,
         partition: &Partition,
         request: &SchemaLogRequest,
         timestamp: i64,
-    ) -> Result<bool, LogError> {
+    ) -> Result<AppendOutcome, LogError> {
         let records: Vec<_> = request
             .records
             .iter()
@@ -138,19 +150,25 @@ impl SchemaLog {
             .collect();
         if let Some(mut append) = partition.append_records_at(request.offset, &records)? {
             append.wait_until_durable().await?;
-            return Ok(true);
+            return Ok(AppendOutcome::Appended);
         }
 
         // Another append came first. Wait until it is durable, so that the response has its records.
         *self.last_conflict.lock() = Some(Instant::now());
-        let mut durability = partition.watch();
-        let log_end = partition.bounds().log_end;
-        let outcome = durability.wait_for(|progress| progress.end >= log_end || progress.failed.is_some()).await;
-        match outcome {
-            Ok(progress) if progress.end >= log_end => Ok(false),
-            // The partition has failed or was closed.
-            _ => Err(LogError::NotLeader),
-        }
+        wait_until_log_is_durable(partition).await?;
+        Ok(AppendOutcome::Conflict)
+    }
+}
+
+/// Waits until all records that the partition has now are durable.
+async fn wait_until_log_is_durable(partition: &Partition) -> Result<(), LogError> {
+    let mut durability = partition.watch();
+    let log_end = partition.bounds().log_end;
+    let outcome = durability.wait_for(|progress| progress.end >= log_end || progress.failed.is_some()).await;
+    match outcome {
+        Ok(progress) if progress.end >= log_end => Ok(()),
+        // The partition has failed or was closed.
+        _ => Err(LogError::NotLeader),
     }
 }
 
@@ -175,8 +193,9 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
 
 /// The topic's config with the brokers' defaults.
 pub(super) fn topic_log_config(topic: &Topic, services: &Services, image: &CatalogImage) -> LogConfig {
-    // `false`: as in Kafka, `_schemas` is not an internal topic.
-    log_config(&topic.configs, &services.topic_defaults(image), false)
+    // As in Kafka, `_schemas` is an ordinary topic.
+    let is_internal = false;
+    log_config(&topic.configs, &services.topic_defaults(image), is_internal)
 }
 
 /// Returns whether the request's topic still exists. Fails if the topic's config would lose or refuse the records.
@@ -191,6 +210,11 @@ pub(super) fn check_topic(services: &Services, request: &SchemaLogRequest) -> Re
         )));
     }
 
+    check_batch_size(request, &config)?;
+    Ok(true)
+}
+
+fn check_batch_size(request: &SchemaLogRequest, config: &LogConfig) -> Result<(), ApiError> {
     let sizes = request
         .records
         .iter()
@@ -202,5 +226,5 @@ pub(super) fn check_topic(services: &Services, request: &SchemaLogRequest) -> Re
             "the change has {bytes} bytes, and the topic {SCHEMAS_TOPIC} allows at most {limit} (max.message.bytes)"
         )));
     }
-    Ok(true)
+    Ok(())
 }

@@ -93,16 +93,26 @@ pub struct Replica {
     pub(crate) workers: Workers,
     /// Readers clone the `Arc` and release the lock. A writer copies the parts that it changes while readers still use them.
     content: RwLock<Arc<Snapshot>>,
-    /// When the last complete catch-up began. A running catch-up holds this lock.
+    /// When the last complete catch-up began: the replica has all changes up to that time. `None` before the first one, and after
+    /// a reset because of [`MAX_AGE`]. A running catch-up holds this lock, so that there is only one at a time.
     current_at: Mutex<Option<Instant>>,
     is_loaded: AtomicBool,
     /// Wakes [`Self::follow`] at the first catch-up.
     first_use: Notify,
 }
 
+/// Why a catch-up has to read the topic from its start.
+#[derive(PartialEq)]
+enum ResetReason {
+    /// The topic was created, deleted or replaced.
+    OtherTopic,
+    /// The last catch-up is more than [`MAX_AGE`] ago.
+    TooOld,
+}
+
 /// The result of a request to the topic's leader.
 pub(super) struct ExchangeOutcome {
-    /// The topic has the request's records at its offset.
+    /// The topic has the request's records at its offset. This has no meaning for a request without records.
     pub(super) is_stored: bool,
     /// The replica has read the topic up to its high watermark.
     is_at_end: bool,
@@ -119,7 +129,7 @@ impl Replica {
         self.content.read().position
     }
 
-    /// Whether the replica has been at the topic's end.
+    /// Whether the replica has been at the topic's end since its last reset.
     pub(super) fn is_loaded(&self) -> bool {
         self.is_loaded.load(Ordering::Acquire)
     }
@@ -158,18 +168,17 @@ impl Replica {
         }
 
         let began_at = Instant::now();
-        if !services.cluster.membership.confirm_catalog().await {
+        let is_catalog_current = services.cluster.membership.confirm_catalog().await;
+        if !is_catalog_current {
             return Err(SchemaLogError::Unavailable("the cluster's controller is unreachable"));
         }
 
         let topic = services.cluster.catalog.image().topic(SCHEMAS_TOPIC).map(|topic| topic.id);
-        let is_same_topic = self.position().topic == topic;
-        let is_too_old = is_same_topic && last_catch_up.is_some_and(|time| time.elapsed() > MAX_AGE);
-        if is_too_old {
-            // If this catch-up is interrupted, the next one must not reset the replica again.
-            *last_catch_up = None;
-        }
-        if !is_same_topic || is_too_old {
+        if let Some(reason) = self.reset_reason(topic, *last_catch_up) {
+            if reason == ResetReason::TooOld {
+                // If this catch-up is interrupted, the next one must not reset the replica again.
+                *last_catch_up = None;
+            }
             let replica = self.clone();
             tokio::task::spawn_blocking(move || replica.reset(topic)).await?;
         }
@@ -181,6 +190,16 @@ impl Replica {
         *last_catch_up = Some(began_at);
         self.is_loaded.store(true, Ordering::Release);
         Ok(())
+    }
+
+    fn reset_reason(&self, topic: Option<Uuid>, last_catch_up: Option<Instant>) -> Option<ResetReason> {
+        if self.position().topic != topic {
+            Some(ResetReason::OtherTopic)
+        } else if last_catch_up.is_some_and(|time| time.elapsed() > MAX_AGE) {
+            Some(ResetReason::TooOld)
+        } else {
+            None
+        }
     }
 
     async fn read_to_end(self: &Arc<Self>, services: &Services, topic: Uuid) -> Result<(), SchemaLogError> {
@@ -232,14 +251,10 @@ impl Replica {
         }
 
         let records = read_records(response.batches)?;
+        // The leader does not say whether it has appended the request's records. If it has, it returns them first.
         let is_stored = begin_with(&records, request);
         // The records are decoded before the lock is taken.
-        let mut changes = Vec::new();
-        for record in &records {
-            if let Some(change) = decode(record) {
-                changes.push((record.offset, change));
-            }
-        }
+        let changes = decode_changes(&records);
 
         let mut content = self.content.write();
         let snapshot = Arc::make_mut(&mut content);
@@ -274,6 +289,17 @@ fn begin_with(records: &[Record], request: &SchemaLogRequest) -> bool {
         }
     }
     true
+}
+
+/// The changes that the records make to the registry, each with its offset.
+fn decode_changes(records: &[Record]) -> Vec<(Offset, RegistryRecord)> {
+    let mut changes = Vec::new();
+    for record in records {
+        if let Some(change) = decode(record) {
+            changes.push((record.offset, change));
+        }
+    }
+    changes
 }
 
 /// Returns `None` for a record that has no effect on the registry, or is damaged. Damage is logged.

@@ -46,21 +46,21 @@ struct Counts {
 }
 
 impl Counts {
-    fn add(&mut self, host: IpAddr, is_in_reserve: bool) {
+    fn add(&mut self, host: IpAddr, room: Room) {
         let address_counts = self.by_address.entry(host).or_default();
         address_counts.all += 1;
-        if is_in_reserve {
+        if matches!(room, Room::InReserve { .. }) {
             address_counts.in_reserve += 1;
         }
         self.total += 1;
     }
 
     /// Undoes [`Self::add`]. An address without connections is forgotten.
-    fn remove(&mut self, host: IpAddr, was_in_reserve: bool) {
+    fn remove(&mut self, host: IpAddr, room: Room) {
         self.total -= 1;
         let Some(address_counts) = self.by_address.get_mut(&host) else { return };
         address_counts.all -= 1;
-        if was_in_reserve {
+        if matches!(room, Room::InReserve { .. }) {
             address_counts.in_reserve -= 1;
         }
         if address_counts.all == 0 {
@@ -81,6 +81,7 @@ struct AddressCounts {
 #[derive(Clone)]
 pub(super) struct ConnectionLimiter {
     counts: Arc<Mutex<Counts>>,
+    /// Limits the log messages about refusals.
     refusals: Arc<LogLimiter<ConnectionLimit>>,
     /// The setting `limits.connections`.
     limit: usize,
@@ -101,6 +102,7 @@ impl ConnectionLimiter {
 
     /// Logs a refusal, at most once per reason and [`LOG_INTERVAL`]. The message counts the refusals that were not logged.
     fn log_refusal(&self, host: IpAddr, reason: ConnectionLimit) {
+        // `None` means that this message is to be omitted too.
         let Some(omitted) = self.refusals.admit(reason, Instant::now()) else { return };
         tracing::warn!(%host, %reason, refused = omitted + 1, "connections refused");
     }
@@ -114,6 +116,27 @@ impl ConnectionLimiter {
 
     fn admit_with(&self, host: IpAddr, descriptors: &Descriptors) -> Result<ConnectionPermit, ConnectionLimit> {
         let mut counts = self.counts.lock();
+        let room = self.find_room(&counts, host)?;
+        if !descriptors.allow(DescriptorPurpose::Connection) {
+            return Err(ConnectionLimit::Descriptors);
+        }
+        counts.add(host, room);
+
+        let most_held = match room {
+            Room::WithinLimit => None,
+            Room::InReserve { max_per_principal } => Some(max_per_principal),
+        };
+        Ok(ConnectionPermit {
+            counts: Arc::clone(&self.counts),
+            host,
+            room,
+            most_held,
+            _descriptor: ConnectionDescriptor::acquire(),
+        })
+    }
+
+    /// Checks both limits for one more connection from `host`.
+    fn find_room(&self, counts: &Counts, host: IpAddr) -> Result<Room, ConnectionLimit> {
         let address_counts = counts.by_address.get(&host).copied().unwrap_or_default();
         // The reserve is only for principals with few connections. The principal is not known yet, so the address is judged
         // instead. The placeholder of `admit_unknown` stands for many clients, so its connections are not held against it.
@@ -123,29 +146,17 @@ impl ConnectionLimiter {
         let total_room = check_limit(self.limit, counts.total, held_in_reserve, ConnectionLimit::Total)?;
         let address_room =
             check_limit(self.per_address, address_counts.all, held_in_reserve, ConnectionLimit::Address)?;
-        if !descriptors.allow(DescriptorPurpose::Connection) {
-            return Err(ConnectionLimit::Descriptors);
-        }
 
         // If the connection is in both reserves, the maximum for its address applies.
-        let most_held = match (address_room, total_room) {
-            (Room::InReserve { max_per_principal }, _) => Some(max_per_principal),
-            (Room::WithinLimit, Room::InReserve { max_per_principal }) => Some(max_per_principal),
-            (Room::WithinLimit, Room::WithinLimit) => None,
-        };
-        let is_in_reserve = most_held.is_some();
-        counts.add(host, is_in_reserve);
-
-        Ok(ConnectionPermit {
-            counts: Arc::clone(&self.counts),
-            host,
-            most_held,
-            _descriptor: ConnectionDescriptor::acquire(),
-        })
+        match address_room {
+            Room::InReserve { .. } => Ok(address_room),
+            Room::WithinLimit => Ok(total_room),
+        }
     }
 }
 
 /// Where a limit has room for a new connection.
+#[derive(Clone, Copy)]
 enum Room {
     WithinLimit,
     /// The connection stays open only if its principal has at most this many connections.
@@ -163,7 +174,9 @@ fn check_limit(
     reason: ConnectionLimit,
 ) -> Result<Room, ConnectionLimit> {
     let shared_limit = SharedLimit(limit as u64);
-    if !shared_limit.admits(open_connections as u64, 1, || Some(held_in_reserve)) {
+    let new_connections = 1;
+    let fits_limit_or_reserve = shared_limit.admits(open_connections as u64, new_connections, || Some(held_in_reserve));
+    if !fits_limit_or_reserve {
         return Err(reason);
     }
 
@@ -178,6 +191,8 @@ fn check_limit(
 pub(super) struct ConnectionPermit {
     counts: Arc<Mutex<Counts>>,
     host: IpAddr,
+    /// Where the connection is counted.
+    room: Room,
     /// Maximum number of connections that its principal may hold, if the connection was admitted into the reserve.
     pub(super) most_held: Option<u64>,
     _descriptor: ConnectionDescriptor,
@@ -185,8 +200,7 @@ pub(super) struct ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let was_in_reserve = self.most_held.is_some();
-        self.counts.lock().remove(self.host, was_in_reserve);
+        self.counts.lock().remove(self.host, self.room);
     }
 }
 

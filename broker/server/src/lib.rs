@@ -3,8 +3,14 @@
 //! The start binds the sockets, opens the storage, builds the services, starts the background tasks, and then accepts
 //! clients. The stop hands the shards over, closes the connections, ends the background tasks, and then closes the storage.
 //!
-//! Three tokens drive the stop, in this order: `accepting` (the same token as `Services::stopping`) ends listeners and connections,
-//! `stop_tasks` ends the background tasks, and `leave_cluster`, which the cluster's runtime holds, ends the broker's part in the cluster.
+//! Three tokens drive the stop, in this order:
+//!
+//! 1. `accepting`, the same token as `Services::stopping`, ends listeners and connections.
+//! 2. `stop_tasks` ends the background tasks.
+//! 3. `leave_cluster`, which the cluster's runtime holds, ends the broker's part in the cluster.
+//!
+//! The *operations listener*, `http` in the config, serves health checks, metrics and the console. The *observer* gathers the
+//! broker's state for them.
 //!
 //! Invariants: clients are served only after the catalog is complete, and storage closes after the last connection.
 
@@ -93,8 +99,15 @@ pub struct Server {
 /// A listener with its TLS configuration.
 struct SecuredListener {
     bound: BoundListener,
+    kind: ListenerKind,
     /// `None` for a plaintext listener.
     tls: Option<Arc<ListenerTls>>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum ListenerKind {
+    Kafka,
+    SchemaRegistry,
 }
 
 /// Interval between checks for readiness.
@@ -108,7 +121,7 @@ impl Server {
         let clock = components.clock.clone();
         let kerberos = kerberos::open(&config, &clock)?;
 
-        // Bind the sockets. `http` is the listener for health checks, metrics and the console.
+        // Bind the sockets.
         let kafka_listeners = listener::bind_all(&config.listeners)?;
         let hosts = certificate_names(&config, &kafka_listeners);
         // This list has one listener, or none if the schema registry is off.
@@ -129,8 +142,10 @@ impl Server {
         };
 
         // Set up TLS, which needs the certificate authority from the storage.
-        let bound_listeners = kafka_listeners.into_iter().chain(registry_listeners).collect();
-        let listeners = secure_listeners(bound_listeners, &storage.trust, config.tls_min_version, &clock)?;
+        let mut listeners = secure_listeners(kafka_listeners, ListenerKind::Kafka, &storage.trust, &config, &clock)?;
+        let registry_listeners =
+            secure_listeners(registry_listeners, ListenerKind::SchemaRegistry, &storage.trust, &config, &clock)?;
+        listeners.extend(registry_listeners);
         let http_tls = if http.is_some() && config.http.tls {
             let settings = ListenerTlsSettings { min_version: config.tls_min_version, ..Default::default() };
             Some(ListenerTls::new(settings, storage.trust.clone(), clock.clone())?)
@@ -284,18 +299,13 @@ impl Server {
         let budget = MemoryBudget::new(limits.in_flight_bytes, limits.request_bytes);
         let broker_rate_limiter = ConnectionRateLimiter::new(limits.connection_creation_rate, clock.clone());
 
-        // The Kafka listeners come first, and the schema registry's listener is the last one.
-        let kafka_listener_count = self.services.config.listeners.len();
-        let kafka_listeners = listeners[..kafka_listener_count].iter().map(|listener| &listener.bound);
-        let bootstrap = listener::bootstrap_listeners(kafka_listeners);
-        let bootstrap_addresses: Vec<_> = bootstrap.into_iter().map(BoundListener::advertised_text).collect();
+        let bootstrap_addresses = bootstrap_addresses(&listeners);
 
-        for (index, SecuredListener { bound, tls }) in listeners.into_iter().enumerate() {
+        for SecuredListener { bound, kind, tls } in listeners {
             let forwarder = self.create_forwarder(&bound).await?;
-            let api = if index < kafka_listener_count {
-                ListenerApi::Kafka
-            } else {
-                ListenerApi::SchemaRegistry(self.schemas.clone())
+            let api = match kind {
+                ListenerKind::Kafka => ListenerApi::Kafka,
+                ListenerKind::SchemaRegistry => ListenerApi::SchemaRegistry(self.schemas.clone()),
             };
             let listener_rate_limiter = bound.rate_limiter(clock.clone());
             // A rate without a limit has no limiter.
@@ -417,6 +427,7 @@ impl Server {
     pub async fn stop(self) -> anyhow::Result<()> {
         self.hand_over(self.grace).await;
 
+        // A `TaskTracker` has to be closed before a wait for it can end.
         self.accepting.cancel();
         self.connections.close();
         if tokio::time::timeout(self.grace, self.connections.wait()).await.is_err() {
@@ -469,17 +480,25 @@ fn tls_by_listener_name(
     tls
 }
 
+/// The advertised addresses of the Kafka listeners that are meant for the first connection of clients.
+fn bootstrap_addresses(listeners: &[SecuredListener]) -> Vec<String> {
+    let kafka_listeners = listeners.iter().filter(|listener| listener.kind == ListenerKind::Kafka);
+    let bootstrap = listener::bootstrap_listeners(kafka_listeners.map(|listener| &listener.bound));
+    bootstrap.into_iter().map(BoundListener::advertised_text).collect()
+}
+
 /// Sets up TLS for each listener whose protocol has it.
 fn secure_listeners(
     listeners: Vec<BoundListener>,
+    kind: ListenerKind,
     trust: &Arc<ClusterTrust>,
-    min_version: lockgate_config::TlsVersion,
+    config: &Config,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<Vec<SecuredListener>> {
     let mut secured_listeners = Vec::new();
     for listener in listeners {
-        let tls = listener.tls(trust, min_version, clock.clone())?;
-        secured_listeners.push(SecuredListener { bound: listener, tls });
+        let tls = listener.tls(trust, config.tls_min_version, clock.clone())?;
+        secured_listeners.push(SecuredListener { bound: listener, kind, tls });
     }
     Ok(secured_listeners)
 }

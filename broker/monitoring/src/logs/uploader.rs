@@ -38,8 +38,11 @@ pub(crate) struct UploadContext {
     broker_id: OnceLock<BrokerIdSource>,
     /// The last id that the broker had. It names the entries that the broker logs after it has left its cluster.
     last_id: Mutex<Option<i32>>,
+    /// Wakes the uploader after a panic.
     upload_early: Notify,
+    /// Wakes the uploader after `is_stopping` was set.
     stop: Notify,
+    /// Makes the next upload the last one, whatever has triggered it.
     is_stopping: AtomicBool,
 }
 
@@ -69,6 +72,29 @@ impl UploadContext {
         }
         LogSource { host: self.host.clone(), broker: *last_id }
     }
+
+    /// Waits until the next upload is due.
+    async fn next_trigger(&self, previous: Option<Trigger>) -> Trigger {
+        let pause = if previous == Some(Trigger::Panic) { EARLY_UPLOAD_PAUSE } else { Duration::ZERO };
+        let panic_after_pause = async {
+            tokio::time::sleep(pause).await;
+            self.upload_early.notified().await;
+        };
+
+        tokio::select! {
+            () = tokio::time::sleep(LOG_UPLOAD_INTERVAL) => Trigger::Interval,
+            () = self.stop.notified() => Trigger::Stop,
+            () = panic_after_pause => Trigger::Panic,
+        }
+    }
+}
+
+/// The reason for an upload.
+#[derive(Clone, Copy, PartialEq)]
+enum Trigger {
+    Interval,
+    Stop,
+    Panic,
 }
 
 /// The handle of the uploader's thread.
@@ -92,6 +118,7 @@ impl LogUploader {
         let thread_context = context.clone();
         thread::Builder::new().name("log-upload".to_owned()).spawn(move || {
             let task = UploadTask::new(thread_context, open);
+            // A panic of an essential task ends the process.
             runtime.block_on(essential("log upload", task.run()));
             drop(ended_sender);
         })?;
@@ -160,22 +187,12 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
     }
 
     async fn run(mut self) {
-        let context = self.context.clone();
-        let mut early_upload_delay = Duration::ZERO;
+        let mut last_trigger = None;
         loop {
-            // The delay is zero, unless the previous upload was an early one too.
-            let early_upload_request = async {
-                tokio::time::sleep(early_upload_delay).await;
-                context.upload_early.notified().await;
-            };
-            early_upload_delay = tokio::select! {
-                () = tokio::time::sleep(LOG_UPLOAD_INTERVAL) => Duration::ZERO,
-                () = context.stop.notified() => Duration::ZERO,
-                () = early_upload_request => EARLY_UPLOAD_PAUSE,
-            };
+            last_trigger = Some(self.context.next_trigger(last_trigger).await);
 
             // The flag is read before the upload, so that a stop during the upload is followed by one more.
-            let is_last_upload = context.is_stopping.load(Ordering::SeqCst);
+            let is_last_upload = self.context.is_stopping.load(Ordering::SeqCst);
             self.upload().await;
             if is_last_upload {
                 return;
@@ -185,32 +202,44 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
 
     /// Uploads everything, up to the first failure. In a series of failures, only the start and the end are logged.
     pub(crate) async fn upload(&mut self) {
-        if let Err(error) = self.try_upload().await {
-            self.context.buffer.count_failed_upload();
-            if !self.is_failing {
-                self.is_failing = true;
-                tracing::warn!(%error, "log upload failed: keeping entries in memory and retrying");
-            }
+        // The batches of a failed attempt are retried first. Until that works, new entries stay in the buffer, where
+        // they fill a few large objects instead of one small object for each attempt.
+        if let Err(error) = self.upload_queue().await {
+            self.report_failure(&error);
+            return;
+        }
+        self.report_success();
+
+        self.queue = self.take_new_batches();
+        if let Err(error) = self.upload_queue().await {
+            self.report_failure(&error);
         }
     }
 
-    async fn try_upload(&mut self) -> Result<(), UploadError> {
-        // The batches of a failed attempt are retried first. Until that works, new entries stay in the buffer, where
-        // they fill a few large objects instead of one small object for each attempt.
-        self.upload_queue().await?;
+    fn report_failure(&mut self, error: &UploadError) {
+        self.context.buffer.count_failed_upload();
+        if !self.is_failing {
+            self.is_failing = true;
+            tracing::warn!(%error, "log upload failed: keeping entries in memory and retrying");
+        }
+    }
+
+    fn report_success(&mut self) {
         if self.is_failing {
             self.is_failing = false;
             tracing::info!("log upload works again");
         }
+    }
 
+    /// Takes the batches out of the buffer, in the order of their upload.
+    fn take_new_batches(&self) -> VecDeque<Batch> {
         let mut batches = self.context.buffer.take();
         // Audit entries go first, because a stop may leave time for only some batches.
         batches.sort_by_key(|batch| match batch.stream {
             LogStream::Audit => 0,
             LogStream::Broker => 1,
         });
-        self.queue = batches.into();
-        self.upload_queue().await
+        batches.into()
     }
 
     /// Uploads the queued batches in order. A batch whose upload fails stays in the queue.
@@ -229,6 +258,7 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
             let path = bucket.path(&batch.name.path(batch.stream));
             bucket.store.put(&path, content.into()).await?;
 
+            // Until now, the buffer has counted the batch's bytes as pending.
             self.context.buffer.release(batch);
             self.queue.pop_front();
         }

@@ -63,6 +63,7 @@ pub struct Stall {
     pub seconds: u64,
 }
 
+/// Writes all metrics of the groups' lags. Each call of `family` begins a metric, to which the next samples belong.
 pub(super) fn write(scrape: &mut Scrape, groups: &[ObservedGroup]) {
     scrape.family(
         "lockgate_group_lag",
@@ -80,6 +81,7 @@ pub(super) fn write(scrape: &mut Scrape, groups: &[ObservedGroup]) {
     write_topics(scrape, groups, |partition| Some(partition.retention_used), f64::max);
 
     scrape.family("lockgate_group_lost_records_total", "Records deleted before a group had committed them");
+    // Each partition has the total of its whole topic, so the values are not added up.
     write_topics(scrape, groups, |partition| partition.lost, i64::max);
 
     scrape.family("lockgate_group_reading", "1 if a member of the group has a partition of the topic");
@@ -153,8 +155,7 @@ fn write_stalls_by_partition(scrape: &mut Scrape, ObservedGroup { group, lags, .
 }
 
 fn write_longest_stall_by_topic(scrape: &mut Scrape, ObservedGroup { group, lags, .. }: &ObservedGroup) {
-    for topic_lags in lags.chunk_by(|a, b| a.topic == b.topic) {
-        let topic = &topic_lags[0].topic;
+    for (topic, topic_lags) in by_topic(lags) {
         let stalls = topic_lags.iter().filter_map(|lag| lag.stall.as_ref());
         if let Some(Stall { member, seconds }) = stalls.max_by_key(|stall| stall.seconds) {
             // Prometheus treats the empty label `partition` as absent.
@@ -172,7 +173,7 @@ fn write_partitions<T: Into<Value>>(
 ) {
     for group in groups {
         if group.has_only_sums {
-            write_topics(scrape, std::slice::from_ref(group), value_of, merge);
+            write_topics_of_group(scrape, group, value_of, merge);
             continue;
         }
 
@@ -191,13 +192,27 @@ fn write_topics<T: Into<Value>>(
     value_of: fn(&PartitionLag) -> Option<T>,
     merge: fn(T, T) -> T,
 ) {
-    for ObservedGroup { group, lags, .. } in groups {
-        for topic_lags in lags.chunk_by(|a, b| a.topic == b.topic) {
-            if let Some(value) = topic_lags.iter().filter_map(value_of).reduce(merge) {
-                scrape.sample(&[("group", group), ("topic", &topic_lags[0].topic)], value);
-            }
+    for group in groups {
+        write_topics_of_group(scrape, group, value_of, merge);
+    }
+}
+
+fn write_topics_of_group<T: Into<Value>>(
+    scrape: &mut Scrape,
+    group: &ObservedGroup,
+    value_of: fn(&PartitionLag) -> Option<T>,
+    merge: fn(T, T) -> T,
+) {
+    for (topic, topic_lags) in by_topic(&group.lags) {
+        if let Some(value) = topic_lags.iter().filter_map(value_of).reduce(merge) {
+            scrape.sample(&[("group", &group.group), ("topic", topic)], value);
         }
     }
+}
+
+/// Each topic with the lags of its partitions. `lags` has to be sorted by topic.
+fn by_topic(lags: &[PartitionLag]) -> impl Iterator<Item = (&Arc<str>, &[PartitionLag])> {
+    lags.chunk_by(|a, b| a.topic == b.topic).map(|topic_lags| (&topic_lags[0].topic, topic_lags))
 }
 
 #[cfg(test)]

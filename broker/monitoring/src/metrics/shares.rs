@@ -1,8 +1,8 @@
 //! Metrics of share groups by group and topic, for the partitions that this broker leads.
 //!
-//! A *pair* is a share group and a topic that it reads. A pair is *in use* while the source reports one of its
-//! partitions. Only a limited number of pairs have series. A pair that is no longer in use keeps its series for a
-//! while, unless new pairs need the room.
+//! A *pair* is a share group and a topic that it reads. A pair is *in use* while the callback that was given to
+//! [`Metrics::observe_shares`] reports one of its partitions. Only a limited number of pairs have series. A pair that
+//! is no longer in use keeps its series for a while, unless new pairs need the room.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -75,6 +75,23 @@ struct Entry {
     discarded_at: Option<Instant>,
 }
 
+impl Entry {
+    fn count(&mut self, counts: ShareCounts, now: Instant) {
+        if counts.discarded > 0 {
+            self.discarded_at = Some(now);
+        }
+
+        let totals = &mut self.totals;
+        totals.discarded += counts.discarded;
+        totals.accepted += counts.accepted;
+        totals.rejected += counts.rejected;
+        totals.redelivered += counts.redelivered;
+        totals.exhausted += counts.exhausted;
+        totals.lock_timeouts += counts.lock_timeouts;
+        totals.dead_letters += counts.dead_letters;
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Shares {
     source: OnceLock<SharesSource>,
@@ -115,18 +132,10 @@ impl Shares {
     /// Adds to the totals of a pair. The counts are ignored if the pair is new and the limit of pairs is reached.
     fn add(&self, pair: Pair, counts: ShareCounts, now: Instant) {
         let mut pairs = self.pairs.lock();
-        let Some(Entry { totals, discarded_at, .. }) = mark_used(&mut pairs, pair, now) else { return };
-        if counts.discarded > 0 {
-            *discarded_at = Some(now);
+        if has_room_for(&pairs, &pair) {
+            let entry = mark_used(&mut pairs, pair, now);
+            entry.count(counts, now);
         }
-
-        totals.discarded += counts.discarded;
-        totals.accepted += counts.accepted;
-        totals.rejected += counts.rejected;
-        totals.redelivered += counts.redelivered;
-        totals.exhausted += counts.exhausted;
-        totals.lock_timeouts += counts.lock_timeouts;
-        totals.dead_letters += counts.dead_letters;
     }
 
     /// Sums the open records of the partitions in use, by group and topic.
@@ -159,14 +168,25 @@ impl Shares {
         }
     }
 
+    /// Marks the pairs as used now. New ones get series as long as there is room.
+    fn admit_pairs(&self, pairs_in_use: &BTreeMap<Pair, OpenRecords>, now: Instant) {
+        for pair in pairs_in_use.keys().cloned() {
+            let mut pairs = self.pairs.lock();
+            if has_room_for(&pairs, &pair) {
+                mark_used(&mut pairs, pair, now);
+            }
+        }
+    }
+
     /// Updates the set of pairs that have series, and returns their current values.
     fn observe(&self, now: Instant) -> Observation {
         let pairs_in_use = self.open_records();
         self.remove_unused_pairs(&pairs_in_use, now);
-        for pair in pairs_in_use.keys().cloned() {
-            mark_used(&mut self.pairs.lock(), pair, now);
-        }
+        self.admit_pairs(&pairs_in_use, now);
+        self.current_values(&pairs_in_use, now)
+    }
 
+    fn current_values(&self, pairs_in_use: &BTreeMap<Pair, OpenRecords>, now: Instant) -> Observation {
         let pairs = self.pairs.lock();
         let mut shares = Vec::with_capacity(pairs.len());
         for (pair, entry) in pairs.iter() {
@@ -224,16 +244,15 @@ impl Shares {
     }
 }
 
-/// Marks a pair as used now, and returns its entry, which is created if necessary. Returns `None` if the pair is new
-/// and the limit of pairs is reached.
-fn mark_used(pairs: &mut BTreeMap<Pair, Entry>, pair: Pair, now: Instant) -> Option<&mut Entry> {
-    if pairs.len() >= MAX_SHARE_PAIRS && !pairs.contains_key(&pair) {
-        return None;
-    }
+fn has_room_for(pairs: &BTreeMap<Pair, Entry>, pair: &Pair) -> bool {
+    pairs.len() < MAX_SHARE_PAIRS || pairs.contains_key(pair)
+}
 
+/// Marks a pair as used now, and returns its entry, which is created if necessary.
+fn mark_used(pairs: &mut BTreeMap<Pair, Entry>, pair: Pair, now: Instant) -> &mut Entry {
     let entry = pairs.entry(pair).or_insert(Entry { totals: ShareCounts::default(), used: now, discarded_at: None });
     entry.used = now;
-    Some(entry)
+    entry
 }
 
 /// Adds a sample for each pair to the current family.

@@ -106,6 +106,21 @@ fn referenced_keys<'a>(subject: &'a str, references: &'a [SchemaReference]) -> i
     })
 }
 
+/// A reference that has yet to be followed.
+struct PendingReference<'a> {
+    /// The name by which the referring schema imports the target.
+    name: &'a str,
+    target: VersionKey,
+}
+
+fn pending_references<'a>(
+    subject: &'a str,
+    references: &'a [SchemaReference],
+) -> impl Iterator<Item = PendingReference<'a>> {
+    let targets = referenced_keys(subject, references);
+    references.iter().zip(targets).map(|(reference, target)| PendingReference { name: &reference.name, target })
+}
+
 impl RegistryState {
     pub fn apply(&mut self, record: RegistryRecord) {
         match record {
@@ -115,24 +130,29 @@ impl RegistryState {
                     self.insert(&subject, version, value);
                 }
             }
-            RegistryRecord::DeleteSubject { subject, version } => {
-                let Some(versions) = self.subjects.get_mut(subject.as_str()) else { return };
-                for (_, value) in Arc::make_mut(versions).range_mut(..=version) {
-                    value.deleted = true;
-                }
-            }
-            RegistryRecord::ClearSubject { subject } => {
-                let deleted_entries = self.entries_in(&subject).filter(|entry| entry.value.deleted);
-                let keys: Vec<_> = deleted_entries.map(|entry| (entry.subject.to_owned(), entry.version)).collect();
-                for (subject, version) in &keys {
-                    self.remove(subject, *version);
-                }
-            }
+            RegistryRecord::DeleteSubject { subject, version } => self.soft_delete_up_to(&subject, version),
+            RegistryRecord::ClearSubject { subject } => self.remove_soft_deleted(&subject),
             RegistryRecord::Config { subject, value: Some(config) } => self.configs.insert(subject, config),
             RegistryRecord::Config { subject, value: None } => self.configs.remove(&subject),
             RegistryRecord::Mode { subject, value: Some(mode) } => self.modes.insert(subject, mode),
             RegistryRecord::Mode { subject, value: None } => self.modes.remove(&subject),
             RegistryRecord::Owner(mark) => self.max_id = self.max_id.max(mark.max_id),
+        }
+    }
+
+    fn soft_delete_up_to(&mut self, subject: &str, version: i32) {
+        let Some(versions) = self.subjects.get_mut(subject) else { return };
+        for (_, value) in Arc::make_mut(versions).range_mut(..=version) {
+            value.deleted = true;
+        }
+    }
+
+    /// Removes the soft-deleted versions of a subject or of a whole context.
+    fn remove_soft_deleted(&mut self, scope: &str) {
+        let deleted_entries = self.entries_in(scope).filter(|entry| entry.value.deleted);
+        let keys: Vec<_> = deleted_entries.map(|entry| (entry.subject.to_owned(), entry.version)).collect();
+        for (subject, version) in &keys {
+            self.remove(subject, *version);
         }
     }
 
@@ -184,6 +204,7 @@ impl RegistryState {
 
     /// Numbers of subjects and of versions, including soft-deleted ones.
     pub fn counts(&self) -> (usize, usize) {
+        // `ids` has one key for each version.
         (self.subjects.len(), self.ids.len())
     }
 
@@ -277,9 +298,15 @@ impl RegistryState {
 
     /// The config that applies to a subject. Each setting comes from the narrowest scope that has it.
     pub(crate) fn effective_config(&self, subject: &str) -> SubjectConfig {
-        let configs = Self::scopes(subject).into_iter().filter_map(|scope| self.configs.get(&scope));
-        let config = configs.fold(SubjectConfig::default(), SubjectConfig::or);
-        SubjectConfig { compatibility_level: Some(config.compatibility_level.unwrap_or_default()), ..config }
+        let mut config = SubjectConfig::default();
+        for scope in Self::scopes(subject) {
+            if let Some(wider_config) = self.configs.get(&scope) {
+                // `or` fills in only the settings that are still unset.
+                config = config.or(wider_config);
+            }
+        }
+        config.compatibility_level = Some(config.compatibility_level.unwrap_or_default());
+        config
     }
 
     pub(crate) fn effective_mode(&self, subject: &str) -> Mode {
@@ -298,11 +325,11 @@ impl RegistryState {
         subject: &str,
         references: &[SchemaReference],
     ) -> Result<Vec<Referenced>, ApiError> {
-        let mut queue: VecDeque<_> = references.iter().zip(referenced_keys(subject, references)).collect();
+        let mut queue: VecDeque<_> = pending_references(subject, references).collect();
         let mut schemas = Vec::new();
         let mut seen_names = HashSet::new();
-        while let Some((reference, target)) = queue.pop_front() {
-            let is_new_name = seen_names.insert(&reference.name);
+        while let Some(PendingReference { name, target }) = queue.pop_front() {
+            let is_new_name = seen_names.insert(name);
             if !is_new_name {
                 continue;
             }
@@ -314,8 +341,8 @@ impl RegistryState {
                 ))
             })?;
             let schema = &entry.value.schema;
-            schemas.push(Referenced { name: reference.name.clone(), schema: schema.clone() });
-            queue.extend(schema.references.iter().zip(referenced_keys(entry.subject, &schema.references)));
+            schemas.push(Referenced { name: name.to_owned(), schema: schema.clone() });
+            queue.extend(pending_references(entry.subject, &schema.references));
         }
         Ok(schemas)
     }
@@ -323,6 +350,7 @@ impl RegistryState {
     /// Parses a version to measure the steps and the memory that this takes. Returns zero if it cannot be parsed.
     pub(crate) fn cost(&self, entry: Entry<'_>, work: &Work) -> Cost {
         let schema = &entry.value.schema;
+        // This new budget counts from zero, so the request's own budget is not charged.
         let budget = work.budget.without_limits();
         let Ok(referenced) = self.referenced(entry.subject, &schema.references) else { return Cost::default() };
         match work::parse(schema.kind, &schema.text(), &referenced, &budget) {
@@ -331,6 +359,7 @@ impl RegistryState {
         }
     }
 
+    /// Parses a stored version with the schemas to which it refers. `work` limits the effort of the request.
     pub(crate) fn parse(&self, entry: Entry<'_>, work: &Work) -> Result<Schema, ApiError> {
         let schema = &entry.value.schema;
         let referenced = self.referenced(entry.subject, &schema.references)?;

@@ -2,13 +2,12 @@
 //!
 //! Parsers and comparisons charge their *steps* and their memory to a [`Budget`], and fail when it is used up or cancelled.
 //!
-//! The limits depend on the size of the [`Work`], and on where the schema comes from:
+//! A request first runs as *small* [`Work`], with low limits. If that is marked as *exceeded*, the caller discards the result and
+//! repeats the request as *large* work. There, the limits depend on the job:
 //!
-//! | Method                       | Small work                       | Large work                       |
-//! |------------------------------|----------------------------------|----------------------------------|
-//! | [`Work::run`]                | Is exceeded at a limit.          | Fails at a limit.                |
-//! | [`Work::parse_next_version`] | Is exceeded at a limit.          | May get a multiple of the limits.|
-//! | [`Work::run_on_stored`]      | Is exceeded by any error.        | Has no limits.                   |
+//! - [`Work::run`] has the normal limits, and fails at them.
+//! - [`Work::parse_next_version`] may raise them, for a subject whose latest version is beyond them.
+//! - [`Work::run_on_stored`] has no limits.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -32,6 +31,14 @@ pub struct Work {
 pub(crate) enum WorkSize {
     Small,
     Large,
+}
+
+/// The text of a new version that is to be parsed.
+pub(crate) enum SchemaText<'a> {
+    /// The text in the request.
+    Sent,
+    /// The text that the registry would store.
+    ToStore(&'a str),
 }
 
 impl Work {
@@ -88,30 +95,37 @@ impl Work {
     /// For example, if the normal budget were 100 steps and the latest version took 250, the new one could take 300. After parsing,
     /// the limit would be raised to 550 for the comparison of the two.
     ///
-    /// `parse` parses the given text, or with `None` the one that was sent. `stored_text` selects the text that would be stored.
+    /// `stored_text` returns the text that would be stored for a parsed schema.
     pub(crate) fn parse_next_version(
         &self,
         cost_of_latest: impl FnOnce() -> Cost,
-        parse: impl Fn(Option<&str>, &Budget) -> Result<Schema, SchemaError>,
+        parse: impl Fn(SchemaText<'_>, &Budget) -> Result<Schema, SchemaError>,
         stored_text: fn(&Schema) -> &str,
     ) -> Result<Schema, SchemaError> {
         let latest_cost = if self.is_small { Cost::default() } else { cost_of_latest() };
         let multiple = self.multiple_covering(latest_cost);
-        let limits = multiply_cost(self.unit, multiple);
+        let parsing_limits = multiply_cost(self.unit, multiple);
 
-        self.budget.set_limits(limits);
-        let schema = self.run(|budget| parse(None, budget))?;
+        self.budget.set_limits(parsing_limits);
+        let schema = self.run(|budget| parse(SchemaText::Sent, budget))?;
         if multiple > 1 {
             // The stored text has to fit too: it decides the next multiple, and may cost more than the text that was sent.
-            let fresh_budget = self.budget.without_limits();
-            fresh_budget.set_limits(limits);
-            parse(Some(stored_text(&schema)), &fresh_budget)?;
+            let separate_budget = self.separate_budget(parsing_limits);
+            parse(SchemaText::ToStore(stored_text(&schema)), &separate_budget)?;
         }
 
         // Parsing may have used nearly all of the budget. The comparison with the latest version follows, so the limits are raised
         // by that version's cost.
-        self.budget.set_limits(add_costs(limits, latest_cost));
+        let comparison_limits = add_costs(parsing_limits, latest_cost);
+        self.budget.set_limits(comparison_limits);
         Ok(schema)
+    }
+
+    /// A new budget that counts from zero, and is cancelled together with this work.
+    fn separate_budget(&self, limits: Cost) -> Budget {
+        let budget = self.budget.without_limits();
+        budget.set_limits(limits);
+        budget
     }
 
     /// The smallest multiple of the normal budget that covers both the steps and the memory of `cost`.

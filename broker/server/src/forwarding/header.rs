@@ -18,24 +18,35 @@ use crate::limits::FORWARD_HEADER_AGE;
 /// signature, from the range for applications. The clouds use 0xE0, 0xEA and 0xEE.
 const SIGNATURE_TYPE: u8 = 0xE7;
 
-const TIME_BYTES: usize = size_of::<i64>();
-const MAC_POSITION: usize = TIME_BYTES + size_of::<u32>();
 const MAC_BYTES: usize = 32;
 
-/// The value of a broker's TLV: the time, the length of the ClientHello, and the HMAC-SHA256 of a [`Claim`].
-pub(crate) struct Signature([u8; MAC_POSITION + MAC_BYTES]);
+/// The value of a broker's TLV. The fields are encoded in this order, and the numbers are big-endian.
+pub(crate) struct Signature {
+    time_ms: i64,
+    /// The length of the TLS ClientHello that follows the header.
+    hello_bytes: u32,
+    /// The HMAC-SHA256 of a [`Claim`] and the time.
+    mac: [u8; MAC_BYTES],
+}
 
 impl Signature {
-    fn time_ms(&self) -> i64 {
-        i64::from_be_bytes(self.0[..TIME_BYTES].try_into().expect("8 bytes"))
+    fn encode(time_ms: i64, hello_bytes: u32, mac: &[u8]) -> Vec<u8> {
+        [&time_ms.to_be_bytes()[..], &hello_bytes.to_be_bytes(), mac].concat()
+    }
+
+    /// Returns `None` if the value has the wrong size.
+    fn decode(value: &[u8]) -> Option<Self> {
+        let (time_ms, rest) = value.split_first_chunk::<8>()?;
+        let (hello_bytes, mac) = rest.split_first_chunk::<4>()?;
+        Some(Self {
+            time_ms: i64::from_be_bytes(*time_ms),
+            hello_bytes: u32::from_be_bytes(*hello_bytes),
+            mac: mac.try_into().ok()?,
+        })
     }
 
     pub(super) fn hello_bytes(&self) -> usize {
-        u32::from_be_bytes(self.0[TIME_BYTES..MAC_POSITION].try_into().expect("4 bytes")) as usize
-    }
-
-    fn mac(&self) -> &[u8] {
-        &self.0[MAC_POSITION..]
+        self.hello_bytes as usize
     }
 }
 
@@ -59,7 +70,7 @@ pub(crate) fn client_of(header: Option<&[u8]>, peer: IpAddr, is_trusted: bool) -
         // Version 1 is a line of text, which cannot have a signature.
         Ok(line) if is_trusted => Ok(Client { address: client_in_version_1(&line, peer), signature: None }),
         Ok(_) => Err(untrusted_header()),
-        Err(_) => client_in_version_2(header, peer, is_trusted),
+        Err(_not_version_1) => client_in_version_2(header, peer, is_trusted),
     }
 }
 
@@ -78,7 +89,7 @@ fn client_in_version_1(line: &v1::Header<'_>, peer: IpAddr) -> IpAddr {
 fn client_in_version_2(header: &[u8], peer: IpAddr, is_trusted: bool) -> io::Result<Client> {
     let header = Header::try_from(header).map_err(|_| invalid("the PROXY header is not valid"))?;
     let signature_field = header.tlvs().map_while(Result::ok).find(|tlv| tlv.kind == SIGNATURE_TYPE);
-    let signature = signature_field.and_then(|tlv| tlv.value.as_ref().try_into().ok()).map(Signature);
+    let signature = signature_field.and_then(|tlv| Signature::decode(&tlv.value));
     if signature.is_none() && !is_trusted {
         return Err(untrusted_header());
     }
@@ -120,7 +131,7 @@ impl SigningKey {
     pub(super) fn header(&self, claim: &Claim<'_>, now_ms: i64) -> io::Result<Vec<u8>> {
         let mac = hmac::sign(&self.0, &claim.text(now_ms));
         let hello_bytes = claim.hello.len() as u32;
-        let signature = [&now_ms.to_be_bytes()[..], &hello_bytes.to_be_bytes(), mac.as_ref()].concat();
+        let signature = Signature::encode(now_ms, hello_bytes, mac.as_ref());
 
         // The format needs a source and a destination with ports, but the target broker reads only the source's IP address.
         let address = SocketAddr::new(claim.client, 0);
@@ -129,8 +140,8 @@ impl SigningKey {
     }
 
     pub(super) fn verify(&self, claim: &Claim<'_>, signature: &Signature, now_ms: i64) -> io::Result<()> {
-        let time_ms = signature.time_ms();
-        hmac::verify(&self.0, &claim.text(time_ms), signature.mac())
+        let time_ms = signature.time_ms;
+        hmac::verify(&self.0, &claim.text(time_ms), &signature.mac)
             .map_err(|_| invalid("the PROXY header is not signed by a broker of this cluster for this one"))?;
 
         let is_recent = u128::from(now_ms.abs_diff(time_ms)) <= FORWARD_HEADER_AGE.as_millis();

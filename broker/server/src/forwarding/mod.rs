@@ -4,6 +4,9 @@
 //! [forwards](Forwarder::forward) a signed header with the client's address, the ClientHello, and all further bytes. The
 //! target [verifies](Forwarder::verify) the header, and does the TLS handshake with the client.
 //!
+//! Each broker also [probes](Forwarder::monitor) the others with test connections, to report those that it cannot reach, and to
+//! learn their IP addresses.
+//!
 //! Invariants:
 //!
 //! - The target's address comes from its registration, never from the server name. An unknown broker id closes the connection.
@@ -55,6 +58,7 @@ pub(super) struct Forwarder {
     domain: String,
     key: SigningKey,
     services: Arc<Services>,
+    /// Copies bytes from one socket to another.
     pipes: Pipes,
     /// The metric of forwarded bytes.
     bytes: Counter,
@@ -127,6 +131,7 @@ impl Forwarder {
         hello: Vec<u8>,
         stop: &CancellationToken,
     ) -> io::Result<()> {
+        // The socket to the target counts as one more connection's file descriptor.
         let _descriptor = ConnectionDescriptor::acquire();
         let mut broker = self.connect(target).await.inspect_err(|_| {
             self.services.metrics.count_refused_connection(&self.listener);
@@ -135,7 +140,7 @@ impl Forwarder {
 
         let claim = Claim { client: client_address, target, listener: &self.listener, hello: &hello };
         let header = self.key.header(&claim, self.services.clock.now_ms())?;
-        timeout(FORWARD_CONNECT_TIMEOUT, broker.write_all(&[header, hello].concat())).await??;
+        write_in_time(&mut broker, &[header, hello].concat()).await?;
 
         let stall_timeout = Duration::from_secs(self.services.config.limits.idle_seconds);
         tokio::select! {
@@ -158,8 +163,8 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Returns when the broker's current incarnation is no longer registered. The socket alone would not show that: a broker
-    /// that is frozen or without power closes no connection. The id alone would not either, since a new process may get it.
+    /// Returns when the broker's current process (its *incarnation*) is no longer registered. The socket alone would not show that: a
+    /// broker that is frozen or without power closes no connection. The id alone would not either, since a new process may get it.
     async fn wait_until_left(&self, id: BrokerId) {
         let Some(incarnation) = self.registered(id).map(|broker| broker.incarnation) else { return };
         while self.registered(id).is_some_and(|broker| broker.incarnation == incarnation) {
@@ -186,7 +191,7 @@ impl Forwarder {
         self.peers.lock().values().any(|peer| *peer == address)
     }
 
-    /// Keeps reporting the brokers to which this one cannot forward.
+    /// Keeps probing the other brokers, which updates `peers`, and reports those to which this one cannot forward.
     pub(super) async fn monitor(&self) {
         let membership = &self.services.cluster.membership;
         loop {
@@ -217,6 +222,10 @@ async fn connect_in_time(host: &str, port: u16) -> io::Result<TcpStream> {
     timeout(FORWARD_CONNECT_TIMEOUT, TcpStream::connect((host, port))).await?
 }
 
+async fn write_in_time(broker: &mut TcpStream, bytes: &[u8]) -> io::Result<()> {
+    timeout(FORWARD_CONNECT_TIMEOUT, broker.write_all(bytes)).await?
+}
+
 /// Returns a random time after `stop`, so that the clients do not all reconnect at once.
 async fn wait_for_staggered_stop(stop: &CancellationToken) {
     stop.cancelled().await;
@@ -237,16 +246,13 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<ClientH
     let mut hello = Vec::new();
     let mut parsed_bytes = 0;
     loop {
+        // The acceptor may take only a part of the bytes at a time. More are read once it has taken all.
         if parsed_bytes == hello.len() {
-            hello.reserve(HELLO_READ_BYTES);
-            let allowed_bytes = (CLIENT_HELLO_BYTES - parsed_bytes) as u64;
-            let received_bytes = stream.take(allowed_bytes).read_buf(&mut hello).await?;
-            if received_bytes == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
+            read_more_of_hello(stream, &mut hello).await?;
         }
+        let mut unparsed = &hello[parsed_bytes..];
+        parsed_bytes += acceptor.read_tls(&mut unparsed)?;
 
-        parsed_bytes += acceptor.read_tls(&mut &hello[parsed_bytes..])?;
         match acceptor.accept() {
             // The ClientHello is not complete yet.
             Ok(None) => {}
@@ -257,6 +263,17 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<ClientH
             Err(_) => return Ok(ClientHello { bytes: hello, server_name: None }),
         }
     }
+}
+
+/// Appends at least one byte to `hello`. Fails at the end of the stream, which is cut off after [`CLIENT_HELLO_BYTES`].
+async fn read_more_of_hello(stream: &mut (impl AsyncRead + Unpin), hello: &mut Vec<u8>) -> io::Result<()> {
+    hello.reserve(HELLO_READ_BYTES);
+    let allowed_bytes = (CLIENT_HELLO_BYTES - hello.len()) as u64;
+    let received_bytes = stream.take(allowed_bytes).read_buf(hello).await?;
+    if received_bytes == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(())
 }
 
 /// The id in a name `b<id>.<domain>`, which has to be in lower case. `None` for all other names, such as the domain itself.

@@ -1,8 +1,8 @@
 //! Follows the groups that this broker coordinates: their lag in records and in seconds, and the unread records that
 //! retention has deleted (*lost* records).
 //!
-//! All groups are measured in regular *rounds*. A scrape only reads the results of the last round, so it causes no request
-//! to another broker or to the bucket.
+//! All groups are measured in regular *rounds*. A scrape combines the current offsets with the results of the last round, so
+//! it causes no request to another broker or to the bucket.
 //!
 //! A round has two steps. First, the [`Progress`] of each group in each partition is advanced from the last round. Then,
 //! wherever a group is behind, the partition's leader is asked for the *backlog*: the age of the group's next record, and how
@@ -113,26 +113,32 @@ fn partition_id(committed: &CommittedOffset) -> PartitionId {
     PartitionId { topic: committed.topic_id, index: committed.partition }
 }
 
-/// Advances a group's progress in one partition to the new round. Returns whether the leader has to be asked for the backlog.
+/// The result of a round's first step for one group in one partition.
+struct PartitionStep {
+    progress: Progress,
+    /// The unread records that were deleted since the last round.
+    lost_records: i64,
+    must_ask_leader: bool,
+}
+
+/// Advances a group's progress in one partition from the last round, or begins to follow it.
 fn advance_partition(
-    progress: &mut Progress,
+    last_progress: Option<Progress>,
     series: &GroupSeries,
     committed: &CommittedOffset,
     readable: Range<Offset>,
     retention: Retention,
-) -> bool {
-    let has_member = owner(series, committed).is_some();
-    let needs_backlog = progress.advance(committed, readable, has_member);
-    if !needs_backlog {
-        return false;
-    }
-    if series.members > 0 {
-        return true;
-    }
+) -> PartitionStep {
+    let group_has_members = series.members > 0;
+    let mut progress = last_progress.unwrap_or_else(|| Progress::new(committed, &readable, group_has_members));
+    let lost_records = progress.newly_lost(committed, readable.start);
 
-    // For a group without members, the leader's last answer is reused where possible.
-    let is_extrapolated = progress.extrapolate(retention);
-    !is_extrapolated
+    let is_assigned = owner(series, committed).is_some();
+    let needs_backlog = progress.advance(committed, readable, is_assigned);
+
+    // For a group without members, the backlog is derived from the leader's last answer where possible.
+    let is_extrapolated = if needs_backlog && !group_has_members { progress.extrapolate(retention) } else { false };
+    PartitionStep { progress, lost_records, must_ask_leader: needs_backlog && !is_extrapolated }
 }
 
 /// Names the member that owns the partition, if the group has been stuck at its offset for unusually long.
@@ -188,6 +194,7 @@ impl ServerObserver {
             positions.push(ReadPosition { topic, partition: committed.partition, offset: committed.offset });
         }
 
+        // The closure selects the visible topics. The result has an entry for each position, which is `None` if it is unknown.
         let backlogs = self.services.backlogs(&positions, |_topic| true).await;
         for (question, backlog) in questions.iter().zip(backlogs) {
             let partitions = result.groups.entry(question.group.clone()).or_default();
@@ -236,18 +243,15 @@ impl ServerObserver {
                 continue;
             };
 
-            let mut progress = last_progress.unwrap_or_else(|| Progress::new(committed, &readable, series.members > 0));
-            let lost_records = progress.newly_lost(committed, readable.start);
-            if lost_records > 0 {
+            let step = advance_partition(last_progress, series, committed, readable, retention);
+            if step.lost_records > 0 {
                 let loss = loss.get_or_insert(Loss { first_partition: committed.partition, records: 0 });
-                loss.records += lost_records;
+                loss.records += step.lost_records;
             }
-
-            let must_ask_leader = advance_partition(&mut progress, series, committed, readable, retention);
-            if must_ask_leader {
+            if step.must_ask_leader {
                 round.questions.push(Question { group: &series.group, committed, retention });
             }
-            partitions.insert(id, progress);
+            partitions.insert(id, step.progress);
         }
         loss
     }
@@ -311,32 +315,47 @@ impl ServerObserver {
     fn lags(&self, series: &GroupSeries) -> Vec<PartitionLag> {
         let round = self.lag_round.load();
         let mut lags = Vec::new();
-        for (index, committed) in series.offsets.iter().chain(&series.uncommitted).enumerate() {
-            let is_uncommitted = index >= series.offsets.len();
-            // The lag cannot be computed while the partition's bounds are unknown.
-            let Some(readable) = self.readable(committed) else { continue };
-            let progress = round.progress(&series.group, partition_id(committed));
-            let lag = committed.lag(&readable);
-            let owner = owner(series, committed);
-            // A share group lists no owners of partitions, so any of its members counts as a reader.
-            let is_share_group = committed.snapshot.is_some();
-            let is_read_by_share_group = is_share_group && series.members > 0;
-
-            lags.push(PartitionLag {
-                topic: committed.topic.clone(),
-                partition: committed.partition,
-                lag,
-                is_uncommitted,
-                seconds: if lag == 0 { Some(0) } else { progress.and_then(Progress::seconds) },
-                retention_used: progress.map_or(0.0, Progress::retention_used),
-                lost: round.lost.get(&(series.group.clone(), committed.topic.clone())).copied(),
-                has_member: owner.is_some() || is_read_by_share_group,
-                is_catching_up: progress.is_some_and(Progress::is_catching_up),
-                stall: stall(owner, progress, committed.offset),
-            });
+        for committed in &series.offsets {
+            if let Some(lag) = self.partition_lag(series, committed, &round) {
+                lags.push(lag);
+            }
+        }
+        for uncommitted in &series.uncommitted {
+            if let Some(lag) = self.partition_lag(series, uncommitted, &round) {
+                lags.push(PartitionLag { is_uncommitted: true, ..lag });
+            }
         }
 
         lags.sort_by(|a, b| a.topic.cmp(&b.topic));
         lags
+    }
+
+    /// The group's lag from one offset. `None` while the partition's readable offsets are unknown.
+    fn partition_lag(
+        &self,
+        series: &GroupSeries,
+        committed: &CommittedOffset,
+        round: &LagRound,
+    ) -> Option<PartitionLag> {
+        let readable = self.readable(committed)?;
+        let progress = round.progress(&series.group, partition_id(committed));
+        let lag = committed.lag(&readable);
+        let owner = owner(series, committed);
+        // A share group lists no owners of partitions, so any of its members counts as a reader.
+        let is_share_group = committed.snapshot.is_some();
+        let is_read_by_share_group = is_share_group && series.members > 0;
+
+        Some(PartitionLag {
+            topic: committed.topic.clone(),
+            partition: committed.partition,
+            lag,
+            is_uncommitted: false,
+            seconds: if lag == 0 { Some(0) } else { progress.and_then(Progress::seconds) },
+            retention_used: progress.map_or(0.0, Progress::retention_used),
+            lost: round.lost.get(&(series.group.clone(), committed.topic.clone())).copied(),
+            has_member: owner.is_some() || is_read_by_share_group,
+            is_catching_up: progress.is_some_and(Progress::is_catching_up),
+            stall: stall(owner, progress, committed.offset),
+        })
     }
 }

@@ -60,7 +60,8 @@ impl Retention {
 
 #[derive(Clone, Default)]
 pub(super) struct Progress {
-    /// The partition's log start offset and high watermark in the last round.
+    /// The partition's log start offset and high watermark in the last round. Lost records are counted from its start, which is
+    /// why [`Self::new`] may set that to 0.
     pub(super) readable: Range<Offset>,
     /// The details of a group that has fallen behind. They are boxed, because most groups never need them.
     delay: Option<Box<Delay>>,
@@ -118,6 +119,33 @@ impl ReportedLag {
         // With a retention by size, new records raise the used retention, and only the leader knows by how much.
         self.retention.bytes.is_some() || elapsed >= STOPPED_INTERVAL
     }
+}
+
+/// What the leader's last answer says about the lag in this round.
+enum Estimate {
+    /// The answer is missing or may be outdated.
+    Unknown,
+    /// The group still has no record to read.
+    Unchanged,
+    /// The group's next record is the same, and now has this age.
+    Aged { seconds: u64 },
+}
+
+/// What a group that is behind has done since the last round.
+enum Activity {
+    /// Its offset has changed.
+    Moved,
+    /// Only markers and aborted records were left.
+    NothingToRead,
+    /// A member had a record to read, and has committed no progress.
+    Stalled,
+    /// The partition has no member or no commit, so a stall neither grows nor ends.
+    Absent,
+}
+
+/// The number of offsets in the range that the group has not read.
+fn unread_in(offsets: Range<Offset>, committed: &CommittedOffset) -> i64 {
+    committed.lag(&offsets)
 }
 
 impl Progress {
@@ -195,15 +223,14 @@ impl Progress {
         // Offsets below the last round's log start offset were counted in earlier rounds.
         let first_uncounted = self.readable.start.max(self.next_record(committed.offset));
         let deleted_offsets = first_uncounted.min(log_start)..log_start;
-        // `lag` counts the offsets in a range that the group has not read.
-        committed.lag(&deleted_offsets)
+        unread_in(deleted_offsets, committed)
     }
 
     /// Stores the group's offset and the partition's bounds of a new round. Returns whether the backlog has to be updated.
     pub(super) fn advance(&mut self, committed: &CommittedOffset, readable: Range<Offset>, has_member: bool) -> bool {
         // A group keeps up if it has read up to the last round's high watermark, since it is then less than a round behind.
         let last_high_watermark = self.readable.end;
-        let keeps_up = committed.lag(&(readable.start..last_high_watermark)) == 0;
+        let keeps_up = unread_in(readable.start..last_high_watermark, committed) == 0;
         let had_unread_record = self.next_record(committed.offset) < last_high_watermark;
         self.readable = readable;
 
@@ -216,7 +243,16 @@ impl Progress {
         }
 
         let delay = self.delay.get_or_insert_with(|| Box::new(Delay::at(committed, now)));
-        delay.follow_offset(committed, now, had_unread_record, has_member);
+        let activity = if committed.offset != delay.committed.offset {
+            Activity::Moved
+        } else if !had_unread_record || delay.has_old_leader_found_no_record() {
+            Activity::NothingToRead
+        } else if has_member && delay.has_commit() {
+            Activity::Stalled
+        } else {
+            Activity::Absent
+        };
+        delay.record_activity(activity, committed, now);
         delay.is_measurement_due()
     }
 
@@ -224,34 +260,20 @@ impl Progress {
     /// and changes nothing, if that answer is missing or may be outdated. The leader then has to be asked.
     pub(super) fn extrapolate(&mut self, retention: Retention) -> bool {
         let Some(delay) = &mut self.delay else { return false };
-        let Some(answer) = &delay.reported_lag else { return false };
-        let is_retention_changed = answer.retention != retention;
-        let has_log_start_moved = answer.readable.start != self.readable.start;
-        if is_retention_changed || has_log_start_moved {
-            return false;
+        match delay.estimate(&self.readable, retention) {
+            Estimate::Unknown => false,
+            Estimate::Unchanged => true,
+            Estimate::Aged { seconds } => {
+                delay.set_extrapolated_lag(seconds, retention);
+                true
+            }
         }
-
-        let has_grown = answer.readable.end != self.readable.end;
-        if answer.seconds < SETTLED_AGE {
-            // The reported age may be too low, so no time is added to it. The answer stays valid only if the partition had
-            // nothing but markers and aborted records left to read, and has not grown since.
-            return delay.has_only_markers_before(self.readable.end) && !has_grown;
-        }
-
-        let elapsed = delay.last_round_at - answer.at;
-        if has_grown && answer.is_outdated_by_growth(elapsed) {
-            return false;
-        }
-
-        let seconds = answer.seconds + elapsed.as_secs();
-        delay.set_extrapolated_lag(seconds, retention);
-        true
     }
 
     /// Stores the leader's answer for the offset of the last [`Self::advance`]. `backlog` is `None` if the answer is missing.
     pub(super) fn measure(&mut self, backlog: Option<Backlog>, retention: Retention) {
         let Some(delay) = &mut self.delay else { return };
-        let Some(Backlog { log_start, seconds, retention_used, next_offset }) = backlog else {
+        let Some(Backlog { log_start, seconds, retention_used: used_by_record, next_offset }) = backlog else {
             delay.seconds = None;
             delay.reported_lag = None;
             return;
@@ -263,14 +285,14 @@ impl Progress {
 
         // A group without a commit is measured at the log start offset. The record there is always the next to be deleted, so
         // its used retention says nothing about the group.
-        delay.retention_used = if delay.has_commit() { retention_used } else { 0.0 };
+        delay.retention_used = if delay.has_commit() { used_by_record } else { 0.0 };
 
         // If unread records were deleted since this round read the bounds, `next_offset` skips them as if they were markers. It
         // is then ignored, so that the next round counts these records as lost.
         let first_uncounted = delay.committed.offset.max(self.readable.start);
         let has_uncounted_loss = log_start > first_uncounted;
         let next_offset = if has_uncounted_loss { None } else { next_offset };
-        delay.record_measurement(retention_used, next_offset);
+        delay.record_measurement(used_by_record, next_offset);
     }
 }
 
@@ -301,6 +323,30 @@ impl Delay {
     /// last marker looks like an unread record. Only the lag of 0 seconds tells them apart.
     fn has_old_leader_found_no_record(&self) -> bool {
         self.seconds == Some(0) && self.measured.is_some_and(|measurement| measurement.next_offset.is_none())
+    }
+
+    /// Derives the lag from the leader's last answer, given the partition's current bounds and retention.
+    fn estimate(&self, readable: &Range<Offset>, retention: Retention) -> Estimate {
+        let Some(answer) = &self.reported_lag else { return Estimate::Unknown };
+        let is_retention_changed = answer.retention != retention;
+        let has_log_start_moved = answer.readable.start != readable.start;
+        if is_retention_changed || has_log_start_moved {
+            return Estimate::Unknown;
+        }
+
+        let has_grown = answer.readable.end != readable.end;
+        if answer.seconds < SETTLED_AGE {
+            // The reported age may be too low, so no time is added to it. The answer stays valid only if the partition had
+            // nothing but markers and aborted records left to read, and has not grown since.
+            let has_nothing_to_read = self.has_only_markers_before(readable.end) && !has_grown;
+            return if has_nothing_to_read { Estimate::Unchanged } else { Estimate::Unknown };
+        }
+
+        let elapsed = self.last_round_at - answer.at;
+        if has_grown && answer.is_outdated_by_growth(elapsed) {
+            return Estimate::Unknown;
+        }
+        Estimate::Aged { seconds: answer.seconds + elapsed.as_secs() }
     }
 
     /// Sets the lag, and raises the used retention to match that age.
@@ -340,17 +386,16 @@ impl Delay {
     }
 
     /// Records a round in which the group is behind, and updates the time for which it has stalled.
-    fn follow_offset(&mut self, committed: &CommittedOffset, now: Instant, had_unread_record: bool, has_member: bool) {
-        let had_nothing_to_read = !had_unread_record || self.has_old_leader_found_no_record();
-
-        if committed.offset != self.committed.offset {
-            self.moved_at = Some(now);
-            self.reported_lag = None;
-            self.stalled_for = Duration::ZERO;
-        } else if had_nothing_to_read {
-            self.stalled_for = Duration::ZERO;
-        } else if has_member && self.has_commit() {
-            self.stalled_for += now - self.last_round_at;
+    fn record_activity(&mut self, activity: Activity, committed: &CommittedOffset, now: Instant) {
+        match activity {
+            Activity::Moved => {
+                self.moved_at = Some(now);
+                self.reported_lag = None;
+                self.stalled_for = Duration::ZERO;
+            }
+            Activity::NothingToRead => self.stalled_for = Duration::ZERO,
+            Activity::Stalled => self.stalled_for += now - self.last_round_at,
+            Activity::Absent => {}
         }
 
         self.committed = committed.clone();

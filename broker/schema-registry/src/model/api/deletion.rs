@@ -2,6 +2,9 @@
 //!
 //! A deletion has two steps. After the *soft* deletion, consumers still get the schema by its id. Only then may a *permanent*
 //! deletion follow. A *referrer* of a version is another version that refers to it.
+//!
+//! A *context* is a namespace of subjects, and an *alias* is a name that stands for another subject. The handlers change nothing
+//! themselves: they return the records to store, in which `value: None` is a tombstone.
 
 use serde_json::json;
 
@@ -12,7 +15,17 @@ use crate::model::record::SubjectVersion;
 use crate::model::state::{Entry, SoftDeleted};
 use crate::model::{ApiError, RegistryRecord, code, subject};
 
+#[derive(Clone, Copy, PartialEq)]
+enum Deletion {
+    Soft,
+    Permanent,
+}
+
 impl Handler<'_> {
+    fn requested_deletion(&self) -> Deletion {
+        if self.request.flag("permanent") { Deletion::Permanent } else { Deletion::Soft }
+    }
+
     /// Checks the right to delete, and refuses a name that is only an alias.
     fn authorize_deletion(&self, subject: &str) -> Result<(), ApiError> {
         self.require(Action::Delete, subject)?;
@@ -31,21 +44,26 @@ impl Handler<'_> {
     pub(super) fn delete_version(&self, subject: &str, version: &str) -> Answer {
         self.authorize_deletion(subject)?;
         let requested_version = parse_version(version)?;
-        let permanent = self.request.flag("permanent");
-        // A soft deletion of "latest" means the latest version that is not deleted yet.
-        let is_latest = requested_version.is_none();
-        let soft_deleted = if is_latest && !permanent { SoftDeleted::Skip } else { SoftDeleted::Include };
+        let deletion = self.requested_deletion();
+        let soft_deleted = match (deletion, requested_version) {
+            // `None` is "latest". For a soft deletion, that means the latest version that is not deleted yet.
+            (Deletion::Soft, None) => SoftDeleted::Skip,
+            _ => SoftDeleted::Include,
+        };
         let entry = self.find_version(subject, requested_version, soft_deleted)?;
         let version = entry.version;
 
-        check_order(&format!("Subject '{subject}' Version {version}"), VERSION_CODES, entry.value.deleted, permanent)?;
+        check_order(&format!("Subject '{subject}' Version {version}"), VERSION_CODES, entry.value.deleted, deletion)?;
         self.require_writable(subject)?;
-        self.check_unused(entry, |referrer| blocks_deletion(referrer, permanent))?;
+        self.check_unused(entry, |referrer| blocks_deletion(referrer, deletion))?;
 
-        let value = if permanent { None } else { Some(SubjectVersion { deleted: true, ..entry.value.clone() }) };
+        let value = match deletion {
+            Deletion::Soft => Some(SubjectVersion { deleted: true, ..entry.value.clone() }),
+            Deletion::Permanent => None,
+        };
         let mut records = vec![RegistryRecord::Version { subject: subject.to_owned(), version, value }];
         // The subject's config and mode are deleted with its last version.
-        if !permanent && self.state.live_versions(subject).count() == 1 {
+        if deletion == Deletion::Soft && self.state.live_versions(subject).count() == 1 {
             records.extend(self.settings_removal(subject));
         }
         Ok(Response::changing(json!(version), records))
@@ -54,27 +72,32 @@ impl Handler<'_> {
     pub(super) fn delete_subject(&self, subject: &str) -> Answer {
         self.authorize_deletion(subject)?;
         let latest_version = self.latest_version(subject, SoftDeleted::Include)?.version;
-        let permanent = self.request.flag("permanent");
+        let deletion = self.requested_deletion();
 
         let is_deleted = self.state.live_versions(subject).next().is_none();
-        check_order(&format!("Subject '{subject}'"), SUBJECT_CODES, is_deleted, permanent)?;
+        check_order(&format!("Subject '{subject}'"), SUBJECT_CODES, is_deleted, deletion)?;
         self.require_writable(subject)?;
 
-        let soft_deleted = if permanent { SoftDeleted::Include } else { SoftDeleted::Skip };
+        let soft_deleted = match deletion {
+            Deletion::Soft => SoftDeleted::Skip,
+            Deletion::Permanent => SoftDeleted::Include,
+        };
         let mut versions = Vec::new();
         for entry in self.state.versions(subject, soft_deleted) {
             // Referrers in the same subject are deleted too, so they do not count.
-            self.check_unused(entry, |referrer| referrer.subject != subject && blocks_deletion(referrer, permanent))?;
+            self.check_unused(entry, |referrer| referrer.subject != subject && blocks_deletion(referrer, deletion))?;
             versions.push(entry.version);
         }
 
-        let mut records = if permanent {
-            versions
+        let mut records = match deletion {
+            // This one record covers all versions up to the one that it names.
+            Deletion::Soft => {
+                vec![RegistryRecord::DeleteSubject { subject: subject.to_owned(), version: latest_version }]
+            }
+            Deletion::Permanent => versions
                 .iter()
                 .map(|&version| RegistryRecord::Version { subject: subject.to_owned(), version, value: None })
-                .collect()
-        } else {
-            vec![RegistryRecord::DeleteSubject { subject: subject.to_owned(), version: latest_version }]
+                .collect(),
         };
         records.extend(self.settings_removal(subject));
         Ok(Response::changing(json!(versions), records))
@@ -82,6 +105,7 @@ impl Handler<'_> {
 
     /// Deletes a context without subjects. Nothing is left of such a context but its config and its mode.
     pub(super) fn delete_context(&self, context: &str) -> Answer {
+        // The scope is the name under which the context has its settings, such as `:.team:`.
         let scope = subject::context_scope(&context_name(context));
         self.require(Action::Configure, &scope)?;
         match self.state.entries_in(&scope).next() {
@@ -120,8 +144,8 @@ impl Handler<'_> {
 }
 
 /// A live referrer blocks any deletion. A soft-deleted one can still be read by its id, so it blocks a permanent deletion.
-fn blocks_deletion(referrer: &Entry<'_>, permanent: bool) -> bool {
-    !referrer.value.deleted || permanent
+fn blocks_deletion(referrer: &Entry<'_>, deletion: Deletion) -> bool {
+    !referrer.value.deleted || deletion == Deletion::Permanent
 }
 
 /// The error codes for the steps of a deletion in the wrong order.
@@ -136,12 +160,12 @@ const VERSION_CODES: OrderCodes =
     OrderCodes { already_soft_deleted: code::VERSION_SOFT_DELETED, not_soft_deleted: code::VERSION_NOT_SOFT_DELETED };
 
 /// Refuses a repeated soft deletion, and a permanent deletion before a soft one. `target` names the subject or version.
-fn check_order(target: &str, codes: OrderCodes, is_deleted: bool, permanent: bool) -> Result<(), ApiError> {
-    if is_deleted && !permanent {
+fn check_order(target: &str, codes: OrderCodes, is_soft_deleted: bool, deletion: Deletion) -> Result<(), ApiError> {
+    if deletion == Deletion::Soft && is_soft_deleted {
         let message = format!("{target} was soft deleted. Set permanent=true to delete permanently");
         return Err(ApiError::new(codes.already_soft_deleted, message));
     }
-    if permanent && !is_deleted {
+    if deletion == Deletion::Permanent && !is_soft_deleted {
         let message = format!("{target} was not deleted first before being permanently deleted");
         return Err(ApiError::new(codes.not_soft_deleted, message));
     }

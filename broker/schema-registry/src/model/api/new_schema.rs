@@ -6,18 +6,22 @@
 //! 3. The hash of the normalized text, which is the same for all *equivalent* schemas.
 //!
 //! If the parser refuses the schema, plain JSON or text is compared instead of 2 and 3. *Annotations* are metadata and rules.
+//!
+//! Parsing is charged to the budget of the request's *work*. The work has *ended* if it was cancelled or has exceeded that budget,
+//! and the answer is then discarded.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use lockgate_schema_formats::{Cost, MAX_REFERENCES, Schema, SchemaReference, SchemaType, guid_of};
+use lockgate_schema_formats::{Budget, Cost, MAX_REFERENCES, Schema, SchemaReference, SchemaType, guid_of};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::Handler;
 use crate::limits::MAX_REFERENCED_BYTES;
-use crate::model::state::{Entry, SoftDeleted};
+use crate::model::state::{Entry, Referenced, SoftDeleted};
 use crate::model::stored_schema::{Annotations, StoredSchema, annotations};
+use crate::model::work::SchemaText;
 use crate::model::{ApiError, subject, work};
 
 /// The version with which a reference means the latest one.
@@ -61,7 +65,7 @@ impl NewSchema {
     }
 
     /// Whether a version has the id and the number that the request names, if it names any.
-    fn is_at(&self, entry: &Entry<'_>) -> bool {
+    fn has_id_and_version_of(&self, entry: &Entry<'_>) -> bool {
         self.id.is_none_or(|id| id == entry.value.id) && self.version.is_none_or(|version| version == entry.version)
     }
 
@@ -76,6 +80,11 @@ impl NewSchema {
 /// The hash of a normalized text: the GUID that it would have without references and annotations.
 fn hash(normalized_text: &str) -> [u8; 16] {
     guid_of(normalized_text, &[], "")
+}
+
+/// The cached hash of a schema's normalized text. `None` if it was not computed yet, or if the schema cannot be parsed.
+fn cached_hash(schema: &StoredSchema) -> Option<[u8; 16]> {
+    schema.normalized_hash.get().copied().flatten()
 }
 
 /// A schema in a form that can be compared without its parser: as a JSON value if possible, or else as trimmed text.
@@ -129,11 +138,13 @@ impl Handler<'_> {
     }
 
     fn checked_reference(&self, subject: &str, reference: SchemaReference) -> Result<SchemaReference, ApiError> {
+        // A reference that names no context (a namespace of subjects) means the context of `subject`.
         let target = subject::qualified(&reference.subject, subject::context_of(subject));
         let version = if reference.version == LATEST_VERSION { None } else { Some(reference.version) };
         let search_result = self
             .find_version(&target, version, self.request.soft_deleted())
             .map_err(|error| ApiError::invalid_schema(format!("reference '{}': {}", reference.name, error.message)));
+        // A client without the right to read gets a refusal instead of either result.
         let entry = self.readable(&target, search_result)?;
         Ok(SchemaReference { version: entry.version, ..reference })
     }
@@ -142,9 +153,8 @@ impl Handler<'_> {
         self.request.flag("normalize") || self.state.effective_config(subject).normalize == Some(true)
     }
 
-    /// Parses a request's schema. Returns a copy of `new_schema` with the text that would be stored, and the parsed schema.
-    pub(super) fn parse_new(&self, subject: &str, new_schema: &NewSchema) -> Result<(NewSchema, Schema), ApiError> {
-        let sent_schema = &new_schema.stored;
+    /// The schemas to which `sent_schema` refers, directly or not. Fails if they are too many or too large.
+    fn referenced_within_limits(&self, subject: &str, sent_schema: &StoredSchema) -> Result<Vec<Referenced>, ApiError> {
         let referenced_schemas = self.state.referenced(subject, &sent_schema.references)?;
         let referenced_bytes: usize = referenced_schemas.iter().map(|reference| reference.schema.text_len()).sum();
         if referenced_schemas.len() > MAX_REFERENCES || referenced_bytes > MAX_REFERENCED_BYTES {
@@ -152,6 +162,13 @@ impl Handler<'_> {
                 "it may refer to {MAX_REFERENCES} schemas with {MAX_REFERENCED_BYTES} bytes"
             )));
         }
+        Ok(referenced_schemas)
+    }
+
+    /// Parses a request's schema. Returns a copy of `new_schema` with the text that would be stored, and the parsed schema.
+    pub(super) fn parse_new(&self, subject: &str, new_schema: &NewSchema) -> Result<(NewSchema, Schema), ApiError> {
+        let sent_schema = &new_schema.stored;
+        let referenced_schemas = self.referenced_within_limits(subject, sent_schema)?;
 
         let is_normalized = self.normalizes(subject);
         let text_to_store = if is_normalized { Schema::normalized } else { Schema::text };
@@ -160,14 +177,13 @@ impl Handler<'_> {
             references.sort();
         }
 
-        let parsed_schema = self.work.parse_next_version(
-            || self.cost_of_latest_version(subject),
-            |other_text, budget| match other_text {
-                Some(text) => work::parse(sent_schema.kind, text, &referenced_schemas, budget),
-                None => work::parse(sent_schema.kind, &sent_schema.text(), &referenced_schemas, budget),
-            },
-            text_to_store,
-        )?;
+        // A subject whose latest version is costly gets a larger budget. The text to store is then parsed too, and has to fit.
+        let cost_of_latest = || self.cost_of_latest_version(subject);
+        let parse = |text: SchemaText<'_>, budget: &Budget| match text {
+            SchemaText::Sent => work::parse(sent_schema.kind, &sent_schema.text(), &referenced_schemas, budget),
+            SchemaText::ToStore(text) => work::parse(sent_schema.kind, text, &referenced_schemas, budget),
+        };
+        let parsed_schema = self.work.parse_next_version(cost_of_latest, parse, text_to_store)?;
 
         let mut stored_schema = StoredSchema::new(
             sent_schema.kind,
@@ -198,23 +214,22 @@ impl Handler<'_> {
             return false;
         }
 
-        self.cache_normalized_hash(entry);
-        stored_schema.normalized_hash.get() == new_schema.stored.normalized_hash.get()
+        let stored_hash = self.normalized_hash_of(entry);
+        stored_hash.is_some() && stored_hash == cached_hash(&new_schema.stored)
     }
 
-    /// Computes the `normalized_hash` of a stored version, unless it is known or the work has ended.
-    fn cache_normalized_hash(&self, entry: Entry<'_>) {
+    /// The hash of a stored version's normalized text, which is computed once and then cached. `None` if the version cannot be
+    /// parsed, or if the work has ended first.
+    fn normalized_hash_of(&self, entry: Entry<'_>) -> Option<[u8; 16]> {
         let cache = &entry.value.schema.normalized_hash;
-        if cache.get().is_some() || self.work.has_ended() {
-            return;
+        if cache.get().is_none() && !self.work.has_ended() {
+            let normalized_hash = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
+            // A failure to parse is not cached if cancellation or the budget may have caused it.
+            if normalized_hash.is_some() || !self.work.has_ended() {
+                cache.get_or_init(|| normalized_hash);
+            }
         }
-
-        let normalized_hash = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
-        // A failure to parse is not cached if cancellation or the budget may have caused it.
-        if normalized_hash.is_none() && self.work.has_ended() {
-            return;
-        }
-        cache.get_or_init(|| normalized_hash);
+        cached_hash(&entry.value.schema)
     }
 
     /// Finds a Protobuf schema that release 0.1.0 has stored without Confluent's options, so that its producers keep working.
@@ -229,8 +244,7 @@ impl Handler<'_> {
         let wanted_hash = hash(parsed_schema.normalized_without_meta()?);
         self.state.versions(subject, soft_deleted).rfind(|entry| {
             let stored_schema = &entry.value.schema;
-            let stored_hash = stored_schema.normalized_hash.get().copied().flatten();
-            new_schema.matches(stored_schema) && stored_hash == Some(wanted_hash)
+            new_schema.matches(stored_schema) && cached_hash(stored_schema) == Some(wanted_hash)
         })
     }
 
@@ -241,9 +255,10 @@ impl Handler<'_> {
         sent_schema: &NewSchema,
         soft_deleted: SoftDeleted,
     ) -> Result<Search<'_>, ApiError> {
-        let candidates = self.state.versions(subject, soft_deleted).rev().filter(|entry| sent_schema.is_at(entry));
+        let newest_first = self.state.versions(subject, soft_deleted).rev();
+        let candidates = newest_first.filter(|entry| sent_schema.has_id_and_version_of(entry));
 
-        // Another registry may have given different ids to equivalent texts, so an identical text is preferred.
+        // 1. The text as it was sent. It comes first, because another registry may have given different ids to equivalent texts.
         if let Some(entry) = candidates.clone().find(|entry| entry.value.schema == sent_schema.stored)
             && !self.normalizes(subject)
         {
@@ -252,12 +267,18 @@ impl Handler<'_> {
 
         let (new_schema, parsed_schema) = match self.parse_new(subject, sent_schema) {
             Ok(schemas) => schemas,
-            Err(error) => return self.find_unparsed(sent_schema, candidates).map(Search::Found).ok_or(error),
+            Err(parse_error) => {
+                let Some(entry) = self.find_unparsed(sent_schema, candidates) else { return Err(parse_error) };
+                return Ok(Search::Found(entry));
+            }
         };
 
+        // 2. The text as it would be stored.
         if let Some(entry) = candidates.clone().find(|entry| entry.value.schema == new_schema.stored) {
             return Ok(Search::Found(entry));
         }
+
+        // 3. The hash of the normalized text.
         for entry in candidates {
             if self.is_equivalent(entry, &new_schema) {
                 return Ok(Search::Found(entry));

@@ -56,11 +56,34 @@ enum Checks {
     AlreadyPassed,
 }
 
+/// The number of a new version: the one that the request names, or else the one after `latest`.
+fn version_number(new_schema: &NewSchema, latest: i32) -> Result<i32, ApiError> {
+    match new_schema.version {
+        Some(version) => Ok(version),
+        None => {
+            latest.checked_add(1).ok_or_else(|| ApiError::not_permitted("The subject has run out of version numbers."))
+        }
+    }
+}
+
+/// Refuses what only import mode allows: an id in the request, or a version number other than the next one.
+fn check_normal_numbering(subject: &str, new_schema: &NewSchema, version: i32, latest: i32) -> Result<(), ApiError> {
+    if new_schema.id.is_some() {
+        return Err(ApiError::not_permitted(format!("Subject {subject} is not in import mode")));
+    }
+    if latest.checked_add(1) != Some(version) {
+        return Err(ApiError::invalid_schema(format!("version {version} does not follow version {latest}")));
+    }
+    Ok(())
+}
+
 impl Handler<'_> {
     pub(super) fn look_up(&self, subject: &str) -> Answer {
         let search_result = self.find_sent_schema(subject);
+        // A client without the right to read gets a refusal instead of either result.
         let entry = self.readable(subject, search_result)?;
-        self.formatted(entry).map(Into::into)
+        let version_json = self.formatted(entry)?;
+        Ok(version_json.into())
     }
 
     fn find_sent_schema(&self, subject: &str) -> Result<Entry<'_>, ApiError> {
@@ -71,6 +94,7 @@ impl Handler<'_> {
         let sent_schema = self.new_schema(subject)?.at_any_place();
         match self.search(subject, &sent_schema, soft_deleted)? {
             Search::Found(entry) => Ok(entry),
+            // Release 0.1.0 stored some Protobuf schemas without their options, so that form is tried too.
             Search::Missing(new_schema, parsed_schema) => self
                 .find_without_options(subject, &new_schema, &parsed_schema, soft_deleted)
                 .ok_or_else(ApiError::no_schema),
@@ -79,6 +103,7 @@ impl Handler<'_> {
 
     pub(super) fn register(&self, subject: &str) -> Answer {
         self.require(Action::Register, subject)?;
+        // Refuse an invalid name.
         subject::check(subject)?;
         let sent_schema = self.new_schema(subject)?;
 
@@ -108,20 +133,12 @@ impl Handler<'_> {
 
         // The numbers of soft-deleted versions are not reused.
         let latest = self.state.all_versions(subject).next_back().map_or(0, |entry| entry.version);
-        let next_version = latest.checked_add(1);
-        let Some(version) = new_schema.version.or(next_version) else {
-            return Err(ApiError::not_permitted("The subject has run out of version numbers."));
-        };
+        let version = version_number(&new_schema, latest)?;
 
         let value = if self.state.effective_mode(subject) == Mode::Import {
             self.imported(subject, version, &new_schema)?
         } else {
-            if new_schema.id.is_some() {
-                return Err(ApiError::not_permitted(format!("Subject {subject} is not in import mode")));
-            }
-            if Some(version) != next_version {
-                return Err(ApiError::invalid_schema(format!("version {version} does not follow version {latest}")));
-            }
+            check_normal_numbering(subject, &new_schema, version, latest)?;
             if let Checks::Pending(parsed_schema) = checks {
                 self.check(subject, &new_schema, &parsed_schema)?;
             }
@@ -143,12 +160,15 @@ impl Handler<'_> {
         versions.take(max_count as usize).count() as u64
     }
 
-    /// Fails if the registry is full. A client with few versions may still use the reserve of the [`SharedLimit`].
+    /// Fails if the registry is full. A client with few versions may still use a reserve on top of the limit.
     fn check_version_limit(&self) -> Result<(), ApiError> {
         let limit = SharedLimit::fixed(MAX_VERSIONS);
         let (_, version_count) = self.state.counts();
-        let client_versions = || Some(self.count_client_versions(limit.little()));
-        let is_admitted = limit.admits(version_count as u64, 1, client_versions);
+        let max_versions_for_reserve = limit.little();
+        // The client's versions are counted only if the reserve is needed.
+        let client_versions = || Some(self.count_client_versions(max_versions_for_reserve));
+        let added_versions = 1;
+        let is_admitted = limit.admits(version_count as u64, added_versions, client_versions);
 
         if !is_admitted {
             return Err(ApiError::not_permitted(format!(
@@ -205,10 +225,11 @@ impl Handler<'_> {
 
     /// A version with this schema in the subject's context.
     fn same_schema(&self, subject: &str, new_schema: &NewSchema) -> Option<Entry<'_>> {
-        self.state.with_schema_id(SchemaId::Guid(new_schema.stored.guid)).find(|other| {
-            other.value.schema == new_schema.stored
-                && subject::context_of(other.subject) == subject::context_of(subject)
-        })
+        // The GUID is a hash of the schema, so it finds the candidates in all contexts.
+        let mut candidates = self.state.with_schema_id(SchemaId::Guid(new_schema.stored.guid));
+        let context = subject::context_of(subject);
+        candidates
+            .find(|other| other.value.schema == new_schema.stored && subject::context_of(other.subject) == context)
     }
 
     /// Gives a new version its id: the one that the same schema has in any subject of the context, or else the next free one.
@@ -282,9 +303,8 @@ impl Handler<'_> {
         Ok(Vec::new())
     }
 
-    /// The versions that a test of compatibility selects: the one in its path, or else all.
-    fn versions_to_test(&self, subject: &str, version: Option<&str>) -> Result<Vec<Entry<'_>>, ApiError> {
-        let Some(text) = version else { return Ok(self.state.live_versions(subject).collect()) };
+    /// The version that `text` in a request's path names, as a list of at most one.
+    fn versions_in_path(&self, subject: &str, text: &str) -> Result<Vec<Entry<'_>>, ApiError> {
         let Some(version) = parse_version(text)? else {
             // The path names the latest version. An empty subject has none, which is not an error.
             return Ok(self.state.live_versions(subject).rev().take(1).collect());
@@ -298,7 +318,10 @@ impl Handler<'_> {
     /// Tests a schema against one version. Without `version`, it tests it as a registration would.
     pub(super) fn test_compatibility(&self, subject: &str, version: Option<&str>) -> Answer {
         self.require(Action::Read, subject)?;
-        let versions = self.versions_to_test(subject, version)?;
+        let versions = match version {
+            Some(text) => self.versions_in_path(subject, text)?,
+            None => self.state.live_versions(subject).collect(),
+        };
 
         let sent_schema = self.new_schema(subject)?;
         let (new_schema, parsed_schema) = self.parse_new(subject, &sent_schema)?;

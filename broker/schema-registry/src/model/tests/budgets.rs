@@ -3,7 +3,7 @@
 use lockgate_schema_formats::{Budget, Cost, Schema, SchemaError, SchemaType};
 
 use super::*;
-use crate::model::work::WorkSize;
+use crate::model::work::{SchemaText, WorkSize};
 
 #[test]
 fn stored_versions_are_found_and_loaded_beyond_the_budget() {
@@ -53,8 +53,8 @@ fn version_beyond_the_budget_can_evolve_but_not_raise_the_budget() {
 fn raised_budget_also_covers_the_text_that_would_be_stored() {
     let parse = |stored_steps| {
         let latest = || Cost { steps: 15_000, memory_bytes: 0 };
-        let parse = |stored: Option<&str>, budget: &Budget| {
-            budget.spend(stored.map_or(15_000, |_| stored_steps))?;
+        let parse = |text: SchemaText<'_>, budget: &Budget| {
+            budget.spend(if matches!(text, SchemaText::Sent) { 15_000 } else { stored_steps })?;
             work::parse(SchemaType::Avro, "\"int\"", &[], budget)
         };
         Work::new(Budget::with_limits(10_000, usize::MAX), WorkSize::Large)
