@@ -4,7 +4,9 @@
 //! *durable* one. A change applies to the seen content at once, and is *pending* until a sync applies it to the durable
 //! content too. A power failure keeps a random part of the pending changes, and loses the others.
 //!
-//! Each crash begins a new *generation*. Files and file systems that were opened in an earlier one no longer work.
+//! [`FaultFs::cut_power_after`] only makes changes fail. Pending ones may be lost at a [`FaultFs::crash`], whereas
+//! [`FaultFs::kill`] keeps them. A crash or a kill begins a new *generation*: files and file systems that were opened
+//! in an earlier one no longer work.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -63,7 +65,7 @@ struct DiskState {
     next_node: NodeId,
     /// Changes of names that are not durable yet, in order.
     names: Vec<NameChange>,
-    /// The number of crashes so far. Handles of earlier generations fail.
+    /// The number of crashes and kills so far. Handles of earlier generations fail.
     generation: u64,
     /// Whether a store has locked the volume.
     locked: bool,
@@ -292,6 +294,7 @@ impl DiskState {
 
     /// Counts `growth_bytes` as used space, and returns how many of them do not fit on the disk.
     fn claim_space(&mut self, growth_bytes: u64) -> u64 {
+        // The estimate ignores freed space, so count exactly before refusing any bytes.
         if self.used_at_most + growth_bytes > self.total {
             self.used_at_most = self.used();
         }
@@ -342,11 +345,25 @@ impl DiskState {
         }
     }
 
-    /// Uses up one of the failures that [`FaultFs::fail_syncs`] has ordered. Returns false if none is left.
-    fn fails(&mut self) -> bool {
-        let fails = self.failing_syncs > 0;
-        self.failing_syncs = self.failing_syncs.saturating_sub(1);
-        fails
+    /// Ends a sync that began when the files had these numbers of pending changes.
+    fn finish_sync(&mut self, pending_counts: Vec<(NodeId, usize)>) -> io::Result<()> {
+        if self.failing_syncs > 0 {
+            self.failing_syncs -= 1;
+            // The changes stay in the seen content, but no later sync makes them durable.
+            for (node, _) in pending_counts {
+                let Ok(file) = self.file(node) else { continue };
+                file.pending.clear();
+            }
+            return Err(io::Error::other("the disk failed to sync"));
+        }
+
+        if !self.skipped_syncs.skip_data_sync {
+            for (node, change_count) in pending_counts {
+                let Ok(file) = self.file(node) else { continue };
+                file.sync(change_count);
+            }
+        }
+        Ok(())
     }
 
     /// Removes files and folders without a name.
@@ -617,24 +634,11 @@ impl FaultDisk {
             self.released.wait(&mut guard);
         }
         guard.waiting_syncs -= 1;
+
+        // The wait may have ended because of a crash.
         check(&guard, generation)?;
         guard.count_operation()?;
-
-        let must_fail = guard.fails();
-        let is_skipped = guard.skipped_syncs.skip_data_sync;
-        for (node, change_count) in pending_counts {
-            let Ok(file) = guard.file(node) else { continue };
-            if must_fail {
-                file.pending.clear();
-            } else if !is_skipped {
-                file.sync(change_count);
-            }
-        }
-
-        if must_fail {
-            return Err(io::Error::other("the disk failed to sync"));
-        }
-        Ok(())
+        guard.finish_sync(pending_counts)
     }
 }
 

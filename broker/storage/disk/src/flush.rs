@@ -52,10 +52,10 @@ const AVERAGED_ROUNDS: u64 = 8;
 /// A round with more partitions than this never runs inline.
 const MAX_INLINE_PARTITIONS: usize = 64;
 
-/// How soon a partition needs a flush, in ascending order.
+/// What a partition asks of the flusher. A request replaces a pending one only if it comes later in this list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FlushUrgency {
-    /// No flush is requested.
+    /// The state of a partition that is not queued. It is never requested.
     None,
     /// No round is scheduled yet: the producer starts one with [`Flusher::flush_now`] when it has appended all its
     /// batches.
@@ -93,8 +93,9 @@ impl FlushWork {
     /// Whether there is nothing to flush. That happens if a partition was queued again just before the previous round
     /// took its work.
     fn is_done(&self) -> bool {
-        let needs_flush = !self.files.is_empty() || self.folder || self.rolled || self.sync;
-        !needs_flush
+        let has_changes = !self.files.is_empty() || self.folder || self.rolled;
+        let is_sync_requested = self.sync;
+        !has_changes && !is_sync_requested
     }
 }
 
@@ -119,7 +120,32 @@ struct FlushQueue {
     stopped: bool,
 }
 
+/// When the flusher thread may start the next round.
+enum RoundStart {
+    Now,
+    NotBefore(Instant),
+    /// No round is scheduled, or an inline round has to end first.
+    Unknown,
+}
+
 impl FlushQueue {
+    fn next_start(&self) -> RoundStart {
+        if self.flushing {
+            return RoundStart::Unknown;
+        }
+        let Some(due) = self.due else { return RoundStart::Unknown };
+
+        let now = Instant::now();
+        if now < due {
+            return RoundStart::NotBefore(due);
+        }
+        match self.batching.wait_deadline(now) {
+            // The round is due, but more producers are expected to join it.
+            Some(deadline) => RoundStart::NotBefore(deadline),
+            None => RoundStart::Now,
+        }
+    }
+
     fn begin_round(&mut self) {
         self.due = None;
         self.flushing = true;
@@ -184,14 +210,15 @@ impl Flusher {
     fn set_due_now(&self, queue: &mut FlushQueue) {
         let now = Instant::now();
         let is_already_due = queue.due.is_some_and(|due| due <= now);
-        let expects_more_producers = queue.batching.wait_deadline(now).is_some();
-        let can_start = !queue.flushing && !expects_more_producers;
-        if is_already_due && can_start {
-            // The flusher thread may still be waiting for more producers, although all have arrived.
-            // `set_due` would not wake it, because the due time does not change.
-            self.wake.notify_one();
-        } else {
+        if !is_already_due {
             self.set_due(queue, now);
+            return;
+        }
+
+        // The flusher thread may be delaying the due round for more producers. The last of them ends that wait.
+        let expects_more_producers = queue.batching.wait_deadline(now).is_some();
+        if !queue.flushing && !expects_more_producers {
+            self.wake.notify_one();
         }
     }
 
@@ -238,8 +265,11 @@ impl Flusher {
     fn run_round(&self, shared: &StoreContext, partitions: &[Arc<LocalPartition>]) {
         let started_at = Instant::now();
         self.flush(shared, partitions);
-        let duration = started_at.elapsed();
+        self.record_duration(started_at.elapsed());
+    }
 
+    /// Adds a round's duration to the moving average, and reports it to the observer.
+    fn record_duration(&self, duration: Duration) {
         // Only one round runs at a time, so no other thread changes the average meanwhile.
         let old_average_ns = self.average_round_ns.load(Ordering::Relaxed);
         let new_average_ns = (old_average_ns * (AVERAGED_ROUNDS - 1) + duration.as_nanos() as u64) / AVERAGED_ROUNDS;
@@ -302,31 +332,16 @@ impl Flusher {
     /// Waits until the next round may start, and returns the locked queue. Returns `None` after `stop`.
     fn next_round(&self) -> Option<MutexGuard<'_, FlushQueue>> {
         let mut queue = self.queue.lock();
-        loop {
-            if queue.stopped {
-                return None;
-            }
-            // An inline round has to end first.
-            if queue.flushing {
-                self.wake.wait(&mut queue);
-                continue;
-            }
-
-            let Some(due) = queue.due else {
-                self.wake.wait(&mut queue);
-                continue;
-            };
-
-            let now = Instant::now();
-            if now < due {
-                self.wake.wait_until(&mut queue, due);
-            } else if let Some(deadline) = queue.batching.wait_deadline(now) {
-                // The round is due, but more producers are expected to join it.
-                self.wake.wait_until(&mut queue, deadline);
-            } else {
-                return Some(queue);
+        while !queue.stopped {
+            match queue.next_start() {
+                RoundStart::Now => return Some(queue),
+                RoundStart::NotBefore(time) => {
+                    self.wake.wait_until(&mut queue, time);
+                }
+                RoundStart::Unknown => self.wake.wait(&mut queue),
             }
         }
+        None
     }
 
     /// Runs the three steps of a round.
@@ -374,6 +389,7 @@ impl Flusher {
 
     /// Flushes the files of one partition. It also runs on the threads of [`FlushWorkers`].
     pub(super) fn flush_one(&self, flush: PartitionFlush) {
+        // The write-ahead log's thread syncs these files too. Of two concurrent syncs, only one would see an error.
         let _syncing = flush.partition.syncing.lock();
         match sync_files(&flush.partition, &flush.work) {
             Ok(()) => self.finish_flush(&flush),
@@ -385,7 +401,8 @@ impl Flusher {
 
     /// Advances a partition's durable end after its files were synced.
     fn finish_flush(&self, PartitionFlush { partition, work }: &PartitionFlush) {
-        partition.finish_flush(work.mark);
+        let flushed_end = work.mark;
+        partition.finish_flush(flushed_end);
         if let Some(logged_file) = &work.logged {
             // This file was synced too, so the write-ahead log no longer has to keep a copy of its bytes.
             partition.release_logged(logged_file);

@@ -5,6 +5,7 @@
 //! already had it is reopened.
 //!
 //! In this file, `data` is the path of the data folder, and a *handle* is the [`LocalPartition`] of one opening.
+//! Whoever changes a partition's files, other than by appending, holds the lock [`PartitionEntry::structure`].
 
 use std::io;
 use std::path::Path;
@@ -78,11 +79,8 @@ fn next_epoch(previous_epoch: i32, now_ms: i64) -> Option<i32> {
     let clock_epoch = now_ms / 1_000 - EPOCH_ORIGIN_S;
     let is_restart = previous_epoch > 0;
     let is_clock_plausible = (0..=MAX_CLOCK_EPOCH).contains(&clock_epoch);
-    if is_restart && is_clock_plausible {
-        Some(incremented_epoch.max(clock_epoch as i32))
-    } else {
-        Some(incremented_epoch.max(0))
-    }
+    let min_epoch = if is_restart && is_clock_plausible { clock_epoch as i32 } else { 0 };
+    Some(incremented_epoch.max(min_epoch))
 }
 
 /// The result of [`prepare_data_folder`].
@@ -100,28 +98,24 @@ pub(super) fn prepare_data_folder(
     data: &Path,
     now_ms: i64,
 ) -> Result<PreparedFolder, StoreError> {
-    let failed = |error: io::Error| unknown(format_args!("the data folder {}: {error}", data.display()));
+    let failed = |error: io::Error| data_folder_error(data, &error);
     let names = fs.read_dir(data).map_err(failed)?;
     let started_clean = names.iter().any(|name| name == CLEAN_SHUTDOWN_FILE);
     // The first start creates the epoch file and then the folder of partitions. So the file may be missing only if that
     // folder is.
     let is_first_start = !names.iter().any(|name| name == PARTITIONS_FOLDER);
 
-    let file = data.join(LEADER_EPOCH_FILE);
-    let advice = "restore it, or write a file with a higher number, before starting again";
-    let damaged = || StoreError::Corrupt(format!("{} is missing or damaged; {advice}", file.display()).into());
-    let previous_epoch = match read_checksummed(fs, &file) {
-        Ok(Some(bytes)) => StoredEpoch::parse(&bytes).ok_or_else(damaged)?,
-        Ok(None) if is_first_start => StoredEpoch { number: 0, needs_wal: false },
-        Ok(None) => return Err(damaged()),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(damaged()),
-        Err(error) => return Err(failed(error)),
+    let previous_epoch = match read_epoch(fs, data)? {
+        Some(epoch) => epoch,
+        None if is_first_start => StoredEpoch { number: 0, needs_wal: false },
+        None => return Err(damaged_epoch_error(data)),
     };
-    let epoch_number = next_epoch(previous_epoch.number, now_ms).ok_or_else(damaged)?;
+    let epoch_number = next_epoch(previous_epoch.number, now_ms).ok_or_else(|| damaged_epoch_error(data))?;
 
     if started_clean {
         fs.remove_file(&data.join(CLEAN_SHUTDOWN_FILE)).map_err(failed)?;
     } else {
+        // Copy the records in the write-ahead log to the partitions' files.
         replay(fs, data, ReplayScope::AllPartitions)?;
         // A killed process leaves bytes and names in the page cache. They become durable here, before recovery depends
         // on them.
@@ -138,6 +132,26 @@ pub(super) fn prepare_data_folder(
     Ok(PreparedFolder { started_clean, leader_epoch })
 }
 
+/// Reads the epoch file. Returns `None` if it is missing.
+fn read_epoch(fs: &dyn FileSystem, data: &Path) -> Result<Option<StoredEpoch>, StoreError> {
+    match read_checksummed(fs, &data.join(LEADER_EPOCH_FILE)) {
+        Ok(Some(bytes)) => StoredEpoch::parse(&bytes).map(Some).ok_or_else(|| damaged_epoch_error(data)),
+        Ok(None) => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(damaged_epoch_error(data)),
+        Err(error) => Err(data_folder_error(data, &error)),
+    }
+}
+
+fn damaged_epoch_error(data: &Path) -> StoreError {
+    let file = data.join(LEADER_EPOCH_FILE);
+    let advice = "restore it, or write a file with a higher number, before starting again";
+    StoreError::Corrupt(format!("{} is missing or damaged; {advice}", file.display()).into())
+}
+
+fn data_folder_error(data: &Path, error: &io::Error) -> StoreError {
+    unknown(format_args!("the data folder {}: {error}", data.display()))
+}
+
 /// Stores the leader epoch `number`. If the volume has no room for a new file, the old one is overwritten in place.
 fn replace_epoch(
     fs: &dyn FileSystem,
@@ -148,8 +162,8 @@ fn replace_epoch(
     let epoch = StoredEpoch { number, needs_wal: false };
     let Err(error) = epoch.write(fs, data) else { return Ok(epoch) };
 
-    // The volume can be full although the ballast file was shortened: the ballast may be used up, or the freed blocks
-    // may be reserved for root. Overwriting needs no space, provided that the previous file is still there.
+    // The volume can be full although the store has freed emergency space (`super::ballast`): that may be used up, or the
+    // freed blocks may be reserved for root. Overwriting needs no space, provided that the previous file is still there.
     let file = data.join(LEADER_EPOCH_FILE);
     let may_overwrite = error.kind() == io::ErrorKind::StorageFull
         && read_checksummed(fs, &file).is_ok_and(|bytes| bytes == Some(previous_epoch.encode()));
@@ -282,17 +296,7 @@ pub(super) fn open_partition(
         return Err(StoreError::NotFound);
     }
 
-    let mut last_opening = entry.opened.lock();
-    let trust = match last_opening.handle.take() {
-        Some(handle) => fence(&handle),
-        None if last_opening.is_broken() => FileTrust::Nothing,
-        // In the other cases, this process opens the partition for the first time.
-        None if shared.started_clean => FileTrust::Clean,
-        None => FileTrust::Synced,
-    };
-    let previous_epoch = last_opening.leader_epoch;
-    drop(last_opening);
-
+    let PreviousOpening { trust, leader_epoch: previous_epoch } = end_previous_opening(&shared, &entry);
     let leader_epoch = shared.epoch_above(previous_epoch)?;
     debug_assert!(
         previous_epoch == 0 || previous_epoch < leader_epoch,
@@ -321,6 +325,29 @@ pub(super) fn open_partition(
     let handle = LocalPartition::new(id, shared, entry.clone(), folder, options, recovered_log, first_append);
     entry.opened.lock().handle = Some(handle.clone());
     Ok((handle, loaded_log))
+}
+
+/// What a new opening has to know about the one before it.
+struct PreviousOpening {
+    /// How much recovery has to check and sync.
+    trust: FileTrust,
+    /// 0 if this process has not opened the partition before.
+    leader_epoch: i32,
+}
+
+/// Takes the partition's handle out of `entry` and fences it, if there is one.
+fn end_previous_opening(shared: &StoreContext, entry: &PartitionEntry) -> PreviousOpening {
+    let mut last_opening = entry.opened.lock();
+    let trust = match last_opening.handle.take() {
+        Some(handle) => fence(&handle),
+        // The last opening has failed or lost its handle, so the state of the files is unknown.
+        None if last_opening.is_broken() => FileTrust::Nothing,
+        // In the other cases, this process opens the partition for the first time.
+        None if shared.started_clean => FileTrust::Clean,
+        // After an unclean stop, `prepare_data_folder` has synced the volume.
+        None => FileTrust::Synced,
+    };
+    PreviousOpening { trust, leader_epoch: last_opening.leader_epoch }
 }
 
 /// Makes a handle refuse all further writes, and returns how far its files can be trusted.

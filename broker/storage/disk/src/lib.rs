@@ -129,11 +129,15 @@ struct StoreContext {
     volume: Arc<dyn Volume>,
     clock: Arc<dyn Clock>,
     durability: Durability,
+    /// Refuses client records when little space is free.
     reserve: SpaceReserve,
+    /// Emergency space for a full volume.
     ballast: Ballast,
     flusher: Flusher,
+    /// Keeps the runtime responsive while an async worker blocks on the disk.
     worker_calls: WorkerCalls,
     segment_cache: OpenSegmentCache,
+    /// The content of the `leader-epoch` file.
     leader_epoch: Mutex<StoredEpoch>,
     wal: WriteAheadLog,
     /// Whether the previous process stopped cleanly.
@@ -238,6 +242,7 @@ impl LocalStore {
         let wal_settings = match (durability, wal_override) {
             (Durability::Fsync, Some(wal_settings)) => Some(wal_settings),
             (Durability::Fsync, None) => Some(WalSettings::for_volume(volume.space().map_err(failed)?.total)),
+            // Appends do not wait for the disk, so there is no write-ahead log.
             (Durability::PageCache, _) => None,
         };
         let shared = Arc::new(StoreContext {
@@ -355,7 +360,8 @@ fn move_to_strays(
     entry: &PartitionEntry,
     folder: &Path,
 ) -> Result<PathBuf, StoreError> {
-    // A replay of the write-ahead log would not find the moved folder, so its files have to be synced first.
+    // A replay of the write-ahead log would not find the moved folder. So first sync the bytes that are durable only in
+    // that log.
     let handle = entry.opened.lock().handle.clone();
     if let Some(handle) = &handle {
         handle.sync_logged();
@@ -379,6 +385,7 @@ fn delete_partition_folder(
     let renamed_folder = folder.with_added_extension(DELETED_EXTENSION.trim_start_matches('.'));
     // Even the rename needs free space, if the longer name does not fit into the parent folder's blocks.
     shared.ballast.make_room();
+    // `partitions` is both the new and the old parent.
     move_folder(&*shared.fs, entry, folder, &renamed_folder, partitions, partitions)?;
 
     if let Err(error) = remove_folder(&*shared.fs, &renamed_folder) {
@@ -404,6 +411,17 @@ async fn close_partitions(entries: &[Arc<PartitionEntry>]) -> Result<(), StoreEr
         return Err(unknown("a partition could not be opened, so the shutdown is not clean"));
     }
     close_results.into_iter().collect()
+}
+
+/// Blocks until the stopped threads have ended, and no partition's files are being changed.
+fn wait_until_idle(threads: Vec<thread::JoinHandle<()>>, entries: &[Arc<PartitionEntry>]) {
+    for thread in threads {
+        let _ = thread.join();
+    }
+    // Taking each lock once waits for running changes of files.
+    for entry in entries {
+        drop(entry.structure.lock());
+    }
 }
 
 /// Tells the next start that the partitions' files are complete.
@@ -525,14 +543,7 @@ impl Store for LocalStore {
             let threads = std::mem::take(&mut *self.threads.lock());
             self.stop_threads();
             run_blocking(move || {
-                for thread in threads {
-                    let _ = thread.join();
-                }
-                // Taking each lock once waits for running changes of files.
-                for entry in &entries {
-                    drop(entry.structure.lock());
-                }
-
+                wait_until_idle(threads, &entries);
                 let result = close_result.and_then(|()| mark_clean_shutdown(&shared));
                 shared.volume.unlock();
                 result

@@ -14,6 +14,9 @@
 //! A handle *fails* when the outcome of a write is unknown, and also when the partition is closed, deleted or reopened.
 //! It then refuses all further changes.
 //!
+//! Appends and rolls block the calling async worker. They run in `worker_calls.call`, which keeps the runtime
+//! responsive if the disk stalls.
+//!
 //! Invariant: bytes below the durable end never change in place.
 
 use std::collections::VecDeque;
@@ -72,9 +75,47 @@ pub(super) struct LocalPartition {
     pub(super) syncing: Mutex<()>,
     /// Whether [`PartitionStore::close`] has succeeded.
     closed: AtomicBool,
-    /// The [`FlushUrgency`] of the pending flush request, as a number. It is `FlushUrgency::None` if there is no
-    /// request.
-    queued: AtomicU8,
+    queued: PendingRequest,
+}
+
+/// The urgency of a partition's pending flush request, as an atomic value.
+struct PendingRequest(AtomicU8);
+
+/// What a new flush request has changed.
+enum RequestChange {
+    /// No request was pending.
+    Queued,
+    /// A less urgent request was pending.
+    Raised,
+    Unchanged,
+}
+
+impl PendingRequest {
+    const NONE: u8 = FlushUrgency::None as u8;
+
+    fn none() -> Self {
+        Self(AtomicU8::new(Self::NONE))
+    }
+
+    fn exists(&self) -> bool {
+        self.0.load(Ordering::Acquire) != Self::NONE
+    }
+
+    fn raise_to(&self, urgency: FlushUrgency) -> RequestChange {
+        let previous_urgency = self.0.fetch_max(urgency as u8, Ordering::AcqRel);
+        if previous_urgency >= urgency as u8 {
+            RequestChange::Unchanged
+        } else if previous_urgency == Self::NONE {
+            RequestChange::Queued
+        } else {
+            RequestChange::Raised
+        }
+    }
+
+    /// Clears the request. Returns whether it asked for a sync of the partition's own files.
+    fn clear(&self) -> bool {
+        self.0.swap(Self::NONE, Ordering::AcqRel) == FlushUrgency::Files as u8
+    }
 }
 
 /// A summary of the `state` and `active-index` files.
@@ -105,16 +146,6 @@ impl CheckpointStatus {
     }
 }
 
-/// Whether an append has to start a new segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RollDecision {
-    No,
-    /// `segment.bytes` or `segment.ms` is reached. The roll is put off if file descriptors are scarce.
-    Wanted,
-    /// The batch does not fit into the active segment.
-    Needed,
-}
-
 /// The write side of the log: where the next batch goes, and what the next flush has to include.
 pub(super) struct LogWriter {
     pub(super) options: PartitionOptions,
@@ -132,18 +163,24 @@ pub(super) struct LogWriter {
     pub(super) end: Offset,
     /// When the active segment got its first batch. `None` while it is empty.
     first_append_ms: Option<i64>,
-    /// The files that were written since the last flush began.
-    unsynced: Vec<Arc<dyn DataFile>>,
-    /// The active segment's file is in `unsynced`.
-    dirty: bool,
-    /// A segment file was created since the last flush began.
-    folder_unsynced: bool,
-    /// A segment was closed since the last flush began.
-    rolled: bool,
+    changes: UnflushedChanges,
     /// The log end when the last flush began. The next flush covers the bytes from here on.
     taken: LogPosition,
     /// The file that still needs a sync, because flushes have only copied its new bytes to the write-ahead log.
     pub(super) logged: Option<LoggedFile>,
+}
+
+/// What has changed since the last flush began.
+#[derive(Default)]
+struct UnflushedChanges {
+    /// The files that were written.
+    unsynced: Vec<Arc<dyn DataFile>>,
+    /// The active segment's file is in `unsynced`.
+    dirty: bool,
+    /// A segment file was created, so the folder needs a sync.
+    folder_unsynced: bool,
+    /// A segment was closed, so it needs index files.
+    rolled: bool,
 }
 
 /// A file with bytes that only the write-ahead log has made durable.
@@ -266,10 +303,7 @@ impl LocalPartition {
             len: active.len,
             end,
             first_append_ms,
-            unsynced: Vec::new(),
-            dirty: false,
-            folder_unsynced: false,
-            rolled: false,
+            changes: UnflushedChanges::default(),
             taken: synced_end,
             logged: None,
         };
@@ -288,7 +322,7 @@ impl LocalPartition {
             stored: Mutex::new(stored),
             syncing: Mutex::default(),
             closed: AtomicBool::new(false),
-            queued: AtomicU8::new(FlushUrgency::None as u8),
+            queued: PendingRequest::none(),
         })
     }
 
@@ -340,31 +374,32 @@ impl LocalPartition {
 
     /// Queues this partition for a flush, or raises the urgency of its pending request.
     pub(super) fn request_flush(&self, urgency: FlushUrgency) {
-        let previous_urgency = self.queued.fetch_max(urgency as u8, Ordering::AcqRel);
-        if previous_urgency < urgency as u8 {
-            let newly_queued = previous_urgency == FlushUrgency::None as u8;
-            self.shared.flusher.request(&self.to_arc(), newly_queued, urgency);
-        }
+        let newly_queued = match self.queued.raise_to(urgency) {
+            RequestChange::Queued => true,
+            RequestChange::Raised => false,
+            RequestChange::Unchanged => return,
+        };
+        self.shared.flusher.request(&self.to_arc(), newly_queued, urgency);
     }
 
     /// Hands the unflushed changes over to a flush, and clears the pending request. Later appends request another one.
     pub(super) fn take_flush_work(&self) -> FlushWork {
-        let urgency = self.queued.swap(FlushUrgency::None as u8, Ordering::AcqRel);
+        let is_sync_requested = self.queued.clear();
         let mut writer = self.writer.lock();
-        writer.dirty = false;
+        let changes = std::mem::take(&mut writer.changes);
         let log_end = LogPosition { offset: writer.end, base: writer.base, position: writer.len };
         let previous_flush_end = writer.taken;
         writer.taken = log_end;
 
         FlushWork {
-            files: std::mem::take(&mut writer.unsynced),
+            files: changes.unsynced,
             logged: writer.logged.clone(),
             active: writer.file.clone(),
             from: previous_flush_end,
-            folder: std::mem::take(&mut writer.folder_unsynced),
+            folder: changes.folder_unsynced,
             mark: log_end,
-            rolled: std::mem::take(&mut writer.rolled),
-            sync: urgency == FlushUrgency::Files as u8,
+            rolled: changes.rolled,
+            sync: is_sync_requested,
         }
     }
 
@@ -427,13 +462,7 @@ impl LocalPartition {
         let segment = LocalSegment::closed(&self.folder, writer.end, old_active.len, Arc::new(old_active.index));
         view.closed.push(Arc::new(segment));
 
-        writer.file = file;
-        writer.base = writer.end;
-        writer.len = 0;
-        writer.first_append_ms = None;
-        writer.dirty = false;
-        writer.folder_unsynced = true;
-        writer.rolled = true;
+        writer.begin_segment(file);
         Ok(())
     }
 
@@ -458,12 +487,10 @@ impl LocalPartition {
         }
 
         let now = self.shared.clock.now_ms();
-        let should_roll = match writer.roll(size, batch.last_offset, now) {
-            RollDecision::No => false,
-            // The old file stays open until its flush, so a new segment needs one more file descriptor.
-            RollDecision::Wanted => self.shared.fs.allows_open(DescriptorPurpose::Segment),
-            RollDecision::Needed => true,
-        };
+        // The old file stays open until its flush, so a new segment needs one more file descriptor. While these are scarce, a
+        // roll that is only wanted is put off.
+        let should_roll = writer.needs_roll(size, batch.last_offset)
+            || (writer.wants_roll(size, now) && self.shared.fs.allows_open(DescriptorPurpose::Segment));
         if should_roll {
             self.roll_locked(writer).map_err(|error| write_error("starting a new segment", &self.folder, &error))?;
         }
@@ -531,27 +558,42 @@ impl LogWriter {
         self.first_append_ms.get_or_insert(now_ms);
         self.len += size;
         self.end = last_offset + 1;
-        if !self.dirty {
-            self.dirty = true;
-            self.unsynced.push(self.file.clone());
+        if !self.changes.dirty {
+            self.changes.dirty = true;
+            self.changes.unsynced.push(self.file.clone());
         }
     }
 
-    /// Decides whether a batch of `size` bytes should go to a new segment. It does not roll.
-    fn roll(&self, size: u64, last_offset: Offset, now_ms: i64) -> RollDecision {
+    /// Continues at the log end in the new, empty `file`.
+    fn begin_segment(&mut self, file: Arc<dyn DataFile>) {
+        self.file = file;
+        self.base = self.end;
+        self.len = 0;
+        self.first_append_ms = None;
+        self.changes.dirty = false;
+        self.changes.folder_unsynced = true;
+        self.changes.rolled = true;
+    }
+
+    /// Whether a batch of `size` bytes does not fit into the active segment. An empty segment takes any batch.
+    fn needs_roll(&self, size: u64, last_offset: Offset) -> bool {
         if self.len == 0 {
-            return RollDecision::No;
+            return false;
         }
 
-        let new_len = self.len + size;
         // The index stores offsets relative to the segment's base, in 32 bits.
         let overflows_index = last_offset - self.base > i64::from(i32::MAX);
-        if new_len > MAX_SEGMENT_BYTES || overflows_index {
-            return RollDecision::Needed;
+        self.len + size > MAX_SEGMENT_BYTES || overflows_index
+    }
+
+    /// Whether `segment.bytes` or `segment.ms` asks for a new segment before a batch of `size` bytes.
+    fn wants_roll(&self, size: u64, now_ms: i64) -> bool {
+        if self.len == 0 {
+            return false;
         }
 
         let is_old = self.first_append_ms.is_some_and(|first| now_ms.saturating_sub(first) >= self.options.segment_ms);
-        if new_len > self.options.segment_bytes || is_old { RollDecision::Wanted } else { RollDecision::No }
+        self.len + size > self.options.segment_bytes || is_old
     }
 }
 
@@ -579,6 +621,7 @@ impl PartitionStore for LocalPartition {
         }
 
         let urgency = match (self.shared.durability, flush) {
+            // This only queues the partition. The caller starts the flush with `flush`, after its last append.
             (Durability::Fsync, FlushTiming::Now) => FlushUrgency::Awaited,
             (Durability::Fsync, FlushTiming::Soon) => FlushUrgency::Soon,
             (Durability::PageCache, _) => FlushUrgency::Background,
@@ -594,8 +637,7 @@ impl PartitionStore for LocalPartition {
             return;
         }
 
-        let has_pending_request = self.queued.load(Ordering::Acquire) != FlushUrgency::None as u8;
-        if has_pending_request {
+        if self.queued.exists() {
             self.shared.flusher.flush_now(&self.shared);
         }
     }

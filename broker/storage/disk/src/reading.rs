@@ -3,6 +3,9 @@
 //! A read by offset picks a segment, and looks up two byte positions in its sparse index: the `start`, at or before the
 //! first wanted batch, and the `hint`, near the last one. [`locate`] then reads batch headers from there to find the
 //! exact range.
+//!
+//! An index entry has a batch's byte position, and its offset `relative` to the segment's base offset. An index's
+//! `floor` finds the last entry that meets a condition.
 
 use std::io;
 use std::sync::Arc;
@@ -57,6 +60,7 @@ fn search_active(
     let active = &view.active;
     let end = view.end;
     let file = active.file.clone();
+    // The positions of the newest batches are in memory.
     if let Some(found) = active.read_recent(read, from) {
         return Ok(SegmentSearch { file, found, end });
     }
@@ -76,6 +80,7 @@ fn search_active(
 impl LocalPartition {
     /// Finds the batches for a read that may wait for the disk, and for a replacement of segments.
     pub(super) fn read_blocking(&self, read: &ReadRange) -> io::Result<BatchSlice> {
+        // Compaction must not replace the files that this read opens.
         let _files = self.segment_files.read();
         self.try_read(read, ReadMode::Blocking)
     }
@@ -90,27 +95,38 @@ impl LocalPartition {
                 return Ok(BatchSlice { pieces: Vec::new(), next_offset: read.from });
             }
 
-            let SegmentSearch { file, found, end } = if from >= view.active.base {
-                search_active(view, read, from, mode)?
-            } else {
-                let segment_index = view.closed.partition_point(|segment| segment.end <= from);
-                let Some(segment) = view.closed.get(segment_index).cloned() else {
-                    return Err(damage_error(format_args!("no segment holds offset {from}")));
-                };
-                drop(view);
-                self.search_closed(&segment, read, from, mode)?
-            };
-
+            let SegmentSearch { file, found, end } = self.search_segment(view, read, from, mode)?;
             match found {
                 SearchResult::Batches { position, len, next_offset } => {
                     return Ok(BatchSlice { pieces: vec![file.byte_source(position, len)?], next_offset });
                 }
+                // The next batch exceeds the read's size or range.
                 SearchResult::Nothing => return Ok(BatchSlice { pieces: Vec::new(), next_offset: read.from }),
                 // This segment has no batch from `from` on, so the search continues in the next one. It advances by at
                 // least one offset, so that the loop always ends.
                 SearchResult::Past => from = end.max(from + 1),
             }
         }
+    }
+
+    /// Searches the segment that has the offset `from`. It unlocks `view` before it reads a file.
+    fn search_segment(
+        &self,
+        view: RwLockReadGuard<'_, LogView>,
+        read: &ReadRange,
+        from: Offset,
+        mode: ReadMode,
+    ) -> io::Result<SegmentSearch> {
+        if from >= view.active.base {
+            return search_active(view, read, from, mode);
+        }
+
+        let segment_index = view.closed.partition_point(|segment| segment.end <= from);
+        let Some(segment) = view.closed.get(segment_index).cloned() else {
+            return Err(damage_error(format_args!("no segment holds offset {from}")));
+        };
+        drop(view);
+        self.search_closed(&segment, read, from, mode)
     }
 
     fn search_closed(
@@ -122,6 +138,7 @@ impl LocalPartition {
     ) -> io::Result<SegmentSearch> {
         let open_segment = segment.open(&*self.shared.fs, &self.shared.segment_cache, mode)?;
         let LocalSegment { base, len, end, .. } = *segment;
+        // This `floor` returns the entry's byte position.
         let start = open_segment.floor(|entry| base + i64::from(entry.relative) <= from, mode)?;
         let hint = open_segment.floor(|entry| is_within_limits(entry, read, base, start), mode)?;
 

@@ -71,8 +71,6 @@ struct PartitionRecovery<'a> {
     state: PartitionState,
     /// Whether files were created, cut, removed or renamed, so that the folder needs a sync.
     changed: bool,
-    /// The part of the log that the `active-index` file covers.
-    indexed: IndexedPart,
 }
 
 /// The complete batches of one segment.
@@ -83,6 +81,21 @@ struct ScannedSegment {
     /// The size of the complete batches (bytes).
     len: u64,
     file: Arc<dyn DataFile>,
+}
+
+/// The segments that recovery has accepted so far.
+struct ScannedLog {
+    closed: Vec<Arc<LocalSegment>>,
+    last: ScannedSegment,
+}
+
+impl ScannedLog {
+    /// Closes the last segment at the base of `next`, which becomes the last one.
+    fn push(&mut self, folder: &Path, next: ScannedSegment) {
+        let end = next.index.base();
+        let previous = std::mem::replace(&mut self.last, next);
+        self.closed.push(Arc::new(LocalSegment::closed(folder, end, previous.len, Arc::new(previous.index))));
+    }
 }
 
 /// An index of the first `indexed_bytes` of a segment.
@@ -100,7 +113,7 @@ pub(super) fn recover(
     complete_swap(fs, folder)?;
     let state = read_state(fs, folder)?;
 
-    let mut recovery = PartitionRecovery { fs, folder, trust, state, changed: false, indexed: IndexedPart::default() };
+    let mut recovery = PartitionRecovery { fs, folder, trust, state, changed: false };
     let recovered_log = recovery.run().map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
             StoreError::Corrupt(format!("{}: {error}", folder.display()).into())
@@ -155,38 +168,32 @@ impl PartitionRecovery<'_> {
             closed_segments.push(Arc::new(LocalSegment::load(self.fs, self.folder, base, end)?));
         }
 
-        let last_segment = self.scan_from_checkpoint()?;
-        let last_segment =
-            self.scan_later_segments(last_segment, &bases[checkpoint_segment + 1..], &mut closed_segments)?;
-        self.finish(closed_segments, last_segment)
+        let (last, indexed) = self.scan_from_checkpoint()?;
+        let mut log = ScannedLog { closed: closed_segments, last };
+        self.scan_later_segments(&mut log, &bases[checkpoint_segment + 1..])?;
+        if log.last.end < self.state.log_start {
+            self.continue_at_log_start(&mut log)?;
+        }
+        self.finish(log, indexed)
     }
 
-    /// Scans the segments after `last_segment` for as long as each begins where the one before it ends. Returns the last
-    /// segment of the log, and adds those before it to `closed_segments`.
+    /// Adds segments to `log` for as long as each begins where the log ends, and sets the others aside.
     ///
     /// For example, with the later bases 100 and 200: if a crash has left segment 100 only its offsets below 180, it is
     /// the last one, and segment 200 is set aside.
-    fn scan_later_segments(
-        &mut self,
-        mut last_segment: ScannedSegment,
-        later_bases: &[Offset],
-        closed_segments: &mut Vec<Arc<LocalSegment>>,
-    ) -> io::Result<ScannedSegment> {
+    fn scan_later_segments(&mut self, log: &mut ScannedLog, later_bases: &[Offset]) -> io::Result<()> {
         let mut later_bases = later_bases.iter().peekable();
-        while let Some(&base) = later_bases.next_if(|base| **base == last_segment.end) {
+        while let Some(&base) = later_bases.next_if(|base| **base == log.last.end) {
             let start = LogPosition { offset: base, base, position: 0 };
             let next_segment = self.scan(start, SegmentIndex::new(base))?;
-            let closed_segment =
-                LocalSegment::closed(self.folder, last_segment.end, last_segment.len, Arc::new(last_segment.index));
-            closed_segments.push(Arc::new(closed_segment));
-            last_segment = next_segment;
+            log.push(self.folder, next_segment);
         }
 
         // The remaining segments do not continue the log.
         for base in later_bases {
             self.set_segment_aside(*base)?;
         }
-        Ok(last_segment)
+        Ok(())
     }
 
     /// The base offsets of the segments among these file names, oldest first.
@@ -241,8 +248,8 @@ impl PartitionRecovery<'_> {
     }
 
     /// Scans the segment with the checkpoint. Damage before the checkpoint is an error; after it, incomplete batches
-    /// are cut.
-    fn scan_from_checkpoint(&mut self) -> io::Result<ScannedSegment> {
+    /// are cut. It also returns the part of that segment which the `active-index` file covers.
+    fn scan_from_checkpoint(&mut self) -> io::Result<(ScannedSegment, IndexedPart)> {
         let checkpoint = self.state.checkpoint;
         let file = self.open(checkpoint.base, checkpoint.position)?;
         let len = file.size()?;
@@ -253,24 +260,23 @@ impl PartitionRecovery<'_> {
             )));
         }
 
-        let index = self.index_up_to(checkpoint, &*file)?;
-        if self.trust == FileTrust::Clean && len == checkpoint.position {
-            return Ok(ScannedSegment { index, end: checkpoint.offset, len, file });
-        }
-        if self.trust != FileTrust::Clean {
-            self.check_below(checkpoint, &*file, &index)?;
-        }
-        self.scan(checkpoint, index)
-    }
-
-    /// Indexes the checkpoint's segment up to the checkpoint. It starts with the stored index, if there is one.
-    fn index_up_to(&mut self, checkpoint: LogPosition, file: &dyn DataFile) -> io::Result<SegmentIndex> {
+        // Start with the stored index, if there is one, and index the rest up to the checkpoint.
         let PartialIndex { mut index, indexed_bytes } = self
             .active_index(checkpoint.base, checkpoint.position)
             .unwrap_or_else(|| PartialIndex { index: SegmentIndex::new(checkpoint.base), indexed_bytes: 0 });
-        self.indexed = IndexedPart { base: checkpoint.base, bytes: indexed_bytes };
-        extend_index(&mut index, file, indexed_bytes, checkpoint.position)?;
-        Ok(index)
+        extend_index(&mut index, &*file, indexed_bytes, checkpoint.position)?;
+
+        let is_clean = self.trust == FileTrust::Clean;
+        if !is_clean {
+            self.check_below(checkpoint, &*file, &index)?;
+        }
+
+        let segment = if is_clean && len == checkpoint.position {
+            ScannedSegment { index, end: checkpoint.offset, len, file }
+        } else {
+            self.scan(checkpoint, index)?
+        };
+        Ok((segment, IndexedPart { base: checkpoint.base, bytes: indexed_bytes }))
     }
 
     /// Verifies the last batches before the checkpoint, starting at an index entry.
@@ -302,6 +308,7 @@ impl PartitionRecovery<'_> {
         let mut position = start.position;
         let mut end_offset = start.offset;
         let mut scanner = BatchScanner::new(&*file, file_len);
+        // The scanner returns `None` at the end of the file, and at an incomplete or damaged batch.
         while let Some((header, bytes)) = scanner.batch(position)? {
             if header.base_offset != end_offset {
                 break;
@@ -316,21 +323,27 @@ impl PartitionRecovery<'_> {
             end_offset = header.last_offset + 1;
         }
 
-        let has_invalid_tail = position < file_len;
-        if has_invalid_tail && self.trust == FileTrust::Clean {
+        if position < file_len {
+            self.cut_tail(&*file, base, end_offset, position..file_len)?;
+        } else if self.trust.needs_sync() {
+            file.sync_data()?;
+        }
+        Ok(ScannedSegment { index, end: end_offset, len: position, file })
+    }
+
+    /// Durably cuts the invalid bytes `tail` off the segment at `base`, which then ends at the offset `end`.
+    fn cut_tail(&mut self, file: &dyn DataFile, base: Offset, end: Offset, tail: Range<u64>) -> io::Result<()> {
+        let position = tail.start;
+        if self.trust == FileTrust::Clean {
             return Err(damage_error(format_args!(
                 "segment {base} is damaged at byte {position}, though it was intact at the last clean stop"
             )));
         }
-        if has_invalid_tail {
-            self.save_cut_tail(&*file, base, end_offset, position..file_len);
-            file.set_len(position)?;
-            self.changed = true;
-        }
-        if has_invalid_tail || self.trust.needs_sync() {
-            file.sync_data()?;
-        }
-        Ok(ScannedSegment { index, end: end_offset, len: position, file })
+
+        self.save_cut_tail(file, base, end, tail);
+        file.set_len(position)?;
+        self.changed = true;
+        file.sync_data()
     }
 
     /// Copies the bytes `tail` of a segment to a `.cut` file, whose name has the segment's `base` and new `end` offset.
@@ -391,28 +404,26 @@ impl PartitionRecovery<'_> {
         Some(PartialIndex { index, indexed_bytes })
     }
 
-    /// Makes `last` the active segment, and syncs the folder if necessary.
-    fn finish(&mut self, mut closed: Vec<Arc<LocalSegment>>, last: ScannedSegment) -> io::Result<RecoveredLog> {
+    /// Adds an empty segment at the log start, for a log whose recovered end is below it.
+    fn continue_at_log_start(&mut self, log: &mut ScannedLog) -> io::Result<()> {
         let log_start = self.state.log_start;
-        let ScannedSegment { index, mut end, len, file } = last;
-        let mut active = ActiveSegment::new(file, len, index);
-        if end < log_start {
-            // The log start is beyond the recovered end, so the log continues there without records.
-            let file = self.fs.create(&file_path(self.folder, log_start, LOG_EXTENSION))?;
-            let segment = LocalSegment::closed(self.folder, log_start, active.len, Arc::new(active.index));
-            closed.push(Arc::new(segment));
-            active = ActiveSegment::new(file, 0, SegmentIndex::new(log_start));
-            end = log_start;
-            self.changed = true;
-        }
+        let file = self.fs.create(&file_path(self.folder, log_start, LOG_EXTENSION))?;
+        log.push(self.folder, ScannedSegment { index: SegmentIndex::new(log_start), end: log_start, len: 0, file });
+        self.changed = true;
+        Ok(())
+    }
 
+    /// Syncs the folder if necessary, and makes the last segment the active one.
+    fn finish(&self, log: ScannedLog, indexed: IndexedPart) -> io::Result<RecoveredLog> {
         if self.changed || self.trust.needs_sync() {
             self.fs.sync_dir(self.folder)?;
         }
 
-        let PartitionState { checkpoint, state_end, .. } = self.state;
-        let stored = CheckpointStatus { checkpoint, state_end, durable: true, indexed: self.indexed };
-        Ok(RecoveredLog { log_start, end, closed, active, stored })
+        let ScannedSegment { index, end, len, file } = log.last;
+        let active = ActiveSegment::new(file, len, index);
+        let PartitionState { log_start, checkpoint, state_end, .. } = self.state;
+        let stored = CheckpointStatus { checkpoint, state_end, durable: true, indexed };
+        Ok(RecoveredLog { log_start, end, closed: log.closed, active, stored })
     }
 }
 

@@ -31,21 +31,10 @@ pub(super) type Batches = Box<dyn Iterator<Item = Result<Bytes, StoreError>> + S
 impl LocalPartition {
     /// Replaces the closed segments that span exactly `offsets` by new segments with `batches`.
     pub(super) fn replace_blocking(&self, offsets: Range<Offset>, batches: Batches) -> Result<(), StoreError> {
+        // This lock excludes all other changes of the partition's files, except appends.
         let _structure = self.entry.structure.lock();
         self.check_usable()?;
-        let old_segments: Vec<_> = {
-            let view = self.view.read();
-            view.closed
-                .iter()
-                .filter(|segment| segment.base >= offsets.start && segment.end <= offsets.end)
-                .cloned()
-                .collect()
-        };
-        let matches_bounds = old_segments.first().is_some_and(|first| first.base == offsets.start)
-            && old_segments.last().is_some_and(|last| last.end == offsets.end);
-        if !matches_bounds {
-            return Err(rejected(format_args!("{offsets:?} does not match the bounds of closed segments")));
-        }
+        let old_segments = self.segments_spanning(&offsets)?;
 
         // The checkpoint is a byte position, so it must not stay in a segment that is replaced.
         self.advance_checkpoint_locked()?;
@@ -61,6 +50,7 @@ impl LocalPartition {
             remove: old_segments.iter().map(|segment| segment.base).collect(),
             put: new_segments.iter().map(|segment| segment.base).collect(),
         };
+        // Reads must not open segment files until `view`, their list of segments, matches the files again.
         let _files = self.segment_files.write();
         if let Err(error) = self.commit_swap(&swap) {
             // The `swap` file may or may not be durable. The next opening finds out.
@@ -74,6 +64,24 @@ impl LocalPartition {
         let old_indexes = first_index..first_index + old_segments.len();
         view.closed.splice(old_indexes, new_segments.into_iter().map(Arc::new));
         Ok(())
+    }
+
+    /// The closed segments within `offsets`. Fails unless they span exactly that range.
+    fn segments_spanning(&self, offsets: &Range<Offset>) -> Result<Vec<Arc<LocalSegment>>, StoreError> {
+        let old_segments: Vec<_> = {
+            let view = self.view.read();
+            view.closed
+                .iter()
+                .filter(|segment| segment.base >= offsets.start && segment.end <= offsets.end)
+                .cloned()
+                .collect()
+        };
+        let matches_bounds = old_segments.first().is_some_and(|first| first.base == offsets.start)
+            && old_segments.last().is_some_and(|last| last.end == offsets.end);
+        if !matches_bounds {
+            return Err(rejected(format_args!("{offsets:?} does not match the bounds of closed segments")));
+        }
+        Ok(old_segments)
     }
 
     /// Commits a replacement by writing the `swap` file, and then carries it out.
@@ -111,12 +119,17 @@ impl LocalPartition {
             current.append(&header, &batch).map_err(io_error)?;
         }
         replacements.push(current);
+        self.finish_segments(&replacements, offsets.end).map_err(io_error)
+    }
 
-        // Each segment ends at the base of the next, and the last one at the end of the replaced range.
-        let ends: Vec<_> = replacements.iter().skip(1).map(|next| next.base).chain([offsets.end]).collect();
+    /// Makes the written segments durable, and returns them as closed segments.
+    fn finish_segments(&self, replacements: &[ReplacementSegment], range_end: Offset) -> io::Result<Vec<LocalSegment>> {
         let mut segments = Vec::new();
-        for (replacement, end) in replacements.iter().zip(ends) {
-            replacement.finish(fs, self.folder()).map_err(io_error)?;
+        for (number, replacement) in replacements.iter().enumerate() {
+            replacement.finish(&*self.shared.fs, self.folder())?;
+
+            // Each segment ends at the base of the next, and the last one at the end of the replaced range.
+            let end = replacements.get(number + 1).map_or(range_end, |next| next.base);
             let segment =
                 LocalSegment::closed(self.folder(), end, replacement.len, Arc::new(replacement.index.clone()));
             // `finish` has written the index files, so the segment can drop its index from memory.

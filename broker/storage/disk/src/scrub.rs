@@ -143,17 +143,30 @@ impl Scrubber {
 
         for id in ids {
             let min_base = if id == resume_partition { resume_offset } else { 0 };
-            for segment in closed_segments(table, id).iter().filter(|segment| segment.base >= min_base) {
-                self.scrub_segment(shared, table, id, segment)?;
-                self.round.lock().next = Some((id, segment.end));
-                if self.stored_at.lock().elapsed() >= PROGRESS_INTERVAL {
-                    self.store_progress(shared);
-                }
-            }
+            self.scrub_partition(shared, table, id, min_base)?;
         }
 
+        // A round without a next segment is complete.
         self.round.lock().next = None;
         self.store_progress(shared);
+        Ok(())
+    }
+
+    /// Checks a partition's closed segments from the base offset `min_base` on, and notes the progress after each.
+    fn scrub_partition(
+        &self,
+        shared: &StoreContext,
+        table: &PartitionTable,
+        id: PartitionId,
+        min_base: Offset,
+    ) -> Result<(), ScrubStopped> {
+        for segment in closed_segments(table, id).iter().filter(|segment| segment.base >= min_base) {
+            self.scrub_segment(shared, table, id, segment)?;
+            self.round.lock().next = Some((id, segment.end));
+            if self.stored_at.lock().elapsed() >= PROGRESS_INTERVAL {
+                self.store_progress(shared);
+            }
+        }
         Ok(())
     }
 
@@ -168,9 +181,7 @@ impl Scrubber {
             }
 
             if is_next_round_due(&round, now) {
-                round.damaged.retain(|damage| is_stored(table, damage));
-                round.began_ms = now;
-                round.next = Some(FIRST_SEGMENT);
+                begin_round(&mut round, table, now);
                 return Ok(FIRST_SEGMENT);
             }
 
@@ -301,6 +312,13 @@ impl Scrubber {
             tracing::debug!(%error, "scrub progress not stored");
         }
     }
+}
+
+/// Starts over at the first segment, and forgets the damaged segments that no longer exist.
+fn begin_round(round: &mut ScrubRound, table: &PartitionTable, now_ms: i64) {
+    round.damaged.retain(|damage| is_stored(table, damage));
+    round.began_ms = now_ms;
+    round.next = Some(FIRST_SEGMENT);
 }
 
 fn is_next_round_due(last_round: &ScrubRound, now_ms: i64) -> bool {

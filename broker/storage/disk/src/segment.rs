@@ -300,7 +300,45 @@ fn find_first_batch(
     Ok(None)
 }
 
+/// Where the batches of a read end.
+struct ReadEnd {
+    position: u64,
+    /// The offset at which the next read starts.
+    next_offset: Offset,
+}
+
+/// Jumps from the end of a read's first batch to the hint, and from there adds batches until one would end after the
+/// byte `max_position`, or reach the offset `until`.
+fn find_read_end(
+    scanner: &mut HeaderScanner<'_>,
+    span: &SearchSpan<'_>,
+    after_first_batch: ReadEnd,
+    max_position: u64,
+    until: Offset,
+) -> io::Result<ReadEnd> {
+    let mut position = after_first_batch.position.max(span.hint);
+    // A batch starts at the hint, so after a jump the loop runs and replaces this offset.
+    let mut next_offset = after_first_batch.next_offset;
+    while position < span.len {
+        let header = header_at(scanner, position)?;
+        if position + header.size > max_position || header.last_offset >= until {
+            return Ok(ReadEnd { position, next_offset: header.base_offset });
+        }
+        position += header.size;
+        next_offset = header.last_offset + 1;
+    }
+
+    // After the last batch of the file, the next read starts at the next segment. Compaction may have left a gap before
+    // that one.
+    if position == span.len {
+        next_offset = next_offset.max(span.end);
+    }
+    Ok(ReadEnd { position, next_offset })
+}
+
 /// Finds the byte range of the whole batches that a read gets from this segment, from the offset `from` on.
+/// They end before the offset `read.until`. Only the first may exceed `read.max_bytes`, and only with
+/// `read.at_least_one`.
 ///
 /// Only the headers near both ends of the range are read. For example, all batches have 1,000 bytes, `from` is in the one
 /// at byte 7,000, and the read may have 20,000 bytes. With `start` at 5,000 and `hint` at 25,000, the headers at 5,000 to
@@ -328,22 +366,7 @@ pub(super) fn locate(
         return Ok(SearchResult::batches(start_position, span.len, span.end));
     }
 
-    // Jump ahead to the hint, and from there add batches until one exceeds the read's size or range.
-    let mut end_position = first_batch_end.max(span.hint);
-    let mut next_offset = first_batch.last_offset + 1;
-    while end_position < span.len {
-        let header = header_at(&mut scanner, end_position)?;
-        if end_position + header.size > max_end_position || header.last_offset >= read.until {
-            return Ok(SearchResult::batches(start_position, end_position, header.base_offset));
-        }
-        end_position += header.size;
-        next_offset = header.last_offset + 1;
-    }
-
-    // After the last batch of the file, the next read starts at the next segment. Compaction may have left a gap before
-    // that one.
-    if end_position == span.len {
-        next_offset = next_offset.max(span.end);
-    }
-    Ok(SearchResult::batches(start_position, end_position, next_offset))
+    let after_first_batch = ReadEnd { position: first_batch_end, next_offset: first_batch.last_offset + 1 };
+    let end = find_read_end(&mut scanner, span, after_first_batch, max_end_position, read.until)?;
+    Ok(SearchResult::batches(start_position, end.position, end.next_offset))
 }

@@ -5,7 +5,7 @@
 //! 1. Validate it, without a lock.
 //! 2. Lock the log's *tail*, which is the next offset and the producers' state. Readers do not take this lock.
 //! 3. Check its sequence numbers. A duplicate is not written again, and gets the offsets of the original.
-//! 4. Write it to the store, update the producer's state, and unlock the tail.
+//! 4. Write it to the store (`handle.bytes`), update the producer's state, and unlock the tail.
 //!
 //! The batch need not be durable at that point. The caller waits for that with the returned [`LogAppendInfo`].
 //!
@@ -110,10 +110,10 @@ impl Partition {
         let now = self.clock.now_ms();
         // Validation needs no lock. If it takes long, the other tasks of this worker move to another thread.
         let validated = if validate::is_slow_to_validate(&batch, &config) && can_block_in_place() {
-            tokio::task::block_in_place(|| validate::validate(&batch, &config, now))
+            tokio::task::block_in_place(|| validate::validate(&batch, &config, now))?
         } else {
-            validate::validate(&batch, &config, now)
-        }?;
+            validate::validate(&batch, &config, now)?
+        };
 
         let flush = if acks == Acks::All { FlushTiming::Now } else { FlushTiming::Soon };
         let log_append_time = (config.timestamp_type == TimestampType::LogAppendTime).then_some(now);
@@ -143,6 +143,7 @@ impl Partition {
         {
             body = compressed;
             header.attributes = header.attributes.with_codec(Codec::Zstd);
+            // Sealing updates the header's length and CRC.
             header.seal(&body);
         }
 
@@ -243,7 +244,9 @@ impl Partition {
     ) -> Result<(), LogError> {
         header.base_offset = tail.next_offset;
         let marker_offset = header.base_offset;
-        let aborted_transaction = match update.ended_transaction {
+        // This is `None` if the producer has no open transaction in this partition.
+        let transaction_start = update.ended_transaction;
+        let aborted_transaction = match transaction_start {
             Some(first_offset) => {
                 handle.transactions.lock().end(marker.producer_id, first_offset, marker_offset, marker.commit)
             }
@@ -255,7 +258,7 @@ impl Partition {
             None => vec![update.entry()],
         };
         if let Err(error) = self.write_batch(handle, tail, header, body, FlushTiming::Now, &state_changes) {
-            if let Some(first_offset) = update.ended_transaction {
+            if let Some(first_offset) = transaction_start {
                 handle.transactions.lock().undo_end(marker.producer_id, first_offset, marker_offset);
             }
             return Err(error);
@@ -281,12 +284,13 @@ impl Partition {
             None => false,
         };
 
+        // An error of this check is returned last, because those of the next two checks take precedence.
         let sequence_check = tail.producers.check_batch(&header, tail.next_offset, may_begin_transaction, now);
         // A duplicate writes nothing, so it is acknowledged even if a mirror has made the partition read-only since.
-        if !matches!(sequence_check, Ok(SequenceCheck::Duplicate { .. })) {
+        let is_duplicate = matches!(sequence_check, Ok(SequenceCheck::Duplicate { .. }));
+        if !is_duplicate {
             self.check_writable(&tail)?;
         }
-
         check_missing_batches(handle, &sequence_check, earlier)?;
 
         match sequence_check? {
@@ -321,6 +325,7 @@ impl Partition {
         let transaction_start = update.as_ref().and_then(|update| update.begun_transaction);
         if let Some(first_offset) = transaction_start {
             handle.transactions.lock().begin(header.producer_id, first_offset);
+            // The flag tells readers that a transaction may be open.
             handle.has_unstable.store(true, Ordering::Release);
         }
 
@@ -354,11 +359,16 @@ impl Partition {
         state_changes: &dyn Fn() -> Vec<StateEntry>,
     ) -> Result<(), LogError> {
         debug_assert!(handle.durable.borrow().end <= tail.next_offset, "the high watermark is not above the log end");
+        // Only an empty batch that fills a very wide gap in the offsets skips any.
         header.base_offset = tail.next_offset + header.skipped_offsets();
         header.leader_epoch = handle.leader_epoch;
         let header_bytes = header.encode();
 
         let epochs = &tail.epochs;
+        // The current leader epoch is stored with every batch, in addition to the caller's entries.
+        let all_state_changes =
+            || -> Vec<StateEntry> { epochs.last_entry().into_iter().chain(state_changes()).collect() };
+
         let now = self.clock.now_ms();
         // Retention needs a time: records without a timestamp count from now.
         let lacks_timestamp = header.max_timestamp == NO_TIMESTAMP && header.count > 0;
@@ -367,8 +377,7 @@ impl Partition {
             last_offset: header.last_offset(),
             max_timestamp: if lacks_timestamp { now } else { header.max_timestamp },
             parts: [&header_bytes, records],
-            // The current leader epoch is stored with every batch, in addition to the caller's entries.
-            delta: &|| epochs.last_entry().into_iter().chain(state_changes()).collect(),
+            delta: &all_state_changes,
         };
         handle.bytes.append(batch, flush).map_err(|error| self.store_error(handle, error))?;
 
@@ -479,6 +488,8 @@ pub(super) fn can_block_in_place() -> bool {
 
 /// The result for a newly written batch, without a log append time.
 pub(super) fn append_info(handle: &PartitionHandle, header: &BatchHeader, flush: FlushTiming) -> LogAppendInfo {
+    // A `PendingFlush` flushes this store when the caller begins to wait, or drops the result.
+    let store_to_flush = (flush == FlushTiming::Now).then(|| Arc::clone(&handle.bytes));
     LogAppendInfo {
         base_offset: header.base_offset,
         last_offset: header.last_offset(),
@@ -487,6 +498,6 @@ pub(super) fn append_info(handle: &PartitionHandle, header: &BatchHeader, flush:
         duplicate: false,
         is_expired: false,
         durable: handle.durable.clone(),
-        flush: PendingFlush((flush == FlushTiming::Now).then(|| Arc::clone(&handle.bytes))),
+        flush: PendingFlush(store_to_flush),
     }
 }

@@ -4,6 +4,7 @@
 //! batch headers are read from files. In a cluster, batches that have to be loaded from the bucket are *cold*.
 
 use std::collections::HashSet;
+use std::iter::Peekable;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -82,14 +83,12 @@ impl Partition {
                 // Compaction has removed all batches up to `visible_end`.
                 list.next_offset = visible_end;
             } else if fits || is_required {
-                list.next_offset = extra_fetch.slice.next_offset;
-                for piece in extra_fetch.slice.pieces {
-                    push_joined(&mut list.pieces, piece);
-                }
+                list.append_slice(extra_fetch.slice);
                 aborted.extend(extra_fetch.aborted);
             }
         }
 
+        // The next read skips nothing that is still invisible, and never starts before this one.
         list.next_offset = list.next_offset.min(visible_end).max(offsets.start);
         let headers = read_headers(&list.pieces).await?;
         list.batches = describe(&headers, aborted);
@@ -109,6 +108,14 @@ impl Partition {
 }
 
 impl BatchList {
+    /// Adds the bytes that follow the list's own.
+    fn append_slice(&mut self, slice: BatchSlice) {
+        self.next_offset = slice.next_offset;
+        for piece in slice.pieces {
+            push_joined(&mut self.pieces, piece);
+        }
+    }
+
     /// Returns the bytes of all batches that contain offsets from `first` to `last`.
     pub fn slice(&self, first: Offset, last: Offset) -> BatchSlice {
         let start_index = self.batches.partition_point(|batch| batch.last < first);
@@ -165,31 +172,49 @@ fn push_joined(pieces: &mut Vec<ByteSource>, piece: ByteSource) {
     pieces.push(piece);
 }
 
+/// Follows aborted transactions through consecutive batches. Each lasts from its first offset to its producer's next
+/// marker.
+struct AbortTracker {
+    /// The producer id and first offset of the transactions that have not begun yet, oldest first.
+    upcoming: Peekable<std::vec::IntoIter<(i64, Offset)>>,
+    /// The producers that are within an aborted transaction.
+    aborting_producers: HashSet<i64>,
+}
+
+impl AbortTracker {
+    fn new(mut aborted_transactions: Vec<(i64, Offset)>) -> Self {
+        aborted_transactions.sort_unstable_by_key(|(_, first_offset)| *first_offset);
+        Self { upcoming: aborted_transactions.into_iter().peekable(), aborting_producers: HashSet::new() }
+    }
+
+    /// Moves past the next batch, and returns whether it belongs to an aborted transaction.
+    fn advance(&mut self, header: &BatchHeader) -> bool {
+        while let Some(&(producer_id, first_offset)) = self.upcoming.peek()
+            && first_offset <= header.last_offset()
+        {
+            self.aborting_producers.insert(producer_id);
+            self.upcoming.next();
+        }
+
+        let is_marker = header.attributes.control();
+        let is_aborted = header.attributes.transactional() && self.aborting_producers.contains(&header.producer_id);
+        if is_marker && is_aborted {
+            self.aborting_producers.remove(&header.producer_id);
+        }
+        is_aborted
+    }
+}
+
 /// Builds the list entry for each header. `aborted_transactions` has the producer id and first offset of each aborted
 /// transaction that ends in these batches or later.
-fn describe(headers: &[BatchHeader], mut aborted_transactions: Vec<(i64, Offset)>) -> Vec<ListedBatch> {
-    aborted_transactions.sort_unstable_by_key(|(_, first_offset)| *first_offset);
-    let mut upcoming_transactions = aborted_transactions.into_iter().peekable();
-    // The producers that are within an aborted transaction at the current batch.
-    let mut aborting_producers = HashSet::new();
+fn describe(headers: &[BatchHeader], aborted_transactions: Vec<(i64, Offset)>) -> Vec<ListedBatch> {
+    let mut aborts = AbortTracker::new(aborted_transactions);
     let mut position = 0;
 
     let mut batches = Vec::with_capacity(headers.len());
     for header in headers {
-        // An aborted transaction lasts from its first offset to its producer's next marker.
-        while let Some(&(producer_id, first_offset)) = upcoming_transactions.peek()
-            && first_offset <= header.last_offset()
-        {
-            aborting_producers.insert(producer_id);
-            upcoming_transactions.next();
-        }
-
+        let is_aborted = aborts.advance(header);
         let is_marker = header.attributes.control();
-        let is_aborted = header.attributes.transactional() && aborting_producers.contains(&header.producer_id);
-        if is_marker && is_aborted {
-            aborting_producers.remove(&header.producer_id);
-        }
-
         let bytes = position..position + header.total_len();
         position = bytes.end;
         let is_for_consumers = header.count > 0 && !is_marker && !is_aborted;

@@ -7,6 +7,9 @@
 //! 3. Rewrite the segments up to the end of the map, by the rules in [`super::compact`]. Small neighbours are merged in *groups*.
 //!    The oldest group comes first, so that a tombstone is never removed before the records that it deletes.
 //! 4. Store where the dirty part now begins.
+//!
+//! Steps 2 and 3 each show their batches, in log order, to a [`CleanedTransactionMetadata`]. It tells which batches were
+//! aborted, and which markers are still needed. The segments are in the partition's store, `handle.bytes`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -56,6 +59,7 @@ impl Partition {
             return Ok(());
         }
 
+        // At least the header of each producer's last batch has to stay.
         let last_records = handle.tail.lock().producers.last_records();
         let rules = Arc::new(CompactionRules {
             offset_map,
@@ -76,6 +80,7 @@ impl Partition {
             transaction_metadata = self.clean_segments(&handle, group, &rules, transaction_metadata).await?;
         }
 
+        // The dirty part now begins here. The checkpoint below stores that.
         handle.tail.lock().cleaned = pass_end;
         // Forget only the aborted transactions that the previous pass has removed. Running reads may still use the segments that
         // this pass has replaced, and need to know the aborted transactions in them.
@@ -92,18 +97,27 @@ impl Partition {
             return Ok(());
         }
 
-        // The largest timestamp is known without a read, so it is checked first. It is negative if there is none.
-        let is_overdue = if (0..cutoff_ms).contains(&active_segment.max_timestamp) {
-            true
-        } else {
-            let first_timestamp = self.first_timestamp(handle, active_segment.offsets).await?;
-            first_timestamp.is_some_and(|timestamp| timestamp < cutoff_ms)
-        };
+        let is_overdue = self.is_segment_overdue(handle, active_segment, cutoff_ms).await?;
         if is_overdue {
             let _append_lock = handle.tail.lock();
             handle.bytes.roll().map_err(|error| self.store_error(handle, error))?;
         }
         Ok(())
+    }
+
+    /// Whether a segment's largest timestamp, or that of its first batch, is before `cutoff_ms`.
+    async fn is_segment_overdue(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        segment: LogSegment,
+        cutoff_ms: i64,
+    ) -> Result<bool, LogError> {
+        // The largest timestamp is known without a read, so it is checked first. It is negative if there is none.
+        if (0..cutoff_ms).contains(&segment.max_timestamp) {
+            return Ok(true);
+        }
+        let first_timestamp = self.first_timestamp(handle, segment.offsets).await?;
+        Ok(first_timestamp.is_some_and(|timestamp| timestamp < cutoff_ms))
     }
 
     /// Returns the cleanable segments if a pass is due, by the dirty ratio or by `max.compaction.lag.ms`.
@@ -152,25 +166,20 @@ impl Partition {
         handle: &Arc<PartitionHandle>,
         offsets: Range<Offset>,
     ) -> Result<Option<i64>, LogError> {
-        let from = offsets.start.max(handle.bounds().log_start);
+        let mut from = offsets.start.max(handle.bounds().log_start);
         // One batch is usually enough, so the first read asks for no more.
-        let mut read = ReadRange { from, until: offsets.end, max_bytes: 1, at_least_one: true };
+        let mut max_bytes = 1;
         loop {
-            let slice = self.read(handle, read).await?;
-            read.from = slice.next_offset;
-            read.max_bytes = (read.max_bytes * READ_GROWTH).min(READ_BYTES);
+            let slice =
+                self.read(handle, ReadRange { from, until: offsets.end, max_bytes, at_least_one: true }).await?;
+            let next_offset = slice.next_offset;
             let bytes = super::read_slice(slice).await?;
-            if bytes.is_empty() {
-                return Ok(None);
-            }
-
-            for batch in RecordBatches::new(&bytes) {
-                let Ok((header, _)) = batch else { return Ok(None) };
-                if header.max_timestamp != NO_TIMESTAMP {
-                    return Ok(Some(header.max_timestamp));
-                }
-                if header.count != 0 {
-                    return Ok(None);
+            match find_first_timestamp(&bytes) {
+                FirstTimestamp::Found(timestamp) => return Ok(Some(timestamp)),
+                FirstTimestamp::Missing => return Ok(None),
+                FirstTimestamp::OnlyGapFillers => {
+                    from = next_offset;
+                    max_bytes = (max_bytes * READ_GROWTH).min(READ_BYTES);
                 }
             }
         }
@@ -273,6 +282,32 @@ impl Partition {
     }
 }
 
+/// What one read shows about the timestamp of the first batch.
+enum FirstTimestamp {
+    Found(i64),
+    /// There is no batch, or it is damaged, or its records have no timestamp.
+    Missing,
+    /// All batches of the read are empty and have no timestamp.
+    OnlyGapFillers,
+}
+
+fn find_first_timestamp(bytes: &[u8]) -> FirstTimestamp {
+    if bytes.is_empty() {
+        return FirstTimestamp::Missing;
+    }
+
+    for batch in RecordBatches::new(bytes) {
+        let Ok((header, _)) = batch else { return FirstTimestamp::Missing };
+        if header.max_timestamp != NO_TIMESTAMP {
+            return FirstTimestamp::Found(header.max_timestamp);
+        }
+        if header.count != 0 {
+            return FirstTimestamp::Missing;
+        }
+    }
+    FirstTimestamp::OnlyGapFillers
+}
+
 /// The time before which records have waited longer than `max.compaction.lag.ms`.
 /// `None` if no record can be that old, as with the default lag of `i64::MAX`.
 fn overdue_before_ms(config: &LogConfig, now_ms: i64) -> Option<i64> {
@@ -357,30 +392,35 @@ impl LogToClean {
 fn group_segments<'a>(segments: &'a [LogSegment], config: &LogConfig, max_segment_bytes: u64) -> Vec<&'a [LogSegment]> {
     let has_time_retention = config.cleanup.delete && config.retention_ms >= 0;
     let max_age_difference = if has_time_retention { config.segment_ms } else { i64::MAX };
+    let max_bytes = config.segment_bytes.min(max_segment_bytes);
 
     let mut groups = Vec::new();
     let mut rest = segments;
-    while let Some(first) = rest.first() {
-        let mut group_bytes = 0;
-        let mut count = 0;
-        for segment in rest {
-            group_bytes += segment.bytes;
-            let age_difference = segment.max_timestamp.saturating_sub(first.max_timestamp);
-            let fits = group_bytes <= config.segment_bytes.min(max_segment_bytes)
-                && segment.offsets.end - first.offsets.start <= MAX_OFFSET_SPAN
-                && age_difference <= max_age_difference;
-            if !fits {
-                break;
-            }
-            count += 1;
-        }
-
+    while !rest.is_empty() {
+        let count = count_mergeable(rest, max_bytes, max_age_difference);
         // A segment that exceeds the limits by itself is a group of its own.
         let (group, later_segments) = rest.split_at(count.max(1));
         groups.push(group);
         rest = later_segments;
     }
     groups
+}
+
+/// How many of the first `segments` fit into one.
+fn count_mergeable(segments: &[LogSegment], max_bytes: u64, max_age_difference: i64) -> usize {
+    let Some(first) = segments.first() else { return 0 };
+    let mut group_bytes = 0;
+    for (index, segment) in segments.iter().enumerate() {
+        group_bytes += segment.bytes;
+        let age_difference = segment.max_timestamp.saturating_sub(first.max_timestamp);
+        let fits = group_bytes <= max_bytes
+            && segment.offsets.end - first.offsets.start <= MAX_OFFSET_SPAN
+            && age_difference <= max_age_difference;
+        if !fits {
+            return index;
+        }
+    }
+    segments.len()
 }
 
 struct DryRunResult {

@@ -93,8 +93,8 @@ impl OffsetMap {
         buffer: &mut Vec<u8>,
     ) -> Result<(), RecordError> {
         if let BatchKind::Records = BatchKind::observe(header, batch, transaction_metadata) {
-            let plain = records::plain(header, batch, buffer)?;
-            for record in records::views(plain, header.count) {
+            let decompressed = records::plain(header, batch, buffer)?;
+            for record in records::views(decompressed, header.count) {
                 let record = record?;
                 // Records that were mirrored from another cluster before the topic became compacted may never have been
                 // validated, so their offsets are checked here.
@@ -136,6 +136,7 @@ pub(super) enum BatchRetention {
 }
 
 enum BatchKind {
+    /// The end of a transaction, and what still needs it.
     Marker(MarkerUse),
     AbortedRecords,
     Records,
@@ -175,7 +176,10 @@ impl CompactionRules {
         match kind {
             BatchKind::Marker(marker_use) => self.retain_marker(header, batch, marker_use),
             BatchKind::AbortedRecords => Ok(self.remove_records(header)),
-            BatchKind::Records => self.filter_records(header, records::plain(header, batch, buffer)?),
+            BatchKind::Records => {
+                let decompressed = records::plain(header, batch, buffer)?;
+                self.filter_records(header, decompressed)
+            }
         }
     }
 
@@ -216,16 +220,19 @@ impl CompactionRules {
             // Its transaction still has batches in the log.
             MarkerUse::Batches => Ok(BatchRetention::Retain),
             // This is the first pass that finds the batches gone, so the marker's time begins to run.
-            MarkerUse::Index | MarkerUse::Unused if !has_horizon => {
-                let records = batch.get(HEADER_LEN..).unwrap_or_default();
-                rebuild(header, records, header.count, Some(self.new_delete_horizon()), |_| true)
-                    .map(BatchRetention::Replace)
-            }
+            MarkerUse::Index | MarkerUse::Unused if !has_horizon => self.add_horizon_to_marker(header, batch),
             // Consumers still get the transaction from the index of aborted ones, and need the marker to see its end.
             MarkerUse::Index => Ok(BatchRetention::Retain),
             MarkerUse::Unused if self.is_past_delete_horizon(header) => Ok(self.remove_records(header)),
             MarkerUse::Unused => Ok(BatchRetention::Retain),
         }
+    }
+
+    fn add_horizon_to_marker(&self, header: &BatchHeader, batch: &[u8]) -> Result<BatchRetention, RecordError> {
+        let records = batch.get(HEADER_LEN..).unwrap_or_default();
+        let horizon = Some(self.new_delete_horizon());
+        let retains_all = |_: &RecordView<'_>| true;
+        rebuild(header, records, header.count, horizon, retains_all).map(BatchRetention::Replace)
     }
 
     fn new_delete_horizon(&self) -> i64 {

@@ -1,6 +1,7 @@
 //! Reads of a partition: fetches, and lookups by timestamp that find the exact record.
 //!
-//! Clients never get records at or above the high watermark.
+//! The batches come from the partition's store, `handle.bytes`. Clients never get records at or above the high
+//! watermark.
 //!
 //! In a cluster, batches that are only in the bucket are *cold*. A *buffered* fetch does not wait for them: it returns
 //! the batches in memory, and a [`ColdRead`] that describes the rest. The caller starts a load, and fetches again when
@@ -88,15 +89,15 @@ impl Partition {
         }
 
         let read = ReadRange { until, ..request };
-        let buffered_result = match cold_batches {
-            ColdBatches::Notify(loaded) => handle.bytes.read_buffered(read, loaded),
-            ColdBatches::Wait => None,
+        // A store that needs no network has no buffered reads: its `read_buffered` returns `None`.
+        let BufferedRead { slice: stored_slice, cold } = if let ColdBatches::Notify(loaded) = cold_batches
+            && let Some(result) = handle.bytes.read_buffered(read, loaded)
+        {
+            self.check_read(&handle, from, result)?
+        } else {
+            BufferedRead { slice: self.read(&handle, read).await?, cold: None }
         };
-        let BufferedRead { slice: stored_slice, cold } = match buffered_result {
-            Some(result) => self.check_read(&handle, from, result)?,
-            // The caller wants to wait, or the store has no buffered reads because it needs no network.
-            None => BufferedRead { slice: self.read(&handle, read).await?, cold: None },
-        };
+        // Earlier versions of the broker stored lz4 frames that Kafka's Java client cannot read.
         let slice = self.with_readable_lz4(&handle, read, stored_slice).await?;
 
         // The slice includes aborted records. The consumer drops them by this list.
@@ -135,6 +136,7 @@ impl Partition {
         result: Result<T, StoreError>,
     ) -> Result<T, LogError> {
         // The records at `from` may have been deleted during the read. Returning the next ones would hide that.
+        // The pending log start moves before segments are deleted, unlike the one in the log's bounds.
         let start = handle.pending_log_start.load(Ordering::Acquire);
         if from < start {
             return Err(LogError::OffsetOutOfRange { wanted: from, start, end: handle.bounds().log_end });
@@ -158,6 +160,7 @@ impl Partition {
     /// The first record with this timestamp (ms) or a later one.
     pub async fn offset_for_time(&self, timestamp: i64) -> Result<Option<TimestampOffset>, LogError> {
         let handle = self.handle()?;
+        // The store's index only tells where to start the scan.
         let start = handle.bytes.seek_time(timestamp).await.map_err(|error| self.read_error(&handle, error))?;
         let Some(start) = start else { return Ok(None) };
         self.find_timestamp(&handle, start, timestamp).await
@@ -222,13 +225,7 @@ impl Partition {
             };
 
             let next_offset = slice.next_offset;
-            let visit = run_blocking(move || {
-                let bytes = read_slice_blocking(&slice)?;
-                Ok(visit_batches(&bytes, bounds.log_start, search))
-            });
-            // The outer error is from reading the bytes, and the inner one from decoding them.
-            let visit_result = visit.await.map_err(|error| self.read_error(handle, error))?;
-            search = visit_result?;
+            search = self.visit_slice(handle, slice, bounds.log_start, search).await?;
 
             let has_no_more_batches = next_offset <= from;
             if search.is_finished() || has_no_more_batches {
@@ -237,6 +234,25 @@ impl Partition {
             from = next_offset;
         }
         Ok(search)
+    }
+
+    /// Shows `search` the batches of a slice on a blocking thread, and hands it back.
+    async fn visit_slice<S: BatchSearch>(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        slice: BatchSlice,
+        log_start: Offset,
+        search: S,
+    ) -> Result<S, LogError> {
+        let visit = run_blocking(move || {
+            let bytes = read_slice_blocking(&slice)?;
+            Ok(visit_batches(&bytes, log_start, search))
+        });
+        match visit.await {
+            Ok(Ok(search)) => Ok(search),
+            Ok(Err(decode_error)) => Err(LogError::from(decode_error)),
+            Err(store_error) => Err(self.read_error(handle, store_error)),
+        }
     }
 }
 

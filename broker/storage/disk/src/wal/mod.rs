@@ -161,6 +161,24 @@ struct Entries {
     last: u64,
 }
 
+/// The state of the latest request to flush partitions in the background.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum BackgroundFlush {
+    #[default]
+    Idle,
+    /// The partitions that need an entry up to this sequence number are to be flushed.
+    Requested {
+        up_to: u64,
+    },
+    Running,
+}
+
+/// What the background thread does next.
+enum BackgroundJob {
+    AddSegment,
+    FlushPartitions { up_to: u64 },
+}
+
 #[derive(Default)]
 struct WalState {
     segments: Vec<WalSegment>,
@@ -174,14 +192,11 @@ struct WalState {
 
     /// Bytes that were logged since the last background flush of partitions was requested.
     unflushed_bytes: u64,
-    /// A request to flush the partitions with entries up to this one. The background thread takes it when it begins.
-    flush_up_to: Option<u64>,
-    /// Whether a background flush is requested or running. Unlike `flush_up_to`, it stays set until the flush has ended.
-    is_flushing: bool,
+    background_flush: BackgroundFlush,
 
     /// A request to the background thread for another segment.
     wants_segment: bool,
-    /// There will be no more segments until the next start. The existing ones stay in use.
+    /// No more segments are requested until the next start. The existing ones stay in use.
     allocation_failed: bool,
     /// The log takes no more entries, because a write failed or the first segment could not be allocated.
     disabled: bool,
@@ -190,6 +205,20 @@ struct WalState {
 }
 
 impl WalState {
+    /// Takes the next request to the background thread. A new segment comes first.
+    fn take_job(&mut self) -> Option<BackgroundJob> {
+        let wants_segment = std::mem::take(&mut self.wants_segment);
+        // The request may have come while the last segment was being allocated.
+        let may_grow = self.segments.len() < MAX_SEGMENTS && !self.disabled;
+        if wants_segment && may_grow {
+            return Some(BackgroundJob::AddSegment);
+        }
+
+        let BackgroundFlush::Requested { up_to } = self.background_flush else { return None };
+        self.background_flush = BackgroundFlush::Running;
+        Some(BackgroundJob::FlushPartitions { up_to })
+    }
+
     /// Whether enough bytes were logged for the next background flush of partitions.
     fn is_background_flush_due(&self) -> bool {
         let threshold = FLUSH_BYTES.max(self.logged.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION);
@@ -311,7 +340,12 @@ impl WriteAheadLog {
         if !is_worthwhile {
             return plan.into_all_flushes();
         }
-        let Some(reservation) = self.reserve(&mut plan) else {
+
+        let mut state = self.state.lock();
+        plan.exclude_failed_partitions();
+        let reservation = self.reserve(&mut state, &plan.wal_flushes);
+        drop(state);
+        let Some(reservation) = reservation else {
             return plan.into_all_flushes();
         };
 
@@ -340,43 +374,37 @@ impl WriteAheadLog {
         }
     }
 
-    /// Reserves space for the round's entry, without failed partitions. Returns `None` if the log cannot take it now.
-    fn reserve(&self, plan: &mut RoundPlan) -> Option<Reservation> {
-        let mut state = self.state.lock();
-        plan.exclude_failed_partitions();
-
-        let len = entry_len(extent_lens(&plan.wal_flushes));
-        if plan.wal_flushes.is_empty() || len > MAX_ENTRY_BYTES {
+    /// Reserves space for an entry with these flushes. Returns `None` if the log cannot take it now.
+    fn reserve(&self, state: &mut WalState, flushes: &[PartitionFlush]) -> Option<Reservation> {
+        let len = entry_len(extent_lens(flushes));
+        if flushes.is_empty() || len > MAX_ENTRY_BYTES || state.disabled {
             return None;
         }
-        let has_space = self.find_space(&mut state, len as u64);
+
+        if state.is_background_flush_due() {
+            // If background flushes cannot keep up, writing the data twice would cost more than it saves.
+            if state.background_flush != BackgroundFlush::Idle {
+                return None;
+            }
+            self.request_flush(state);
+        }
+
+        let has_space = self.find_space(state, len as u64);
         if !has_space {
             return None;
         }
 
         let sequence = state.next_sequence;
         state.next_sequence += 1;
-        for flush in &plan.wal_flushes {
+        for flush in flushes {
             state.keep_entry_for(&flush.partition, sequence);
         }
         Some(state.claim_space(len as u64, sequence))
     }
 
     /// Makes room for `len` bytes at the write position, if necessary by switching to another segment. Returns false if
-    /// there is no room now. It also requests background flushes and new segments when they are due.
+    /// there is no room now. It asks the background thread for the room that later entries will need.
     fn find_space(&self, state: &mut WalState, len: u64) -> bool {
-        if state.disabled {
-            return false;
-        }
-
-        if state.is_background_flush_due() {
-            // If background flushes cannot keep up, writing the data twice would cost more than it saves.
-            if state.is_flushing {
-                return false;
-            }
-            self.request_flush(state);
-        }
-
         if state.segments.is_empty() {
             self.request_segment(state);
             return false;
@@ -423,11 +451,12 @@ impl WriteAheadLog {
 
     /// Asks the background thread to flush all partitions that need an entry up to the active segment's last one.
     fn request_flush(&self, state: &mut WalState) {
-        let last_sequence = state.segments[state.active].entries.map(|entries| entries.last);
-        let was_requested = state.flush_up_to.is_some();
+        let was_requested = matches!(state.background_flush, BackgroundFlush::Requested { .. });
+        state.background_flush = match state.segments[state.active].entries {
+            Some(entries) => BackgroundFlush::Requested { up_to: entries.last },
+            None => BackgroundFlush::Idle,
+        };
         state.unflushed_bytes = 0;
-        state.is_flushing = last_sequence.is_some();
-        state.flush_up_to = last_sequence;
         if !was_requested {
             self.wake.notify_one();
         }
@@ -482,17 +511,9 @@ impl WriteAheadLog {
     pub(super) fn run(&self, shared: &StoreContext) {
         let mut state = self.state.lock();
         while !state.stopped {
-            let wants_segment = std::mem::take(&mut state.wants_segment);
-            // The request may have come while the last segment was being allocated.
-            let may_grow = state.segments.len() < MAX_SEGMENTS && !state.disabled;
-            if wants_segment && may_grow {
-                self.add_segment(shared, &mut state);
-                continue;
-            }
-
-            let requested_sequence = state.flush_up_to.take();
-            match requested_sequence {
-                Some(sequence) => flush_partitions_up_to(shared, &mut state, sequence),
+            match state.take_job() {
+                Some(BackgroundJob::AddSegment) => self.add_segment(shared, &mut state),
+                Some(BackgroundJob::FlushPartitions { up_to }) => flush_partitions_up_to(shared, &mut state, up_to),
                 None => self.wake.wait(&mut state),
             }
         }
@@ -504,7 +525,8 @@ impl WriteAheadLog {
         match MutexGuard::unlocked(state, || self.allocate(shared, number)) {
             Ok(file) => state.segments.push(WalSegment { file, entries: None }),
             Err(error) => {
-                if number == 0 {
+                let is_first_segment = number == 0;
+                if is_first_segment {
                     state.disabled = true;
                 }
                 state.allocation_failed = true;
@@ -599,8 +621,10 @@ fn flush_partitions_up_to(shared: &StoreContext, state: &mut MutexGuard<'_, WalS
         .collect();
     MutexGuard::unlocked(state, || flush_partitions(&partitions, shared.flusher.is_disk_slow()));
 
-    // Another flush may have been requested meanwhile.
-    state.is_flushing = state.flush_up_to.is_some();
+    // A request that has arrived meanwhile stays.
+    if state.background_flush == BackgroundFlush::Running {
+        state.background_flush = BackgroundFlush::Idle;
+    }
 }
 
 /// Flushes the files of partitions. On a fast disk they take turns, because writes to the log would wait for all
@@ -655,6 +679,7 @@ impl PartitionFlush {
         self.place().is_some_and(|place| place.len <= MAX_ENTRY_BYTES)
     }
 
+    /// Advances the partition's durable end, without waking the requests that wait for it.
     fn finish_logged(&self, sequence: u64) {
         self.partition.finish_logged(self.work.active.clone(), self.work.mark, sequence);
     }

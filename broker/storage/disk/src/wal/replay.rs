@@ -40,8 +40,8 @@ impl ReplayScope {
 /// An entry on the disk.
 struct FoundEntry {
     sequence: u64,
-    /// The index of the entry's file among the log's files.
-    file: usize,
+    /// The file of the log that has the entry.
+    file: Arc<dyn DataFile>,
     position: u64,
     len: usize,
 }
@@ -66,22 +66,7 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, scope: ReplaySc
     let folder = data.join(WAL_FOLDER);
     let failed =
         |error: io::Error| unknown(format_args!("reading the write-ahead log in {}: {error}", folder.display()));
-    let names = match fs.read_dir(&folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        names => names.map_err(failed)?,
-    };
-
-    let mut files = Vec::new();
-    let mut entries = Vec::new();
-    for name in &names {
-        // Free files have no log id in their name, and no entries.
-        let Some(log_id) = log_id_of(name) else { continue };
-        let file = fs.open(&folder.join(name)).map_err(failed)?;
-        let file_index = files.len();
-        find_entries(&*file, log_id, file_index, &mut entries).map_err(failed)?;
-        files.push(file);
-    }
-    entries.sort_unstable_by_key(|entry| entry.sequence);
+    let entries = list_entries(fs, &folder).map_err(failed)?;
 
     // A deleted partition maps to `None`, and its extents are skipped.
     let mut targets: HashMap<PartitionId, Option<ReplayTarget>> = HashMap::new();
@@ -89,8 +74,10 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, scope: ReplaySc
     let mut applied_bytes = 0;
     for entry in &entries {
         buffer.resize(entry.len, 0);
-        read_exact_at(&*files[entry.file], entry.position, &mut buffer).map_err(failed)?;
-        for (place, extent) in extents(&buffer).unwrap_or_default() {
+        read_exact_at(&*entry.file, entry.position, &mut buffer).map_err(failed)?;
+        // An entry that no longer decodes is skipped, like those that `list_entries` found damaged.
+        let Some(entry_extents) = extents(&buffer) else { continue };
+        for (place, extent) in entry_extents {
             if !scope.includes(place.id) {
                 continue;
             }
@@ -106,22 +93,41 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, scope: ReplaySc
     Ok(())
 }
 
-/// Adds all complete entries of a file to `entries`. Files are reused, so older entries may follow the newest one.
-fn find_entries(file: &dyn DataFile, log_id: u64, file_index: usize, entries: &mut Vec<FoundEntry>) -> io::Result<()> {
+/// The intact entries of all files in the log's folder, oldest first.
+fn list_entries(fs: &dyn FileSystem, folder: &Path) -> io::Result<Vec<FoundEntry>> {
+    let names = match fs.read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        names => names?,
+    };
+
+    let mut entries = Vec::new();
+    for name in &names {
+        // Free files have no log id in their name, and no entries.
+        let Some(log_id) = log_id_of(name) else { continue };
+        let file = fs.open(&folder.join(name))?;
+        entries.extend(find_entries(&file, log_id)?);
+    }
+    entries.sort_unstable_by_key(|entry| entry.sequence);
+    Ok(entries)
+}
+
+/// The intact entries of one file. Files are reused, so older entries may follow the newest one.
+fn find_entries(file: &Arc<dyn DataFile>, log_id: u64) -> io::Result<Vec<FoundEntry>> {
+    let mut entries = Vec::new();
     let size = file.size()?;
     let mut position = 0;
     let mut buffer = vec![0; BLOCK];
     while position + BLOCK as u64 <= size {
-        match read_intact_entry(file, size, position, log_id, &mut buffer)? {
+        match read_intact_entry(&**file, size, position, log_id, &mut buffer)? {
             Some(EntryHeader { sequence, len, .. }) => {
-                entries.push(FoundEntry { sequence, file: file_index, position, len });
+                entries.push(FoundEntry { sequence, file: Arc::clone(file), position, len });
                 position += len.next_multiple_of(BLOCK) as u64;
             }
             // Entries start at block boundaries, so the search goes on at the next block.
             None => position += BLOCK as u64,
         }
     }
-    Ok(())
+    Ok(entries)
 }
 
 /// Reads the entry at `position` into `buffer`, and returns its header. Returns `None` if no intact entry of the log
