@@ -53,18 +53,20 @@ impl BucketPartitionHandle {
         rows: &[BatchRow],
         end: Option<Offset>,
     ) -> Result<LoadedBatches, StoreError> {
+        // This stops before the first batch that cannot be loaded.
         let mut batches = load_batches(&self.shard, rows).await?;
         let has_all = batches.len() == rows.len();
 
         // Batches that could not be loaded must not count as a gap before `end`.
-        let end = if has_all { end } else { None };
-        for Gap { offsets: gap, batches_before } in find_gaps(from, &batches, end) {
+        let loaded_end = if has_all { end } else { None };
+        for Gap { offsets: gap, batches_before } in find_gaps(from, &batches, loaded_end) {
             let Some(segment) = self.find_incomplete_segment(&gap).await? else {
                 // Compaction or a trim explains this gap.
                 continue;
             };
 
             if batches_before == 0 {
+                // After a move of the partition, the batches may still be in an earlier shard, the segment's home.
                 let shard = segment.row.home.map_or(self.shard.moves.number, |home| home.shard);
                 return Err(corrupt(format_args!(
                     "shard {shard} lacks records in {gap:?}; restore it from a backup, or see `lockgate cluster check`"
@@ -81,21 +83,23 @@ impl BucketPartitionHandle {
     /// Finds a segment that has lost batches in a gap. Call it after the scan: trims and compaction update the segments
     /// before they remove any batch, so the segments then account for every batch that was removed on purpose.
     async fn find_incomplete_segment(&self, gap: &Range<Offset>) -> Result<Option<BucketSegment>, StoreError> {
-        let suspects: Vec<_> = {
-            let log = self.partition.log.lock();
-            let segments = log.segments_in(gap.start.max(log.log_start)..gap.end).iter();
-            segments
-                .filter(|segment| segment.row.compacted == Compacted::Never || is_countable(&log, segment))
-                .copied()
-                .collect()
-        };
-
-        for segment in suspects {
-            if segment.row.compacted == Compacted::Never || !self.has_all_bytes(segment).await? {
+        for segment in self.suspect_segments(gap) {
+            let gap_proves_loss = segment.row.compacted == Compacted::Never;
+            if gap_proves_loss || !self.has_all_bytes(segment).await? {
                 return Ok(Some(segment));
             }
         }
         Ok(None)
+    }
+
+    /// The segments in a gap for which neither a trim nor compaction is accepted as the explanation.
+    fn suspect_segments(&self, gap: &Range<Offset>) -> Vec<BucketSegment> {
+        let log = self.partition.log.lock();
+        let segments = log.segments_in(gap.start.max(log.log_start)..gap.end).iter();
+        segments
+            .filter(|segment| segment.row.compacted == Compacted::Never || is_countable(&log, segment))
+            .copied()
+            .collect()
     }
 
     /// Whether the segment's batches add up to the size in its row. The answer is cached.
@@ -108,7 +112,7 @@ impl BucketPartitionHandle {
         let read = ReadRange { from: offsets.start, until: offsets.end, max_bytes: usize::MAX, at_least_one: true };
         let mut scan = RowScan::new(self, read, INITIAL_OFFSETS_PER_BATCH);
         while !scan.is_done() {
-            scan.advance(COUNTED_BYTES, Offset::MAX).await?;
+            scan.advance(COUNTED_BYTES, /* max_offsets */ Offset::MAX).await?;
             // Only the sum in `scan.bytes` is needed.
             scan.rows.clear();
         }

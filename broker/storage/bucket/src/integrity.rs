@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use futures_util::{FutureExt, TryStreamExt};
 use lockgate_bucket::Bucket;
 use lockgate_log::store::StoreError;
+use object_store::ObjectMeta;
 use object_store::path::Path;
 use slatedb::manifest::VersionedManifest;
 
@@ -180,13 +181,7 @@ async fn search_wal(
     let last_flushed_id = manifest.replay_after_wal_id();
     let listing = bucket.store.list_with_offset(Some(&wal), &wal.clone().join(format!("{last_flushed_id:020}")));
     let objects: Vec<_> = listing.try_collect().await.map_err(|error| listing_error(&wal, &error))?;
-    for object in &objects {
-        let is_needed = number(&object.location).is_some_and(|id| id > last_flushed_id);
-        let is_truncated = (1..=FOOTER_BYTES).contains(&object.size);
-        if is_needed && is_truncated {
-            return Err(corrupt(format_args!("{} is truncated; {REMEDY}", object.location)));
-        }
-    }
+    check_not_truncated(&objects, last_flushed_id)?;
 
     let ids: Vec<_> = objects.iter().filter_map(|object| number(&object.location)).collect();
     // A compactor starts only after the first fence, and fences are never deleted. So once a compactor has run, an
@@ -203,17 +198,33 @@ async fn search_wal(
     Ok(is_whole_wal_lost.then_some(MissingObjects::WholeWal { first: first_needed_id }))
 }
 
+/// Fails if an object of the write-ahead log after `last_flushed_id` is too short for a write, but is not empty.
+fn check_not_truncated(objects: &[ObjectMeta], last_flushed_id: u64) -> Result<(), StoreError> {
+    for object in objects {
+        let is_needed = number(&object.location).is_some_and(|id| id > last_flushed_id);
+        let is_truncated = (1..=FOOTER_BYTES).contains(&object.size);
+        if is_needed && is_truncated {
+            return Err(corrupt(format_args!("{} is truncated; {REMEDY}", object.location)));
+        }
+    }
+    Ok(())
+}
+
 /// The ranges of ids that are missing from `ids`, from `first` up to the highest id, or up to `last` if that is higher.
 fn holes(mut ids: Vec<u64>, first: u64, last: u64) -> Vec<RangeInclusive<u64>> {
     ids.sort_unstable();
     let mut holes = Vec::new();
     let mut next = first;
-    // An extra id just after `last` reveals a hole at the end.
-    for id in ids.into_iter().chain([last.saturating_add(1)]) {
+    for id in ids {
         if id > next {
             holes.push(next..=id - 1);
         }
         next = next.max(id.saturating_add(1));
+    }
+
+    let end = last.saturating_add(1);
+    if end > next {
+        holes.push(next..=end - 1);
     }
     holes
 }

@@ -97,6 +97,8 @@ impl RetentionClass {
     /// collects fewer files, and so needs fewer merges.
     const SHORT_SPANS: [i64; 5] = [HOUR, HOUR, 6 * HOUR, 2 * DAY, 14 * DAY];
     const FIRST_SHORT: u8 = Self::FIRST_TIMED + Self::TIMED.len() as u8;
+    /// Class 4, the first one that format 5 replaces.
+    const FIRST_REPLACED: u8 = Self::FIRST_SHORT - Self::SHORT_SPANS.len() as u8;
 
     pub(super) fn of(options: &PartitionOptions) -> Self {
         if options.compacted {
@@ -112,10 +114,11 @@ impl RetentionClass {
 
     /// The class for the same retention in a shard with format 5. Earlier releases cannot read it.
     pub(super) fn with_short_time_spans(self) -> Self {
-        // The last `count` timed classes are directly followed by their replacements, in the same order.
-        let count = Self::SHORT_SPANS.len() as u8;
-        let has_replacement = (Self::FIRST_SHORT - count..Self::FIRST_SHORT).contains(&self.0);
-        if has_replacement { Self(self.0 + count) } else { self }
+        if !(Self::FIRST_REPLACED..Self::FIRST_SHORT).contains(&self.0) {
+            return self;
+        }
+        let tier = self.0 - Self::FIRST_REPLACED;
+        Self(Self::FIRST_SHORT + tier)
     }
 
     pub(super) fn from_byte(byte: u8) -> Option<Self> {
@@ -275,15 +278,19 @@ impl ShardKey {
     /// Parses a key. Returns `None` for an unknown one.
     pub(super) fn parse(key: &[u8]) -> Option<Self> {
         let prefix = SegmentPrefix::parse(key)?;
-        let rest = &key[PREFIX_LEN..];
-        if prefix.class != RetentionClass::META {
-            return Some(match parse_number_and_offset(rest)? {
-                (OBJECTS, id) => Self::Object(ObjectName { prefix, id: ObjectId::from_bits(id as u64) }),
-                (number, last_offset) => Self::Batch(prefix, number, last_offset),
-            });
+        let suffix = &key[PREFIX_LEN..];
+        if prefix.class == RetentionClass::META {
+            return Self::parse_meta(suffix);
         }
+        Some(match parse_number_and_offset(suffix)? {
+            (OBJECTS, id) => Self::Object(ObjectName { prefix, id: ObjectId::from_bits(id as u64) }),
+            (number, last_offset) => Self::Batch(prefix, number, last_offset),
+        })
+    }
 
-        let (kind, rest) = rest.split_first()?;
+    /// Parses what follows the prefix in the key of a header or of state.
+    fn parse_meta(suffix: &[u8]) -> Option<Self> {
+        let (kind, rest) = suffix.split_first()?;
         match *kind {
             KIND_SHARD if rest.is_empty() => Some(Self::Shard),
             KIND_SHARD if *rest == [JOURNAL_MEMBERS] => Some(Self::JournalMembers),

@@ -17,6 +17,8 @@
 //! deleting and setting aside each start a new generation.
 //!
 //! Each change updates the registry and queues its write under the registry's lock. It waits for the bucket after releasing the lock.
+//! A write's *route* says whether it also goes to the *journal*: other brokers that keep it until the bucket has it.
+//! The *sweep* is the task that deletes unneeded data objects.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -184,6 +186,7 @@ impl Shard {
     ) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
         let result =
             if opening.is_new { Ok(Vec::new()) } else { self.preloaded.take_or_read(handle, opening.has_writes).await };
+        // This turns `Corrupt` into `Rejected`, so that the opening is retried.
         self.context.health.state_read(handle.partition.number, result)
     }
 
@@ -192,7 +195,8 @@ impl Shard {
     pub(super) async fn delete(&self, id: PartitionId) -> Result<(), StoreError> {
         let partition = self.partition(id)?;
         check_never_moved(partition.log.lock().moves)?;
-        self.context.delete_row(&partition, RowMoves::default()).await
+        let never_moved = RowMoves::default();
+        self.context.delete_row(&partition, never_moved).await
     }
 
     /// Deletes all rows of a partition whose topic was deleted. That also frees its loans: the batches of its sealed rows.

@@ -1,6 +1,7 @@
 //! Plans the copy of a shard's restore point from a *source* bucket to a *target* bucket, by comparing their listings.
 //!
 //! A restore point needs *files*, which are SlateDB's SSTs, and the *data objects* that rows in those files point to.
+//! Both are grouped by the *prefix* of the rows' keys.
 //!
 //! Invariant: a file or data object in the target is *trusted* to be intact only if a restore point that was verified
 //! there needs it. Other objects are verified before they are used, so the leftovers of a killed command do no harm.
@@ -80,7 +81,8 @@ impl ShardPlan {
         listings: &mut Listings,
     ) -> Result<Self, StoreError> {
         let source = Arc::new(source);
-        let mut plan = Self::empty(source.clone(), &verified.bucket);
+        let target_bucket = &verified.bucket;
+        let mut plan = Self::empty(source.clone(), target_bucket);
         plan.plan_files(&source, verified, &mut listings.target);
         plan.plan_data_objects(&source, verified, listings).await?;
         Ok(plan)
@@ -114,12 +116,14 @@ impl ShardPlan {
         verified: &Snapshot,
         listings: &mut Listings,
     ) -> Result<(), StoreError> {
-        let mut needed_by_prefix = needed_objects(source, source.files.keys().copied().collect());
+        let all_prefixes = source.files.keys().copied().collect();
+        let mut needed_by_prefix = needed_objects(source, all_prefixes);
         while let Some((prefix, needed)) = needed_by_prefix.try_next().await? {
             let trusted_objects = if file_ids(verified, prefix) == file_ids(source, prefix) {
                 // The same files point to the same data objects, so the target's files need not be read.
                 needed.clone()
             } else {
+                // The stream has one item for each prefix that it is given.
                 let needed_by_verified = needed_objects(verified, vec![prefix]).try_next().await?;
                 needed_by_verified.map(|(_prefix, objects)| objects).unwrap_or_default()
             };
@@ -129,6 +133,7 @@ impl ShardPlan {
                 let target_size = listings.target.objects.get(name);
                 listings.target.objects.remove(name);
                 if source_size.is_none() && target_size.is_none() {
+                    // Neither bucket has the object, so it is recorded as damage of the restore point.
                     source.note(name.path(&source.folder("records")), Fault::Missing, Some(prefix));
                     continue;
                 }

@@ -3,6 +3,8 @@
 //! [`PointReader`] loads the *headers* of all shards: the *rows* (keys of SlateDB with their values) that describe
 //! partitions, their segments and their state. A [`PartitionReader`] then reads one segment after the other. Each batch
 //! has a row too, whose value is either the batch or a pointer into a data object.
+//! Rows, SlateDB's files and data objects are grouped by key *prefix*. A [`Snapshot`] is a shard at the restore point.
+//! Reads do not fail at a damaged file, but record it there, with its prefix.
 //!
 //! A partition can move between shards, and leave batches behind. A *home* is a shard together with the number under
 //! which the partition is stored there.
@@ -236,6 +238,12 @@ struct BatchRow {
 }
 
 impl BatchRow {
+    /// Returns `None` if the key is not that of a batch.
+    fn decode(key: &[u8], value: Bytes) -> Option<Self> {
+        let Some(ShardKey::Batch(_prefix, _partition, last)) = ShardKey::parse(key) else { return None };
+        Some(Self { last, pointer: BatchPointer::decode(&value), value })
+    }
+
     /// Whether one request can read both batches.
     fn adjoins(&self, next: &Self) -> bool {
         match (self.pointer, next.pointer) {
@@ -250,14 +258,16 @@ impl SegmentReader<'_> {
     async fn next_batches(&mut self) -> Result<Option<Vec<Bytes>>, StoreError> {
         let prefix = self.segment.row.prefix;
         let keys = keys::batch_range(prefix, self.number, self.next..self.segment.row.end);
-        let limit = self.bytes + CHUNK_BYTES;
         let mut rows = Vec::new();
-        while self.bytes < limit
+        let mut chunk_bytes = 0;
+        while chunk_bytes < CHUNK_BYTES
             && let Some((key, value)) = self.cursor.next(&keys).await?
         {
-            let Some(ShardKey::Batch(_, _, last)) = ShardKey::parse(&key) else { continue };
-            self.bytes += batch_len(&value);
-            rows.push(BatchRow { last, pointer: BatchPointer::decode(&value), value });
+            let Some(row) = BatchRow::decode(&key, value) else { continue };
+            let len = batch_len(&row.value);
+            chunk_bytes += len;
+            self.bytes += len;
+            rows.push(row);
         }
         if rows.is_empty() {
             return Ok(None);
@@ -279,6 +289,7 @@ impl SegmentReader<'_> {
     /// Fails if the batch is corrupt, or if damage may have changed which batch comes next.
     fn check_next_batch(&self, row: &BatchRow, batch: &[u8]) -> Result<(), StoreError> {
         let prefix = self.segment.row.prefix;
+        // `first_offset` also verifies the batch's size, last offset and CRC.
         let Some(base_offset) = first_offset(batch, row.last) else {
             let place = match row.pointer {
                 Some(pointer) => ObjectName { prefix, id: pointer.object }.path(&self.shard.folder("records")),

@@ -33,6 +33,7 @@ use crate::check::{Scope, retry};
 use crate::clock::ClusterClock;
 use crate::floor::{Floor, write_floor};
 use crate::keys::{self, SegmentPrefix, SegmentPrefixExtractor};
+use crate::partition::BucketSegment;
 use crate::repair::files::{FileWriter, FixedClock};
 use crate::repair::manifest::Manifest;
 use crate::rows::FORMAT_ROW;
@@ -72,6 +73,16 @@ pub struct PartitionEnd {
     pub newest_ms: Option<i64>,
 }
 
+impl PartitionEnd {
+    fn include(&mut self, segment: &BucketSegment) {
+        self.offset = self.offset.max(segment.row.end);
+        let has_timestamps = segment.row.bytes > 0 && segment.row.max_timestamp >= 0;
+        if has_timestamps {
+            self.newest_ms = self.newest_ms.max(Some(segment.row.max_timestamp));
+        }
+    }
+}
+
 impl Restore {
     /// Plans the restore, and opens the point's shard 0 in memory. It writes nothing to the target.
     pub async fn open(from: &PointStore, target: &RestoreTarget<'_>) -> Result<Self, StoreError> {
@@ -87,6 +98,7 @@ impl Restore {
             .try_collect()
             .await?;
         for plan in &plans {
+            // Fails if the shard was created again since the point, so that the id names another manifest.
             from.check_manifest(&point, &plan.source)?;
         }
 
@@ -96,12 +108,12 @@ impl Restore {
             return Err(corrupt("the restore point has lost its catalog, shard 0; use another one"));
         };
         // Epochs are raised only later, when the catalog is written to the target.
-        let time_ms = write_catalog(catalog_plan, NO_EPOCH_STEP).await?;
+        write_catalog(catalog_plan, NO_EPOCH_STEP).await?;
 
         let is_catalog_intact = catalog_plan.source.damaged.lock().is_empty();
         let catalog_damage = if is_catalog_intact { None } else { repair_catalog(memory).await? };
 
-        let clock = Arc::new(FixedClock(time_ms));
+        let clock = Arc::new(FixedClock(time_after_writes(&catalog_plan.source)));
         let environment =
             ShardEnvironment::new(BucketSettings::default(), ClusterClock::new(clock.clone()), CACHE_BYTES);
         let catalog = Shard::open(memory, CATALOG_SHARD, None, environment).await?;
@@ -114,7 +126,8 @@ impl Restore {
     /// Returns the total size of the other objects, which still have to be read.
     pub async fn load_checksums(&mut self, transfers: &Transfers) -> Result<u64, StoreError> {
         let mut bytes: u64 = self.plans.iter().map(|plan| plan.bytes).sum();
-        if self.from.is_backup && self.point.is_verified && transfers.has_copier() {
+        let copies_on_server = transfers.has_copier();
+        if self.from.is_backup && self.point.is_verified && copies_on_server {
             let plans_without_catalog = &mut self.plans[1..];
             for plan in plans_without_catalog {
                 let (checksums, covered_bytes) = StoreChecksums::load(plan).await?;
@@ -136,10 +149,7 @@ impl Restore {
                     continue;
                 }
                 for segment in &partition.segments {
-                    end.offset = end.offset.max(segment.row.end);
-                    if segment.row.bytes > 0 && segment.row.max_timestamp >= 0 {
-                        end.newest_ms = end.newest_ms.max(Some(segment.row.max_timestamp));
-                    }
+                    end.include(segment);
                 }
             }
         }
@@ -168,13 +178,14 @@ impl Restore {
         transfers: &Arc<Transfers>,
     ) -> Result<(), StoreError> {
         let bucket = target.bucket;
-        // A checkpoint of the shard in memory captures the caller's changes.
+        // Holding and releasing the writes makes a checkpoint, whose manifest has the caller's changes.
         let hold = self.catalog.hold_writes(&self.point.id).await?;
         let (_shard, catalog_manifest) = hold.release().await?;
         self.catalog.abort();
 
         let plans_without_catalog = &self.plans[1..];
         transfers.run(plans_without_catalog, CorruptObjects::Copy).await?;
+        // Another restore may have taken over the target during the copy.
         target.check_own().await?;
         for plan in plans_without_catalog {
             write_manifest(plan, epoch_step).await?;
@@ -188,8 +199,7 @@ impl Restore {
         // The catalog comes last, because brokers of release 0.3 wait only for its manifest.
         let memory = &self.plans[0].target;
         let catalog_plan = plan(memory, bucket, CATALOG_SHARD, catalog_manifest).await?;
-        write_catalog(&catalog_plan, epoch_step).await?;
-        Ok(())
+        write_catalog(&catalog_plan, epoch_step).await
     }
 
     /// Writes the CA and the credentials that the point has.
@@ -229,23 +239,32 @@ async fn repair_catalog(memory: &Bucket) -> Result<Option<ShardReport>, StoreErr
 async fn plan(source: &Bucket, target: &Bucket, number: u32, manifest: u64) -> Result<ShardPlan, StoreError> {
     let mut listings = Listings::read(source, target, number).await?;
     let shard = listings.source.snapshot(source, number, manifest).await?;
-    ShardPlan::copy(shard, &Snapshot::empty(target, number), &mut listings).await
+    let nothing_verified = Snapshot::empty(target, number);
+    ShardPlan::copy(shard, &nothing_verified, &mut listings).await
 }
 
-/// Copies shard 0 to or from memory, and writes its manifest. Returns a time after all of the shard's writes (ms).
-async fn write_catalog(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreError> {
-    // There is no copier: one side is in memory, so a server-side copy is impossible.
-    let transfers = Transfers::new(CATALOG_TRANSFER_MIB, None, watch::Sender::default());
+/// Copies shard 0 to or from memory, and writes its manifest.
+async fn write_catalog(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreError> {
+    // One side is in memory, so a server-side copy is impossible.
+    let copier = None;
+    let unwatched_progress = watch::Sender::default();
+    let transfers = Transfers::new(CATALOG_TRANSFER_MIB, copier, unwatched_progress);
     transfers.run(slice::from_ref(plan), CorruptObjects::Copy).await?;
     write_manifest(plan, epoch_step).await
 }
 
-/// Writes the first manifest of a copied shard. Returns a time that is later than all of the shard's writes.
-async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreError> {
-    let shard = &plan.source;
+/// A time that is later than all of the shard's writes (ms since 1970).
+fn time_after_writes(shard: &Snapshot) -> i64 {
     // A file's id contains the time of its creation.
     let newest_file_ms = shard.files.values().flatten().map(|file| file.id.value().timestamp_ms() as i64).max();
-    let time_ms = newest_file_ms.unwrap_or(0) + 1;
+    newest_file_ms.unwrap_or(0) + 1
+}
+
+/// Writes the first manifest of a copied shard. If the source's manifest is lost, it writes a *floor* instead: an
+/// object with the epoch that the shard has reached.
+async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreError> {
+    let shard = &plan.source;
+    let time_ms = time_after_writes(shard);
 
     let source_manifest = match &shard.manifest {
         Some(manifest) => Manifest::of(manifest),
@@ -272,7 +291,7 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreE
     if shard.is_manifest_lost {
         // No manifest is written here. The repair builds one from the files, with an epoch above this floor's.
         write_floor(&plan.target, shard.number, Floor { epoch: manifest.writer_epoch, wal_id: 0 }).await?;
-        return Ok(time_ms);
+        return Ok(());
     }
 
     // The new files go to the front, because L0 files are listed newest first.
@@ -282,5 +301,5 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreE
     let path = new_shard.numbered("manifest", 1);
     let content = manifest.encode(SegmentPrefixExtractor.name());
     put(&plan.target, &path, with_checksum(&path, content.into())).await?;
-    Ok(time_ms)
+    Ok(())
 }

@@ -109,9 +109,7 @@ async fn check_for_lost_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
         return Ok(false);
     }
 
-    // The catalog exists if shard 0 has records, which are all keys outside the metadata prefix. Usually the manifest
-    // already shows such keys, so that the write-ahead log need not be read.
-    let is_record = |key: &[u8]| SegmentPrefix::parse(key) != Some(SegmentPrefix::META);
+    // Usually the manifest already shows that shard 0 has records, so that the write-ahead log need not be read.
     if let Ok(Some(manifest)) = read_manifest(bucket, 0).await
         && manifest.segments().iter().any(|segment| is_record(segment.prefix()))
     {
@@ -119,15 +117,23 @@ async fn check_for_lost_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
     }
 
     // A damaged shard does not count as lost: it stays offline, so no controller begins an empty catalog in it.
-    let shard = match Snapshot::read(bucket, 0).await {
-        Ok(shard) => shard,
-        Err(StoreError::Corrupt(_)) => return Ok(false),
-        Err(error) => return Err(error),
-    };
-    let has_records =
-        shard.wal.keys().any(|key| is_record(key)) || shard.files.keys().any(|prefix| *prefix != SegmentPrefix::META);
+    match Snapshot::read(bucket, 0).await {
+        Ok(shard) => Ok(is_intact_and_empty(shard)),
+        Err(StoreError::Corrupt(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether a key, or a key prefix, belongs to records and not to the shard's metadata.
+fn is_record(key: &[u8]) -> bool {
+    SegmentPrefix::parse(key) != Some(SegmentPrefix::META)
+}
+
+fn is_intact_and_empty(shard: Snapshot) -> bool {
+    let has_records_in_wal = shard.wal.keys().any(|key| is_record(key));
+    let has_records_in_files = shard.files.keys().any(|prefix| *prefix != SegmentPrefix::META);
     let is_intact = shard.damaged.into_inner().is_empty();
-    Ok(is_intact && !has_records)
+    is_intact && !has_records_in_wal && !has_records_in_files
 }
 
 /// Whether the objects of a cluster that has run are gone. In an intact bucket, this is one request.
@@ -208,14 +214,19 @@ impl<'a> RestoreTarget<'a> {
         let is_same_or_later_point = point.id.as_str() >= marked_id;
         let can_continue = is_same_cluster && is_same_or_later_point;
 
-        // Any point may take over if nothing was copied yet. The marker is in `shards` too, so a second object would be
-        // a copy.
-        let first_objects = self.bucket.store.list(Some(&self.bucket.path("shards"))).take(2);
-        let has_only_marker = first_objects.try_collect::<Vec<_>>().await.is_ok_and(|found| found.len() == 1);
+        // Any point may take over if nothing was copied yet.
+        let has_only_marker = self.has_only_marker().await;
         if can_continue || has_only_marker {
             return Ok(());
         }
         Err(self.not_empty(&format!("an unfinished restore of the point {marked_id:?}")))
+    }
+
+    /// Whether the existing marker is the only object in `shards`. If the listing fails, the answer is no.
+    async fn has_only_marker(&self) -> bool {
+        let listing = self.bucket.store.list(Some(&self.bucket.path("shards")));
+        let first_two = listing.take(2).try_collect::<Vec<_>>().await;
+        first_two.is_ok_and(|objects| objects.len() == 1)
     }
 
     async fn check_empty(&self) -> Result<(), StoreError> {
@@ -253,6 +264,7 @@ impl<'a> RestoreTarget<'a> {
         for shard in self.point.manifests.keys() {
             folders.extend(["manifest", "wal", "compactions"].map(|folder| format!("shards/{shard}/{folder}")));
         }
+        // The files of shard 0 are no plain copies: each attempt changes the catalog in them.
         folders.extend(["shards/0/compacted", "floors"].map(str::to_owned));
         for folder in folders {
             let objects = list(&*bucket.store, &bucket.path(&folder)).await?;

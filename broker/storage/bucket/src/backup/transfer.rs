@@ -7,6 +7,7 @@
 //! [`Transfers::run`] starts a [`Job`] for each object, which is one of SlateDB's *files* or a data object. A *large*
 //! file is streamed in parts; all other objects are held in memory as a whole. A [`Fingerprint`] is the store's own
 //! checksum of an object.
+//! A data object's *row* is its entry in SlateDB, which lists its batches. A *point* is a restore point.
 //!
 //! A job's methods call each other as follows:
 //!
@@ -62,11 +63,17 @@ pub struct Transfers {
     /// Only a few large files are in transfer, so that an interruption loses little.
     large_files: Semaphore,
     copier: Option<StoreCopier>,
-    /// Whether server-side copies work. Set by the first copy of an object that is intact in the source.
-    copier_works: OnceLock<bool>,
+    /// Set by the first server-side copy of an object that is intact in the source.
+    copier_works: OnceLock<CopierVerdict>,
     /// Why server-side copies do not work, once one has failed.
     copy_refusal: watch::Sender<Option<String>>,
     pub(super) progress: watch::Sender<TransferProgress>,
+}
+
+#[derive(PartialEq, Eq)]
+enum CopierVerdict {
+    Works,
+    Fails,
 }
 
 /// How an object that is corrupt in the source is treated. It is noted in the source's snapshot in any case.
@@ -106,6 +113,12 @@ impl Found {
     fn missing() -> Self {
         Self { bytes: None, fault: Some(Fault::Missing), fingerprint: None }
     }
+
+    /// An object that was downloaded as a whole.
+    fn loaded(bytes: Bytes, is_intact: bool, fingerprint: Option<Fingerprint>) -> Self {
+        let fault = if is_intact { None } else { Some(Fault::Corrupt) };
+        Self { bytes: Some(bytes), fault, fingerprint }
+    }
 }
 
 impl Transfers {
@@ -133,6 +146,27 @@ impl Transfers {
         self.copier.is_some()
     }
 
+    /// The copier, unless it has turned out not to work.
+    fn usable_copier(&self) -> Option<&StoreCopier> {
+        match self.copier_works.get() {
+            Some(CopierVerdict::Works) | None => self.copier.as_ref(),
+            Some(CopierVerdict::Fails) => None,
+        }
+    }
+
+    /// Turns server-side copies off and reports why, unless an earlier copy has already shown whether they work.
+    /// `error` is `None` if the store had claimed success.
+    fn give_up_untested_copier(&self, error: Option<&Error>) {
+        let is_first_verdict = self.copier_works.set(CopierVerdict::Fails).is_ok();
+        if is_first_verdict {
+            let reason = match error {
+                None => "it reported a copy that was missing or differed".to_owned(),
+                Some(error) => store_error_reason(error),
+            };
+            self.copy_refusal.send_replace(Some(reason));
+        }
+    }
+
     /// Returns a receiver that gets the reason if server-side copies turn out not to work.
     pub fn copy_refusal(&self) -> watch::Receiver<Option<String>> {
         self.copy_refusal.subscribe()
@@ -155,7 +189,7 @@ impl Transfers {
         for plan in plans {
             self.spawn_jobs(plan, corrupt_objects, &mut tasks).await?;
         }
-        join_until(&mut tasks, 0).await
+        join_until(&mut tasks, /* max_remaining */ 0).await
     }
 
     /// Starts a job for each file of the plan, and then for each data object.
@@ -267,14 +301,13 @@ impl Job {
     /// Carries out the job's action once. Returns the fault of the source's object, unless the target has an intact
     /// copy.
     async fn attempt(&self) -> Result<Option<Fault>, StoreError> {
-        let progress = &self.transfers.progress;
         let fault = match self.action {
             Action::Verify => return Ok(self.read(&self.source.bucket).await?.fault),
             Action::Copy => self.copy().await?,
             Action::Mend => {
                 let existing_copy = self.check_target().await?;
                 if existing_copy.fault.is_none() {
-                    progress.send_modify(|progress| progress.copied.skipped += 1);
+                    self.transfers.progress.send_modify(|progress| progress.copied.skipped += 1);
                     return Ok(None);
                 }
                 self.pass_through(existing_copy.bytes.as_deref()).await?
@@ -282,55 +315,43 @@ impl Job {
         };
 
         if fault.is_none() {
-            progress.send_modify(|progress| {
-                progress.copied.objects += 1;
-                progress.copied.bytes += self.size;
-                if self.action == Action::Mend {
-                    progress.copied.mended += 1;
-                }
-            });
+            self.count_copied();
         }
         Ok(fault)
     }
 
+    fn count_copied(&self) {
+        self.transfers.progress.send_modify(|progress| {
+            progress.copied.objects += 1;
+            progress.copied.bytes += self.size;
+            if self.action == Action::Mend {
+                progress.copied.mended += 1;
+            }
+        });
+    }
+
     /// Copies an object that the target lacks: on the server side if possible, and else through this process.
     async fn copy(&self) -> Result<Option<Fault>, StoreError> {
-        let copier_works = &self.transfers.copier_works;
-        let has_copier_failed = copier_works.get() == Some(&false);
-        let copier = match &self.transfers.copier {
-            Some(copier) if !has_copier_failed => copier,
-            _ => return self.pass_through(None).await,
+        let Some(copier) = self.transfers.usable_copier() else {
+            return self.pass_through(/* damaged_copy */ None).await;
         };
 
         // The copy is verified even after a success: some stores answer a failed copy with 200, or treat the request as
         // an empty upload.
         let answer = copier.copy(&self.path(&self.source.bucket), &self.path(&self.target)).await;
         if self.is_intact_copy().await? {
-            _ = copier_works.set(true);
+            _ = self.transfers.copier_works.set(CopierVerdict::Works);
             return Ok(None);
         }
 
-        let fault = self.pass_through(None).await?;
+        let fault = self.pass_through(/* damaged_copy */ None).await?;
         if fault.is_some() {
             // The source is damaged, so the failure says nothing about the copier.
             return Ok(fault);
         }
 
-        self.give_up_untested_copier(answer.as_ref().err());
+        self.transfers.give_up_untested_copier(answer.as_ref().err());
         Ok(None)
-    }
-
-    /// Turns server-side copies off and reports why, unless an earlier copy has already shown whether they work.
-    /// `error` is `None` if the store had claimed success.
-    fn give_up_untested_copier(&self, error: Option<&Error>) {
-        let is_first_verdict = self.transfers.copier_works.set(false).is_ok();
-        if is_first_verdict {
-            let reason = match error {
-                None => "it reported a copy that was missing or differed".to_owned(),
-                Some(error) => store_error_reason(error),
-            };
-            self.transfers.copy_refusal.send_replace(Some(reason));
-        }
     }
 
     /// Whether the target is a backup. That follows from `corrupt_objects`: a backup skips them, and a restore copies
@@ -458,26 +479,29 @@ impl Job {
     /// Reads the object from `bucket`, which is the source or the target, and verifies it.
     async fn read(&self, bucket: &Bucket) -> Result<Found, StoreError> {
         if let Some(file) = self.large_file() {
-            return self.stream(bucket, file, None).await;
+            return self.stream(bucket, file, /* upload */ None).await;
         }
 
         let Some((meta, bytes)) = self.load(bucket).await? else { return Ok(Found::missing()) };
-        let mut fingerprint = Fingerprint::of(&meta);
-        let is_intact = match &self.object {
+        let fingerprint = Fingerprint::of(&meta);
+        match &self.object {
             // The object has exactly the batches that its row lists.
-            Object::Data(_, row) if matches_row(&bytes, row) => true,
+            Object::Data(_, row) if matches_row(&bytes, row) => {
+                Ok(Found::loaded(bytes, /* is_intact */ true, fingerprint))
+            }
             // After a repair or a log compaction, a usable object can differ from its row.
             Object::Data(name, row) => {
+                let has_size = bytes.len() as u64 >= row.bytes();
+                let is_intact = has_size && matches_pointers(&bytes, &self.source, *name, row).await?;
                 // Only the batches that this point needs are checked. Other points may need the rest, so the object's
                 // fingerprint must not be recorded as verified.
-                fingerprint = None;
-                let has_size = bytes.len() as u64 >= row.bytes();
-                has_size && matches_pointers(&bytes, &self.source, *name, row).await?
+                Ok(Found::loaded(bytes, is_intact, /* fingerprint */ None))
             }
-            Object::File(file) => self.is_intact_file(file, &bytes).await?,
-        };
-        let fault = if is_intact { None } else { Some(Fault::Corrupt) };
-        Ok(Found { bytes: Some(bytes), fault, fingerprint })
+            Object::File(file) => {
+                let is_intact = self.is_intact_file(file, &bytes).await?;
+                Ok(Found::loaded(bytes, is_intact, fingerprint))
+            }
+        }
     }
 
     async fn is_intact_file(&self, file: &StoredFile, bytes: &Bytes) -> Result<bool, StoreError> {
@@ -553,7 +577,7 @@ impl Job {
             }
         }
 
-        join_until(&mut writes, 0).await?;
+        join_until(&mut writes, /* max_remaining */ 0).await?;
         let fault = if check.is_intact() { None } else { Some(Fault::Corrupt) };
         Ok(Found { bytes: None, fault, fingerprint })
     }

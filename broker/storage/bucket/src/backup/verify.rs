@@ -42,7 +42,7 @@ impl PointStore {
     /// The status of all points, verified without checksums. If that fails or times out, they are returned as
     /// unverified.
     pub async fn list(&self, timeout: Duration) -> Result<Vec<RestorePointStatus>, StoreError> {
-        if let Ok(result) = tokio::time::timeout(timeout, self.verify(None, None)).await
+        if let Ok(result) = tokio::time::timeout(timeout, self.verify(/* id */ None, /* checksums */ None)).await
             && let Ok(verified_statuses) = result
         {
             return Ok(verified_statuses);
@@ -58,14 +58,10 @@ impl PointStore {
         checksums: Option<&'a Arc<Transfers>>,
     ) -> BoxFuture<'a, Result<Vec<RestorePointStatus>, StoreError>> {
         Box::pin(async move {
-            let mut unreadable_ids = Vec::new();
-            let points = if id.is_some() {
-                vec![self.read(id).await?]
+            let (points, unreadable_ids) = if id.is_some() {
+                (vec![self.read(id).await?], Vec::new())
             } else {
-                let listed_ids = self.ids().await?;
-                let points = self.read_valid().await?;
-                unreadable_ids.extend(listed_ids.into_iter().filter(|id| points.iter().all(|point| point.id != *id)));
-                points
+                self.read_points_and_unreadable_ids().await?
             };
 
             let mut statuses = self.statuses_of(&points).await?;
@@ -83,6 +79,13 @@ impl PointStore {
             statuses.retain(|status| remaining_ids.contains(&status.id));
             Ok(statuses)
         })
+    }
+
+    async fn read_points_and_unreadable_ids(&self) -> Result<(Vec<RestorePoint>, Vec<String>), StoreError> {
+        let listed_ids = self.ids().await?;
+        let points = self.read_valid().await?;
+        let unreadable_ids = listed_ids.into_iter().filter(|id| points.iter().all(|point| point.id != *id)).collect();
+        Ok((points, unreadable_ids))
     }
 
     /// Adds the damaged objects of each point to its status. `statuses` has the order of `points`.
@@ -136,6 +139,7 @@ impl PointStore {
         Ok(())
     }
 
+    /// Adds a shard's faults to the status. Any fault puts the shard among the `missing_shards`.
     fn add_faults(&self, status: &mut RestorePointStatus, shard: u32, faults: Faults) {
         if !faults.is_empty() && !status.missing_shards.contains(&shard) {
             status.missing_shards.push(shard);
@@ -160,15 +164,12 @@ async fn verify_shard(
     let listing = Inventory::list(data, number).await?;
     let unread = if checksums.is_some() { listing.clone() } else { Inventory::default() };
     let mut objects = ShardObjects { listing, unread };
-    // Each entry has the ids of a prefix's files, in which an earlier point had no damage. If a later point has the
-    // same files, they need no second scan.
-    let mut intact_file_sets = BTreeSet::new();
+    let mut intact_file_sets = IntactFileSets::default();
     let mut faults_by_point = BTreeMap::new();
 
     for (index, manifest) in manifests {
         let shard = Arc::new(objects.listing.snapshot(data, number, manifest).await?);
-        let mut prefixes_to_scan = Vec::from_iter(shard.files.keys().copied());
-        prefixes_to_scan.retain(|prefix| !intact_file_sets.contains(&file_ids(&shard, *prefix)));
+        let prefixes_to_scan = intact_file_sets.prefixes_to_scan(&shard);
 
         // Compare the point with the listing, and collect the objects to read. Every step notes its faults in `shard`.
         let mut read_plan = ShardPlan::empty(shard.clone(), data);
@@ -183,14 +184,30 @@ async fn verify_shard(
             objects.mark_damaged_as_unread(&shard);
         }
 
-        for prefix in prefixes_to_scan {
-            if !shard.lacks_rows(prefix) {
-                intact_file_sets.insert(file_ids(&shard, prefix));
-            }
-        }
+        intact_file_sets.add_undamaged(&shard, prefixes_to_scan);
         faults_by_point.insert(index, faults_of(&shard).into_iter().take(MAX_NAMED_OBJECTS).collect());
     }
     Ok(faults_by_point)
+}
+
+/// The files in which earlier points had no damage. Each entry has the ids of all files of one prefix. If a later point
+/// has the same files, they need no second scan.
+#[derive(Default)]
+struct IntactFileSets(BTreeSet<Vec<u128>>);
+
+impl IntactFileSets {
+    fn prefixes_to_scan(&self, shard: &Snapshot) -> Vec<SegmentPrefix> {
+        shard.files.keys().copied().filter(|prefix| !self.0.contains(&file_ids(shard, *prefix))).collect()
+    }
+
+    fn add_undamaged(&mut self, shard: &Snapshot, scanned_prefixes: Vec<SegmentPrefix>) {
+        for prefix in scanned_prefixes {
+            let is_damaged = shard.lacks_rows(prefix);
+            if !is_damaged {
+                self.0.insert(file_ids(shard, prefix));
+            }
+        }
+    }
 }
 
 /// The objects of one shard, while its points are verified one after the other.
@@ -214,17 +231,12 @@ impl ShardObjects {
     }
 
     /// Notes in `plan.source` which of the needed data objects are missing or too short, up to [`MAX_NAMED_OBJECTS`].
-    /// Moves the others from `unread` to the plan.
+    /// Moves all objects that it does not note from `unread` to the plan.
     fn check_data_objects(&mut self, prefix: SegmentPrefix, needed_sizes: ObjectSizes, plan: &mut ShardPlan) {
         let records = plan.source.folder("records");
         let mut noted_faults = 0;
         for (name, least_size) in needed_sizes.into_entries() {
-            let fault = match self.listing.objects.get(name) {
-                None => Some(Fault::Missing),
-                Some(size) if size < least_size => Some(Fault::Corrupt),
-                Some(_) => None,
-            };
-            if let Some(fault) = fault
+            if let Some(fault) = size_fault(self.listing.objects.get(name), least_size)
                 && noted_faults < MAX_NAMED_OBJECTS
             {
                 plan.source.note(name.path(&records), fault, Some(prefix));
@@ -242,5 +254,14 @@ impl ShardObjects {
         for path in faults_of(shard).keys() {
             self.unread.add_from(&self.listing, &records, path);
         }
+    }
+}
+
+/// The fault that a listing shows. `listed_size` is `None` if the object is not listed.
+fn size_fault(listed_size: Option<u64>, least_size: u64) -> Option<Fault> {
+    match listed_size {
+        None => Some(Fault::Missing),
+        Some(size) if size < least_size => Some(Fault::Corrupt),
+        Some(_) => None,
     }
 }

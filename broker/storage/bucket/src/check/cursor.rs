@@ -4,6 +4,9 @@
 //! A *row* is a key of SlateDB with its value or tombstone. Each file, and the write-ahead log, is a *source* of sorted
 //! rows. Each step of the merge takes one row from the source with the smallest next key, and reinserts that source at
 //! its new position.
+//!
+//! Reads of SlateDB are wrapped in [`decoded`], which returns `None` for damaged bytes, and an error only if the bucket
+//! is unavailable.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -88,11 +91,7 @@ impl<'a> Cursor<'a> {
         let mut sources = BTreeMap::new();
         let files = shard.files.get(&prefix).map(Vec::as_slice).unwrap_or_default();
         for (index, file) in files.iter().enumerate() {
-            if let Some(handle) = &file.handle
-                && let Some(last_key) = &handle.info.last_entry
-                && *last_key < from
-            {
-                // The file ends before the scan starts.
+            if ends_before(file, &from) {
                 continue;
             }
 
@@ -135,14 +134,9 @@ impl<'a> Cursor<'a> {
 
             // A file that was only just opened had no row to take.
             let Some(row) = row else { continue };
-            let is_older_version = row.key == self.last_key;
-            if is_older_version {
+            if !self.advance_to(&row) {
                 continue;
             }
-
-            self.last_key = row.key.clone();
-            self.last_write = self.last_write.max(row.seq);
-            self.last_write_ms = self.last_write_ms.max(row.create_ts.unwrap_or(0));
             if let ValueDeletable::Value(value) = row.value
                 && row.key >= keys.start
             {
@@ -150,6 +144,17 @@ impl<'a> Cursor<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Records `row` as the last one taken. Returns `false`, and ignores it, if it is an older version of the last row.
+    fn advance_to(&mut self, row: &RowEntry) -> bool {
+        if row.key == self.last_key {
+            return false;
+        }
+        self.last_key = row.key.clone();
+        self.last_write = self.last_write.max(row.seq);
+        self.last_write_ms = self.last_write_ms.max(row.create_ts.unwrap_or(0));
+        true
     }
 
     /// Fills `source.rows` from the file's next intact block. They stay empty at the end of the file.
@@ -191,6 +196,12 @@ impl<'a> Cursor<'a> {
     fn note(&self, file: &StoredFile) {
         self.shard.note(file.meta.location.clone(), Fault::Corrupt, Some(self.prefix));
     }
+}
+
+/// Whether the manifest shows that all keys of the file are below `key`.
+fn ends_before(file: &StoredFile, key: &Bytes) -> bool {
+    let Some(in_manifest) = &file.handle else { return false };
+    in_manifest.info.last_entry.as_ref().is_some_and(|last_key| last_key < key)
 }
 
 pub(crate) struct OpenedFile {

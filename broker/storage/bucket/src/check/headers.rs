@@ -1,5 +1,6 @@
 //! Reads the *headers* of a shard, and reconstructs those that are lost. Headers are the *rows* (keys of SlateDB with
 //! their values) that describe partitions and segments. Their keys name a partition by its *number* in the shard.
+//! Rows are grouped by key *prefix*: headers have [`SegmentPrefix::META`], and each segment names that of its batches.
 //!
 //! Lost rows are derived from the shard's batches, and from the rows that moves have left in other shards. In a move,
 //! the old shard *seals* its row, which makes it read-only, and *lends* its batches; the new shard *imports* the row
@@ -114,11 +115,15 @@ impl Headers {
         self.partitions.entry(number).or_insert(StoredPartition { row, segments: Vec::new() })
     }
 
-    /// Changes the rows of this `shard` so that they lend every segment that a partition in `moved` borrows from it.
-    /// Returns the offsets that were not lent before.
-    fn add_loans(&mut self, shard: u32, moved: &MovedRows) -> Vec<PartitionOffsets> {
+    /// Changes the rows of this `shard` so that they lend every segment that one of `borrowers` borrows from it. Each
+    /// borrower comes with the number of its own shard. Returns the offsets that were not lent before.
+    fn add_loans<'a>(
+        &mut self,
+        shard: u32,
+        borrowers: impl Iterator<Item = (u32, &'a StoredPartition)>,
+    ) -> Vec<PartitionOffsets> {
         let mut newly_lent_offsets = Vec::new();
-        for (borrower_location, borrower) in moved.iter().filter(|(_, partition)| partition.is_served()) {
+        for (borrower_shard, borrower) in borrowers.filter(|(_, partition)| partition.is_served()) {
             for segment in borrower.segments.iter().filter(|segment| segment.row.end > borrower.row.log_start) {
                 let Some(home) = segment.row.home.filter(|home| home.shard == shard) else { continue };
                 let first_needed = segment.start.max(borrower.row.log_start);
@@ -126,12 +131,48 @@ impl Headers {
                     BucketSegment { start: segment.start, row: SegmentRow { home: None, ..segment.row } };
 
                 let lender = self.partition(home.number);
-                if let Some(offsets) = lender.lend(lent_segment, first_needed, &borrower.row, borrower_location.shard) {
+                if let Some(offsets) = lender.lend(lent_segment, first_needed, &borrower.row, borrower_shard) {
                     newly_lent_offsets.push(PartitionOffsets { id: borrower.row.id, offsets });
                 }
             }
         }
         newly_lent_offsets
+    }
+
+    /// Adds the loans of the partitions that have moved away from this `shard` and back: they borrow from their own
+    /// older rows. `lost_imports` count as partitions of this shard.
+    fn add_loans_within_shard(&mut self, shard: u32, lost_imports: &[StoredPartition]) {
+        let partitions = self.partitions.values().chain(lost_imports);
+        let borrowers: Vec<_> = partitions.filter(|partition| partition.was_imported()).cloned().collect();
+        self.add_loans(shard, borrowers.iter().map(|borrower| (shard, borrower)));
+    }
+
+    /// The offsets of the partitions that brokers keep offline, because their segments are missing or not contiguous.
+    fn broken_partitions(&self) -> Vec<PartitionOffsets> {
+        let broken =
+            self.partitions.values().filter(|partition| find_damage(&partition.row, &partition.segments).is_some());
+        broken.map(StoredPartition::offsets).collect()
+    }
+
+    /// For shard 0: its first partition is the catalog, even if the row that says so is lost.
+    fn identify_catalog(&mut self) {
+        for partition in self.partitions.values_mut() {
+            if partition.is_placeholder() && partition.row.id.index == 0 {
+                partition.row = PartitionRow { id: CATALOG_PARTITION, aside: false, ..partition.row };
+            }
+        }
+    }
+
+    /// If a seal or a deletion was lost, several served rows claim the same id. Sets all but the newest aside.
+    fn set_duplicates_aside(&mut self) {
+        let mut served_ids = BTreeSet::new();
+        let newest_first = self.partitions.values_mut().rev();
+        for partition in newest_first.filter(|partition| partition.is_served()) {
+            let is_newest = served_ids.insert(partition.row.id);
+            if !is_newest {
+                partition.row.aside = true;
+            }
+        }
     }
 
     /// Finds the partitions that were sealed for a move to `shard`, but have no row from that move or a later one.
@@ -159,15 +200,14 @@ impl Headers {
 
 impl ShardScan {
     /// Completes the headers, so that the segments of each partition are contiguous and include all its batches.
+    ///
+    /// Also sets `offline` to the offsets that brokers cannot serve with the stored headers, and `lacks_headers` if any
+    /// headers may be lost.
     pub(super) async fn complete_headers(&mut self, moved: &MovedRows) -> Result<(), StoreError> {
-        let broken_partitions = self
-            .headers
-            .partitions
-            .values()
-            .filter(|partition| find_damage(&partition.row, &partition.segments).is_some());
-        self.offline = broken_partitions.map(StoredPartition::offsets).collect();
-        self.lacks_headers = self.shard.lacks_rows(SegmentPrefix::META) || !self.offline.is_empty();
-        if self.shard.lacks_rows(SegmentPrefix::META) {
+        let has_damaged_header_objects = self.shard.lacks_rows(SegmentPrefix::META);
+        self.offline = self.headers.broken_partitions();
+        self.lacks_headers = has_damaged_header_objects || !self.offline.is_empty();
+        if has_damaged_header_objects {
             // Old objects of the write-ahead log may still have the rows that the files have lost.
             self.shard.add_replaced_wal().await?;
             self.headers = Headers::read(&self.shard).await?;
@@ -176,9 +216,7 @@ impl ShardScan {
         for partition in self.headers.partitions.values_mut() {
             partition.remove_overlaps();
         }
-        // Borrowers cannot read the offsets that the stored rows fail to lend.
-        let newly_lent_offsets = self.headers.add_loans(self.shard.number, moved);
-        self.offline.extend(newly_lent_offsets);
+        self.lend_to_moved_partitions(moved);
         if self.lacks_headers {
             self.rebuild_lost_rows(moved).await?;
         }
@@ -187,23 +225,21 @@ impl ShardScan {
         Ok(())
     }
 
+    fn lend_to_moved_partitions(&mut self, moved: &MovedRows) {
+        let borrowers = moved.iter().map(|(location, partition)| (location.shard, partition));
+        let newly_lent_offsets = self.headers.add_loans(self.shard.number, borrowers);
+        // Borrowers cannot read the offsets that the stored rows fail to lend.
+        self.offline.extend(newly_lent_offsets);
+    }
+
     /// Leaves at most one served partition for each id, and makes the segments of each partition contiguous.
     fn make_partitions_consistent(&mut self) {
-        // Go from the newest partition number to the oldest.
-        let mut served_ids = BTreeSet::new();
-        for partition in self.headers.partitions.values_mut().rev() {
-            // The first partition of shard 0 is the catalog, even if its row is lost.
-            let is_first_placeholder = partition.is_placeholder() && partition.row.id.index == 0;
-            if self.shard.number == 0 && is_first_placeholder {
-                partition.row = PartitionRow { id: CATALOG_PARTITION, aside: false, ..partition.row };
-            }
-            // If a seal or a deletion was lost, two rows claim the same id. The older one is set aside.
-            if partition.is_served() {
-                let is_newest = served_ids.insert(partition.row.id);
-                if !is_newest {
-                    partition.row.aside = true;
-                }
-            }
+        if self.shard.number == 0 {
+            self.headers.identify_catalog();
+        }
+        self.headers.set_duplicates_aside();
+
+        for partition in self.headers.partitions.values_mut() {
             partition.close_holes();
             if self.lacks_headers {
                 partition.roll();
@@ -215,17 +251,7 @@ impl ShardScan {
     async fn rebuild_lost_rows(&mut self, moved: &MovedRows) -> Result<(), StoreError> {
         let shard = self.shard.number;
         let imports = self.headers.lost_imports(shard, moved);
-
-        // A partition that has moved away and back borrows from an older row in this shard.
-        let mut borrowers = MovedRows::new();
-        for partition in self.headers.partitions.values().chain(&imports) {
-            let was_imported = partition.row.moves.made_by > 0;
-            if was_imported {
-                // `add_loans` uses only the borrower's shard, so any partition number will do.
-                borrowers.push((SegmentHome { shard, number: 0 }, partition.clone()));
-            }
-        }
-        self.headers.add_loans(shard, &borrowers);
+        self.headers.add_loans_within_shard(shard, &imports);
 
         for prefix in self.prefixes() {
             self.add_batches(prefix).await?;
@@ -233,6 +259,7 @@ impl ShardScan {
         for import in imports {
             let unused_number = self.headers.next_number;
             *self.headers.partition(unused_number) = import;
+            // This row keeps releases that know no moves from opening the shard.
             self.headers.others.insert(keys::format(Feature::PartitionMoves), FORMAT_ROW);
         }
         Ok(())
@@ -245,7 +272,7 @@ impl ShardScan {
         // The bytes of the batches that were added since the last new segment.
         let mut added_bytes = 0;
         while let Some((key, value)) = rows.next(&keys).await? {
-            let Some(ShardKey::Batch(_, number, last_offset)) = ShardKey::parse(&key) else { continue };
+            let Some(ShardKey::Batch(_prefix, number, last_offset)) = ShardKey::parse(&key) else { continue };
             let StoredPartition { row, segments } = self.headers.partition(number);
             // The index of the segment that has the batch, or else the index at which a new one belongs.
             let index = segments.partition_point(|segment| segment.row.end <= last_offset);
@@ -261,23 +288,41 @@ impl ShardScan {
                 first_append_ms: rows.last_write_ms,
                 ..SegmentRow::empty(prefix, last_offset + 1)
             };
-            match segments[..index].last_mut() {
-                // The previous segment is empty, and can take the batch.
-                Some(previous) if is_empty(previous) => previous.row = new_row,
-                // The previous segment is stored in the same place, and can be extended.
-                Some(previous) if is_stored_here(previous, prefix) && added_bytes < MAX_SEGMENT_BYTES => {
-                    previous.row.end = new_row.end;
-                    previous.row.bytes = UNKNOWN_BYTES;
-                    previous.row.max_timestamp = previous.row.max_timestamp.max(new_row.max_timestamp);
-                }
-                // The key has only the batch's last offset. `close_holes` later extends the new segment downwards.
-                _ => {
-                    segments.insert(index, BucketSegment { start: last_offset, row: new_row });
-                    added_bytes = 0;
-                }
+            let may_extend = added_bytes < MAX_SEGMENT_BYTES;
+            match place_batch(segments, index, BucketSegment { start: last_offset, row: new_row }, may_extend) {
+                PlacedIn::PreviousSegment => {}
+                PlacedIn::NewSegment => added_bytes = 0,
             }
         }
         Ok(())
+    }
+}
+
+enum PlacedIn {
+    PreviousSegment,
+    NewSegment,
+}
+
+/// Merges `batch` into the segment before `index` if possible, and else inserts it at `index`.
+///
+/// `batch` is a segment of only the batch's last offset, because a key has no other. If it is inserted,
+/// [`StoredPartition::close_holes`] later extends it downwards.
+fn place_batch(segments: &mut Vec<BucketSegment>, index: usize, batch: BucketSegment, may_extend: bool) -> PlacedIn {
+    match segments[..index].last_mut() {
+        Some(previous) if is_empty(previous) => {
+            previous.row = batch.row;
+            PlacedIn::PreviousSegment
+        }
+        Some(previous) if is_stored_here(previous, batch.row.prefix) && may_extend => {
+            previous.row.end = batch.row.end;
+            previous.row.bytes = UNKNOWN_BYTES;
+            previous.row.max_timestamp = previous.row.max_timestamp.max(batch.row.max_timestamp);
+            PlacedIn::PreviousSegment
+        }
+        _ => {
+            segments.insert(index, batch);
+            PlacedIn::NewSegment
+        }
     }
 }
 
@@ -294,6 +339,10 @@ impl StoredPartition {
     /// Whether the partition's own row is lost, so that it still has the one from [`Headers::partition`].
     fn is_placeholder(&self) -> bool {
         self.row.id.topic.is_nil()
+    }
+
+    fn was_imported(&self) -> bool {
+        self.row.moves.made_by > 0
     }
 
     pub(super) fn is_served(&self) -> bool {
@@ -369,6 +418,7 @@ impl StoredPartition {
     /// For example, `0..50`, `0..100`, `50..100` and `100..120` become `0..100` and `100..120`.
     fn remove_overlaps(&mut self) {
         self.segments.sort_by_key(|segment| (segment.start, Reverse(segment.row.end)));
+        // This removes `next` if it overlaps the last segment that was kept.
         self.segments.dedup_by(|next, previous| next.start < previous.row.end || next.start == previous.start);
     }
 

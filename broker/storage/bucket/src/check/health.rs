@@ -3,7 +3,7 @@
 //! - [`OfflineShards`] remembers the shards that could not be opened.
 //! - [`ShardHealth`] remembers the damage in an open shard.
 //! - [`Shard::search_regularly`] compares listings of the bucket with what the shard refers to: the files in its
-//!   manifest, and the data objects that have a *row* (a key in SlateDB).
+//!   manifest, and the data objects that have a *row* (a key in SlateDB). Both are grouped by key *prefix*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -187,12 +187,13 @@ impl Shard {
     /// Searches for missing objects at intervals. Never returns.
     pub fn search_regularly(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let mut rounds = 1;
+            let one_round = self.context.settings.garbage_interval;
+            let mut pause = one_round;
             loop {
-                tokio::time::sleep(self.context.settings.garbage_interval * rounds).await;
-                rounds = match self.search_once().await {
-                    SearchOutcome::NothingMissing => SEARCH_ROUNDS,
-                    SearchOutcome::ObjectsMissing | SearchOutcome::Failed => 1,
+                tokio::time::sleep(pause).await;
+                pause = match self.search_once().await {
+                    SearchOutcome::NothingMissing => one_round * SEARCH_ROUNDS,
+                    SearchOutcome::ObjectsMissing | SearchOutcome::Failed => one_round,
                 };
             }
         })
@@ -235,6 +236,7 @@ impl Shard {
         }
 
         let mut names: BTreeSet<_> = missing.iter().map(Path::to_string).collect();
+        // Manifests and the write-ahead log have a search of their own.
         if let Some(description) = find_missing(bucket, self.number()).await? {
             names.insert(format!("{description} of {}", shard_path(bucket, self.number())));
         }
@@ -246,6 +248,7 @@ impl Shard {
         let shard = &self.context;
         let bucket = &self.context.moves.bucket;
         let manifest = shard.db.manifest();
+        // Later data objects are left out, because they may still be on their way to the bucket.
         let last_durable_id = shard.objects.last_durable();
 
         let path = shard_path(bucket, self.number());
@@ -254,13 +257,8 @@ impl Shard {
         let mut missing: BTreeSet<_> =
             manifest_files.filter(|file| !listed_files.contains_key(file)).take(MAX_MISSING_OBJECTS).collect();
 
-        let mut prefixes = BTreeSet::<SegmentPrefix>::new();
-        for partition in shard.registry.all() {
-            prefixes.extend(partition.log.lock().segments.iter().map(|segment| segment.row.prefix));
-        }
-
         let mut first_error = None;
-        for prefix in prefixes {
+        for prefix in self.prefixes_of_segments() {
             let last_object = ObjectName { prefix, id: last_durable_id };
             if let Err(error) = self.find_missing_data_objects(last_object, &mut missing).await {
                 first_error.get_or_insert(error);
@@ -272,6 +270,14 @@ impl Shard {
             Some(error) if missing.is_empty() => Err(error),
             _ => Ok(missing),
         }
+    }
+
+    fn prefixes_of_segments(&self) -> BTreeSet<SegmentPrefix> {
+        let mut prefixes = BTreeSet::new();
+        for partition in self.context.registry.all() {
+            prefixes.extend(partition.log.lock().segments.iter().map(|segment| segment.row.prefix));
+        }
+        prefixes
     }
 
     /// Adds the missing data objects under the prefix of `last`, up to that one.
@@ -296,17 +302,21 @@ impl Shard {
         while let Some(row) = next
             && missing.len() < MAX_MISSING_OBJECTS
         {
-            // An object counts as missing only if it has records that are not deleted.
             if let Some(ShardKey::Object(name)) = ShardKey::parse(&row.key)
                 && !listed_ids.contains(&name.id)
-                && let Some(ObjectRow { runs }) = ObjectRow::decode(&row.value)
-                && runs.iter().any(|run| !shard.registry.read().is_deleted(run.partition, run.last_offset))
+                && self.has_undeleted_records(&row.value)
             {
                 missing.insert(shard.objects.path(name));
             }
             next = rows.next().await.map_err(read_error)?;
         }
         Ok(())
+    }
+
+    /// Whether the data object with this encoded row is still needed. A *run* is a series of batches of one partition.
+    fn has_undeleted_records(&self, object_row: &Bytes) -> bool {
+        let Some(ObjectRow { runs }) = ObjectRow::decode(object_row) else { return false };
+        runs.iter().any(|run| !self.context.registry.read().is_deleted(run.partition, run.last_offset))
     }
 
     /// Lists one prefix, because the objects of all prefixes may need too much memory.
@@ -323,8 +333,8 @@ impl Shard {
         Ok(ids)
     }
 
-    /// Writes the headers and the memtable to new files, so that a repair loses nothing that the owner still has in
-    /// memory.
+    /// Writes the rows of partitions and segments, and the memtable, to new files, so that a repair loses nothing that
+    /// the owner still has in memory.
     pub async fn save_memory(&self) -> Result<(), StoreError> {
         {
             let partitions = self.context.registry.read();

@@ -9,6 +9,8 @@
 //!
 //! A *row* is a key of SlateDB with its value. *Headers* are the rows that describe partitions and segments. Keys,
 //! files and data objects are grouped by *prefix*, see [`super::keys`].
+//! A shard's *floor* is an object that records how far its manifest and write-ahead log have got. A *loan* is the
+//! batches that a partition has left behind in a move to another shard, and still reads.
 //!
 //! Invariants:
 //!
@@ -187,16 +189,11 @@ pub(super) async fn check_shard(
     loop {
         let scan = retry(|| ShardScan::new(bucket, number, moved_rows, checksums)).await?;
         let start_key = next_key.clone();
-        let error = match scan.examine(only_prefixes, &mut next_key, &mut report).await {
-            Ok(()) => return Ok(report),
-            Err(error) => error,
-        };
+        // Even if it fails, this adds its findings to `report`, and moves `next_key` past what it has examined.
+        let Err(error) = scan.examine(only_prefixes, &mut next_key, &mut report).await else { return Ok(report) };
 
-        if next_key == start_key {
-            failures_without_progress += 1;
-        } else {
-            failures_without_progress = 0;
-        }
+        let has_progressed = next_key != start_key;
+        failures_without_progress = if has_progressed { 0 } else { failures_without_progress + 1 };
         if failures_without_progress == MAX_ATTEMPTS {
             return Err(error);
         }
@@ -218,7 +215,8 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(read: im
 async fn list_shards(bucket: &Bucket) -> Result<BTreeSet<u32>, StoreError> {
     let folders = bucket.store.list_with_delimiter(Some(&bucket.path("shards"))).await.map_err(unknown)?;
     let floors = list(&*bucket.store, &bucket.path("floors")).await?;
-    let mut shards: BTreeSet<_> = folders.common_prefixes.iter().chain(floors.keys()).filter_map(stem).collect();
+    let numbered_paths = folders.common_prefixes.iter().chain(floors.keys());
+    let mut shards: BTreeSet<_> = numbered_paths.filter_map(stem::<u32>).collect();
     if !shards.is_empty() {
         // Every cluster has shard 0, even if all of its objects are lost.
         shards.insert(0);

@@ -84,6 +84,7 @@ impl ShardScan {
         let objects = list_objects(bucket, &shard.folder("records")).await?;
         let headers = Headers::read(&shard).await?;
         let mut scan = Self { shard, headers, objects, lacks_headers: false, offline: Vec::new(), checksums };
+        // This reconstructs lost headers, and sets `lacks_headers` and `offline`.
         scan.complete_headers(moved).await?;
         Ok(scan)
     }
@@ -179,17 +180,8 @@ impl ShardScan {
                     continue;
                 }
 
-                let partition_row = self.headers.partitions[&number].row;
-                for offsets in self.read_segment(&mut cursor, number, segment).await?.gaps {
-                    report.prefixes.insert(prefix);
-                    if !partition_row.aside {
-                        report.lost.push(PartitionOffsets { id: partition_row.id, offsets });
-                    }
-                }
-                // The segment's row was reconstructed, so a repair has to write it even if no batch is lost.
-                if segment.row.bytes == UNKNOWN_BYTES {
-                    report.prefixes.insert(prefix);
-                }
+                let gaps = self.read_segment(&mut cursor, number, segment).await?.gaps;
+                self.report_segment(number, &segment, gaps, report);
                 *position = keys::batch(prefix, number, segment.row.end);
             }
 
@@ -200,36 +192,47 @@ impl ShardScan {
         Ok(())
     }
 
+    /// Adds a segment's gaps to the report, and its prefix if a repair has to write the segment again.
+    fn report_segment(
+        &self,
+        number: PartitionNumber,
+        segment: &BucketSegment,
+        gaps: Vec<Range<Offset>>,
+        report: &mut ShardReport,
+    ) {
+        let is_row_reconstructed = segment.row.bytes == UNKNOWN_BYTES;
+        if is_row_reconstructed || !gaps.is_empty() {
+            report.prefixes.insert(segment.row.prefix);
+        }
+
+        let partition_row = self.headers.partitions[&number].row;
+        if !partition_row.aside {
+            report.lost.extend(gaps.into_iter().map(|offsets| PartitionOffsets { id: partition_row.id, offsets }));
+        }
+    }
+
     /// Reads a segment, and finds its gaps. Compaction leaves holes between batches, but keeps the size in the
     /// segment's row exact. So holes count as gaps only if that size is wrong, or if a file of the prefix is damaged.
     pub(crate) async fn read_segment(
         &self,
         cursor: &mut Cursor<'_>,
         number: PartitionNumber,
-        BucketSegment { start, row: segment }: BucketSegment,
+        segment: BucketSegment,
     ) -> Result<SegmentContent, StoreError> {
-        let prefix = segment.prefix;
-        let from = start.max(self.headers.partitions[&number].row.log_start);
-        let keys = keys::batch_range(prefix, number, start..segment.end);
+        let prefix = segment.row.prefix;
+        let from = segment.start.max(self.headers.partitions[&number].row.log_start);
+        let keys = keys::batch_range(prefix, number, segment.start..segment.row.end);
         let mut rows = Vec::new();
         let mut found_bytes = 0;
         while let Some((key, value)) = cursor.next(&keys).await? {
-            let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&key) else { continue };
+            let Some(ShardKey::Batch(_prefix, _number, last_offset)) = ShardKey::parse(&key) else { continue };
             found_bytes += batch_len(&value);
             if last_offset >= from {
                 rows.push((last_offset, value));
             }
         }
 
-        let is_partly_trimmed = from > start;
-        let has_wrong_size = if self.has_known_damage(prefix) {
-            found_bytes != segment.bytes
-        } else if is_partly_trimmed {
-            // The size proves nothing, because SlateDB's merges drop the batches below the log start.
-            false
-        } else {
-            found_bytes < segment.bytes
-        };
+        let has_wrong_size = self.has_wrong_size(&segment, from, found_bytes);
 
         let runs = rows.chunk_by(|(_, value), (_, next_value)| object_of(value) == object_of(next_value));
         // Finding the holes needs each batch's first offset, which a pointer does not have.
@@ -239,9 +242,20 @@ impl ShardScan {
 
         // With damaged files, a compacted segment can have the right size by chance: lost tombstones bring old batches
         // back.
-        let is_size_unreliable = self.shard.lacks_rows(prefix) && segment.compacted != Compacted::Never;
+        let is_size_unreliable = self.shard.lacks_rows(prefix) && segment.row.compacted != Compacted::Never;
         let is_incomplete = has_wrong_size || is_size_unreliable;
-        Ok(SegmentContent::new(rows, verdicts, from..segment.end, is_incomplete))
+        Ok(SegmentContent::new(rows, verdicts, from..segment.row.end, is_incomplete))
+    }
+
+    /// Whether `found_bytes`, the size of the batches that were found, contradicts the segment's row. `from` is the
+    /// segment's first offset that is not below the log start.
+    fn has_wrong_size(&self, segment: &BucketSegment, from: Offset, found_bytes: u64) -> bool {
+        if self.has_known_damage(segment.row.prefix) {
+            return found_bytes != segment.row.bytes;
+        }
+        // After a trim the size proves nothing, because SlateDB's merges drop the batches below the log start.
+        let is_partly_trimmed = from > segment.start;
+        !is_partly_trimmed && found_bytes < segment.row.bytes
     }
 
     /// Whether the headers, or a file of this prefix, have already turned out to be damaged.
@@ -282,26 +296,16 @@ impl ShardScan {
 
         // The part of the run that the object has. It is empty if the object is missing.
         let range = first.range().start..last.range().end.min(object_size.unwrap_or(0));
-        let bytes = if reads_object && !range.is_empty() {
-            self.shard.bucket.store.get_range(&path, range.clone()).await.map_err(unknown)?
-        } else {
-            Bytes::new()
-        };
-
-        let mut verdicts = Vec::with_capacity(pointers.len());
-        for (pointer, (last_offset, _)) in pointers.iter().zip(run) {
-            let readable = if reads_object {
-                match batch_in_run(&bytes, first, pointer) {
-                    Some(batch) => Readable::of(batch, *last_offset),
-                    None => Readable::No,
-                }
-            } else if pointer.range().end <= range.end {
-                Readable::Presumably
+        let verdicts = if reads_object {
+            let bytes = if range.is_empty() {
+                Bytes::new()
             } else {
-                Readable::No
+                self.shard.bucket.store.get_range(&path, range).await.map_err(unknown)?
             };
-            verdicts.push(readable);
-        }
+            verdicts_by_content(run, pointers, &bytes)
+        } else {
+            verdicts_by_size(pointers, range.end)
+        };
 
         if verdicts.contains(&Readable::No) {
             let fault = if object_size.is_some() { Fault::Corrupt } else { Fault::Missing };
@@ -309,6 +313,26 @@ impl ShardScan {
         }
         Ok(verdicts)
     }
+}
+
+/// Verifies the batch of each pointer. `bytes` are those of the data object from the first pointer on.
+fn verdicts_by_content(run: &[(Offset, Bytes)], pointers: &[BatchPointer], bytes: &[u8]) -> Vec<Readable> {
+    let mut verdicts = Vec::with_capacity(pointers.len());
+    for (pointer, (last_offset, _)) in pointers.iter().zip(run) {
+        verdicts.push(match batch_in_run(bytes, &pointers[0], pointer) {
+            Some(batch) => Readable::of(batch, *last_offset),
+            None => Readable::No,
+        });
+    }
+    verdicts
+}
+
+/// Presumes that a batch is readable if it lies within the first `available_bytes` of its data object.
+fn verdicts_by_size(pointers: &[BatchPointer], available_bytes: u64) -> Vec<Readable> {
+    pointers
+        .iter()
+        .map(|pointer| if pointer.range().end <= available_bytes { Readable::Presumably } else { Readable::No })
+        .collect()
 }
 
 /// Makes the cursor read all blocks before `key`, so that it notes the damaged ones. A cursor reads and discards the

@@ -95,6 +95,19 @@ struct Versions {
     last_id: u64,
 }
 
+/// The content of a boundary's object.
+#[derive(Clone, Copy)]
+enum Boundary {
+    GarbageUpTo(u64),
+    Corrupt,
+}
+
+impl Boundary {
+    fn parse(text: &[u8]) -> Self {
+        String::from_utf8_lossy(text).trim().parse().map_or(Self::Corrupt, Self::GarbageUpTo)
+    }
+}
+
 /// A part of the write-ahead log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WalPart {
@@ -164,7 +177,7 @@ impl Snapshot {
             shard.lose_manifest(path, Fault::Missing);
         }
 
-        shard.add_files(files, WalStart::NotCollected).await?;
+        shard.add_files(files).await?;
         for file in shard.files.values().flatten().filter(|file| file.is_truncated()) {
             shard.note(file.meta.location.clone(), Fault::Corrupt, Some(file.prefix()));
         }
@@ -196,9 +209,18 @@ impl Snapshot {
             shard.note_wal_holes(&wal);
         }
 
+        // If the start of the write-ahead log is gone, and the newest file is not in this manifest, there must have
+        // been a later manifest.
         let wal_start = shard.examine_wal_start(&wal).await?;
-        shard.add_files(files, wal_start).await?;
+        if wal_start == WalStart::MaybeCollected && shard.has_file_newer_than_manifest(&files) {
+            shard.is_manifest_lost = true;
+        }
+
+        shard.add_files(files).await?;
         shard.add_wal(wal, WalPart::Current).await?;
+        if shard.is_manifest_lost {
+            shard.prefer_wal_batches();
+        }
         Ok(shard)
     }
 
@@ -219,7 +241,7 @@ impl Snapshot {
     fn note_wal_holes(&self, wal: &BTreeMap<u64, ObjectMeta>) {
         let needed_ids = self.last_flushed_wal() + 1..=self.last_wal;
         for id in needed_ids.filter(|id| !wal.contains_key(id)).take(MAX_NAMED_HOLES) {
-            self.note(self.numbered("wal", id), Fault::Missing, Some(SegmentPrefix::META));
+            self.note_lost_writes(self.numbered("wal", id), Fault::Missing);
         }
     }
 
@@ -232,6 +254,14 @@ impl Snapshot {
             return Ok(WalStart::MaybeCollected);
         }
         Ok(WalStart::NotCollected)
+    }
+
+    /// Whether a listed file is newer than all files of the manifest. File names begin with their time, so they sort by
+    /// age.
+    fn has_file_newer_than_manifest(&self, listing: &BTreeMap<Path, ObjectMeta>) -> bool {
+        let Some((newest_listed, _)) = listing.last_key_value() else { return false };
+        let Some(manifest) = &self.manifest else { return true };
+        manifest.all_sst_views().all(|view| file_path(&self.path, view.sst.id) < *newest_listed)
     }
 
     /// Whether the bucket has all files of the manifest, and the whole write-ahead log after it.
@@ -264,7 +294,12 @@ impl Snapshot {
         self.note(path, fault, None);
     }
 
-    /// Whether rows of this prefix may be lost. Damage to the write-ahead log is noted under the prefix of the headers.
+    /// Notes damage to the write-ahead log or the manifest. Any write may be lost, so it counts as damage to headers.
+    fn note_lost_writes(&self, path: Path, fault: Fault) {
+        self.note(path, fault, Some(SegmentPrefix::META));
+    }
+
+    /// Whether rows of this prefix may be lost.
     pub(crate) fn lacks_rows(&self, prefix: SegmentPrefix) -> bool {
         self.damaged.lock().values().any(|damage| damage.prefix == Some(prefix))
     }
@@ -287,31 +322,31 @@ impl Snapshot {
     /// Marks the manifest as lost, and notes `path` as the cause.
     fn lose_manifest(&mut self, path: Path, fault: Fault) {
         self.is_manifest_lost = true;
-        self.note(path, fault, Some(SegmentPrefix::META));
+        self.note_lost_writes(path, fault);
     }
 
     async fn list_versions(&self, folder: &str) -> Result<Versions, StoreError> {
         let path = self.folder("gc").join(format!("{folder}.boundary"));
-        let boundary: Option<u64> = match get(&self.bucket, &path).await? {
-            Some(text) => String::from_utf8_lossy(&text).trim().parse().ok(),
-            // No version is garbage yet.
-            None => Some(0),
-        };
-        let is_boundary_corrupt = boundary.is_none();
-        let listing = if is_boundary_corrupt {
-            self.note_without_prefix(path, Fault::Corrupt);
-            list(&*self.bucket.store, &self.folder(folder)).await?
-        } else {
-            // This store speeds up the listing by means of the boundary, so it needs an intact one.
-            list(&DatabaseStore::new(&self.bucket, &self.path), &self.folder(folder)).await?
+        let boundary = match get(&self.bucket, &path).await? {
+            Some(text) => Boundary::parse(&text),
+            None => Boundary::GarbageUpTo(0),
         };
 
-        let mut ids: Vec<u64> = listing.keys().rev().filter_map(stem).collect();
-        if let Some(boundary) = boundary {
-            ids.retain(|id| *id > boundary);
+        match boundary {
+            Boundary::GarbageUpTo(last_garbage_id) => {
+                // This store speeds up the listing by means of the boundary, so it needs an intact one.
+                let listing = list(&DatabaseStore::new(&self.bucket, &self.path), &self.folder(folder)).await?;
+                let mut ids: Vec<u64> = listing.keys().rev().filter_map(stem).collect();
+                ids.retain(|id| *id > last_garbage_id);
+                Ok(Versions { last_id: ids.first().copied().unwrap_or(last_garbage_id), ids })
+            }
+            Boundary::Corrupt => {
+                self.note_without_prefix(path, Fault::Corrupt);
+                let listing = list(&*self.bucket.store, &self.folder(folder)).await?;
+                let ids: Vec<u64> = listing.keys().rev().filter_map(stem).collect();
+                Ok(Versions { last_id: ids.first().copied().unwrap_or(0), ids })
+            }
         }
-        let last_id = ids.first().copied().or(boundary).unwrap_or(0);
-        Ok(Versions { ids, last_id })
     }
 
     /// Downloads the object, and returns an admin client that reads only this copy.
@@ -323,6 +358,7 @@ impl Snapshot {
     /// An admin client that reads a copy of the object in memory, so that each of its errors means damage.
     async fn admin_with(&self, path: &Path, bytes: Bytes) -> Result<Admin, StoreError> {
         let copy = Arc::new(InMemory::new());
+        // `verified` empties an object whose checksum is wrong, so that it fails to decode.
         copy.put(path, verified(bytes).into()).await.map_err(unknown)?;
         Ok(Admin::builder(self.path.clone(), copy).build())
     }
@@ -379,6 +415,7 @@ impl Snapshot {
                     self.note_without_prefix(path, Fault::RepairUnfinished);
                     return Ok(());
                 }
+                // The manifest was already lost when that repair began.
                 Some(LOCKED_WITHOUT_FILES) => {
                     self.lose_manifest(path, Fault::RepairUnfinished);
                     return Ok(());
@@ -400,7 +437,7 @@ impl Snapshot {
     }
 
     /// Fills `files` with the manifest's files, or with all listed ones if the manifest is lost.
-    async fn add_files(&mut self, listing: BTreeMap<Path, ObjectMeta>, wal_start: WalStart) -> Result<(), StoreError> {
+    async fn add_files(&mut self, listing: BTreeMap<Path, ObjectMeta>) -> Result<(), StoreError> {
         let mut manifest_files = BTreeMap::new();
         if let Some(manifest) = &self.manifest {
             for view in manifest.all_sst_views() {
@@ -409,13 +446,6 @@ impl Snapshot {
         }
         self.other_files = listing.keys().filter(|path| !manifest_files.contains_key(path)).cloned().collect();
 
-        // If the start of the write-ahead log is gone, and the newest file is not in this manifest, there must have
-        // been a later manifest. File names begin with their time, so they sort by age.
-        let has_newer_file =
-            self.other_files.last().is_some_and(|other_file| manifest_files.keys().all(|file| file < other_file));
-        if wal_start == WalStart::MaybeCollected && has_newer_file {
-            self.is_manifest_lost = true;
-        }
         if self.is_manifest_lost {
             return self.add_listed_files(&listing).await;
         }
@@ -459,12 +489,13 @@ impl Snapshot {
     /// Whether the write-ahead log still has a non-empty object with this id or a lower one. Garbage collection deletes
     /// the oldest objects first, so in that case it has not deleted any later object.
     async fn has_writes_up_to(&self, id: u64) -> Result<bool, StoreError> {
-        Ok(self.list_wal(0).await?.range(..=id).any(|(_, object)| object.size > 0))
+        let whole_wal = self.list_wal(/* after */ 0).await?;
+        Ok(whole_wal.range(..=id).any(|(_, object)| object.size > 0))
     }
 
     /// Adds the headers from the part of the log that files have replaced, if it still exists.
     pub(super) async fn add_replaced_wal(&mut self) -> Result<(), StoreError> {
-        let mut objects = self.list_wal(0).await?;
+        let mut objects = self.list_wal(/* after */ 0).await?;
         let first_not_replaced = self.manifest.as_ref().map_or(0, |manifest| manifest.replay_after_wal_id() + 1);
         objects.retain(|id, _| *id < first_not_replaced);
         self.add_wal(objects, WalPart::Replaced).await
@@ -485,13 +516,9 @@ impl Snapshot {
             // An object that cannot be decoded yields no rows. Only an empty object rightly has none.
             let rows = rows.unwrap_or_default();
             if rows.is_empty() && meta.size > 0 && part == WalPart::Current {
-                self.note(meta.location, Fault::Corrupt, Some(SegmentPrefix::META));
+                self.note_lost_writes(meta.location, Fault::Corrupt);
             }
             self.merge_wal_rows(rows);
-        }
-
-        if self.is_manifest_lost && part == WalPart::Current {
-            self.prefer_wal_batches();
         }
         Ok(())
     }

@@ -26,6 +26,7 @@
 //! Invariant: a loaded chunk has every batch of the log whose last offset is between its start and its end.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -93,6 +94,15 @@ impl Position {
         let wanted_bytes = ((self.bytes as f64 * growth) as usize).max(MIN_READ_AHEAD_BYTES);
         let min_bytes_for_inline = self.largest_inline.saturating_mul(MIN_INLINE_BATCHES);
         wanted_bytes.min(max_bytes).max(min_bytes_for_inline)
+    }
+
+    fn offsets_per_batch(&self) -> Offset {
+        self.offsets / self.batches as Offset
+    }
+
+    /// How many offsets `bytes` would hold, with records of the same size as in this chunk.
+    fn offsets_in(&self, bytes: usize) -> Offset {
+        (self.offsets as f64 * bytes as f64 / self.bytes as f64).ceil() as Offset
     }
 }
 
@@ -189,28 +199,31 @@ impl LoadedChunk {
     fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> ChunkRead {
         let first_index = self.seek(from);
         let Selection { count, outcome } = self.select_batches(first_index, read, slice.len());
-        let end_index = first_index + count;
-        let start_byte = self.bytes_before(first_index);
-        let end_byte = self.bytes_before(end_index);
-        if let Some(last_batch) = self.batches[first_index..end_index].last() {
-            slice.next_offset = last_batch.last_offset + 1;
-        }
-
-        match &self.bytes {
-            ChunkBytes::Joined(_) if count == 0 => {}
-            ChunkBytes::Joined(bytes) => slice.pieces.push(ByteSource::Memory(bytes.slice(start_byte..end_byte))),
-            ChunkBytes::Separate(batches) => {
-                slice.pieces.extend(batches[first_index..end_index].iter().cloned().map(ByteSource::Memory));
-            }
-        }
+        let added_bytes = self.add_to_slice(first_index..first_index + count, slice);
 
         if matches!(outcome, ChunkRead::Finished) {
             self.is_consumed = true;
         }
-        if end_byte > start_byte || self.is_consumed {
+        if added_bytes > 0 || self.is_consumed {
             self.is_started = true;
         }
         outcome
+    }
+
+    /// Adds the batches with these indexes to `slice`. Returns their size.
+    fn add_to_slice(&self, indexes: Range<usize>, slice: &mut BatchSlice) -> usize {
+        let Some(last_batch) = self.batches[indexes.clone()].last() else { return 0 };
+        slice.next_offset = last_batch.last_offset + 1;
+
+        let start_byte = self.bytes_before(indexes.start);
+        let end_byte = last_batch.end_byte;
+        match &self.bytes {
+            ChunkBytes::Joined(bytes) => slice.pieces.push(ByteSource::Memory(bytes.slice(start_byte..end_byte))),
+            ChunkBytes::Separate(batches) => {
+                slice.pieces.extend(batches[indexes].iter().cloned().map(ByteSource::Memory));
+            }
+        }
+        end_byte - start_byte
     }
 
     /// Counts the batches from `first_index` on that `read` allows, if its slice already has `slice_bytes`.
@@ -329,23 +342,24 @@ impl Chunks {
         self.positions.push_back(position);
     }
 
-    /// Adds loaded batches to a slice, and moves `from` past the chunks that it has finished.
+    /// Adds loaded batches to a slice. Returns why it stopped, and the end of the last chunk that it has finished, or
+    /// `from` if it has finished none.
     fn read(
         &mut self,
-        from: &mut Offset,
+        mut from: Offset,
         tail_start: Offset,
         read: &ReadRange,
         slice: &mut BatchSlice,
         waiter: &Arc<Notify>,
-    ) -> Result<ReadEnd, StoreError> {
-        while *from < tail_start.min(read.until) {
-            let Some((start, chunk)) = self.find(*from) else { return Ok(ReadEnd::Missing) };
+    ) -> Result<(ReadEnd, Offset), StoreError> {
+        while from < tail_start.min(read.until) {
+            let Some((start, chunk)) = self.find(from) else { return Ok((ReadEnd::Missing, from)) };
             match &mut chunk.state {
                 ChunkState::Loaded(content) => {
-                    if let ChunkRead::Stopped(reason) = content.read(*from, read, slice) {
-                        return Ok(reason);
+                    if let ChunkRead::Stopped(reason) = content.read(from, read, slice) {
+                        return Ok((reason, from));
                     }
-                    *from = content.end;
+                    from = content.end;
                     chunk.consumed.notify_one();
                 }
                 // An error is reported only by a read that has no batches to return. The chunk is then removed, so
@@ -357,11 +371,12 @@ impl Chunks {
                 }
                 ChunkState::Loading { .. } | ChunkState::Failed(_) => {
                     chunk.add_waiter(waiter);
-                    return Ok(ReadEnd::Missing);
+                    return Ok((ReadEnd::Missing, from));
                 }
             }
         }
-        Ok(if *from >= tail_start { ReadEnd::Tail } else { ReadEnd::Until })
+        let reason = if from >= tail_start { ReadEnd::Tail } else { ReadEnd::Until };
+        Ok((reason, from))
     }
 
     /// Bytes from `from` on that are loaded or being loaded.
@@ -440,8 +455,9 @@ impl BucketPartitionHandle {
     pub(crate) fn read_loaded(&self, read: ReadRange, waiter: &Arc<Notify>) -> Result<BufferedRead, StoreError> {
         let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
         let log = self.partition.log.lock();
+        // Fails if this handle is no longer the partition's current one.
         log.check_usable(self.generation)?;
-        let mut from = read.from.max(log.log_start);
+        let from = read.from.max(log.log_start);
         let tail_start = log.tail.start();
         if from >= tail_start {
             log.tail.read(from, &read, &mut slice);
@@ -449,16 +465,19 @@ impl BucketPartitionHandle {
         }
 
         let mut chunks = self.read_ahead.chunks.lock();
-        let cold = match chunks.read(&mut from, tail_start, &read, &mut slice, waiter)? {
+        let (reason, reached_offset) = chunks.read(from, tail_start, &read, &mut slice, waiter)?;
+        let cold = match reason {
             ReadEnd::Until => None,
             ReadEnd::Tail => {
-                log.tail.read(from, &read, &mut slice);
+                log.tail.read(reached_offset, &read, &mut slice);
                 None
             }
-            end @ (ReadEnd::Full | ReadEnd::Missing) => Some(ColdRead {
-                is_missing: matches!(end, ReadEnd::Missing),
-                bytes_ahead: chunks.bytes_ahead(from.max(slice.next_offset)),
-            }),
+            ReadEnd::Full | ReadEnd::Missing => {
+                // The slice may end within a chunk.
+                let first_unread = reached_offset.max(slice.next_offset);
+                let is_missing = matches!(reason, ReadEnd::Missing);
+                Some(ColdRead { is_missing, bytes_ahead: chunks.bytes_ahead(first_unread) })
+            }
         };
         Ok(BufferedRead { slice, cold })
     }
@@ -473,11 +492,7 @@ impl BucketPartitionHandle {
         }
 
         let previous = chunks.positions.iter().rev().find(|position| position.end == start).copied();
-        // The first chunk is small, so that a consumer gets its first records soon, and one that seeks wastes little.
-        let wanted_bytes = previous.map_or(FIRST_READ_AHEAD_BYTES, |previous| previous.next_bytes(max_bytes));
-        // One chunk must leave most of the broker's read-ahead memory to others.
-        let memory_share = self.shard.reads.broker.memory_bytes() / 4;
-        let bytes = wanted_bytes.min(MAX_READ_AHEAD_BYTES).min(memory_share).max(1);
+        let bytes = self.chunk_size(previous, max_bytes);
 
         chunks.last_id += 1;
         let id = chunks.last_id;
@@ -493,6 +508,15 @@ impl BucketPartitionHandle {
         };
         chunks.by_start.insert(start, chunk);
         bytes
+    }
+
+    /// The size of the chunk that follows `previous`, or of a consumer's first chunk (bytes).
+    fn chunk_size(&self, previous: Option<Position>, max_bytes: usize) -> usize {
+        // The first chunk is small, so that a consumer gets its first records soon, and one that seeks wastes little.
+        let wanted_bytes = previous.map_or(FIRST_READ_AHEAD_BYTES, |previous| previous.next_bytes(max_bytes));
+        // One chunk must leave most of the broker's read-ahead memory to others.
+        let memory_share = self.shard.reads.broker.memory_bytes() / 4;
+        wanted_bytes.min(MAX_READ_AHEAD_BYTES).min(memory_share).max(1)
     }
 
     /// Waits for the broker's limits on loads and memory, and then loads the chunk if it is still wanted.
@@ -534,13 +558,8 @@ impl BucketPartitionHandle {
     async fn scan_chunk(&self, read: ReadRange, load: &Load) -> Result<Vec<BatchRow>, StoreError> {
         // The scan estimates its end from a segment's average record size. Sizes may change within a segment, so the
         // previous chunk gives a second estimate: if it had 100 offsets in 32 KiB, a load of 64 KiB scans at most 200.
-        let mut offsets_per_batch = 1;
-        let mut max_offsets = Offset::MAX;
-        if let Some(previous) = load.previous {
-            offsets_per_batch = previous.offsets / previous.batches as Offset;
-            let expected_offsets = previous.offsets as f64 * load.bytes as f64 / previous.bytes as f64;
-            max_offsets = expected_offsets.ceil() as Offset;
-        }
+        let offsets_per_batch = load.previous.map_or(1, |previous| previous.offsets_per_batch());
+        let max_offsets = load.previous.map_or(Offset::MAX, |previous| previous.offsets_in(load.bytes));
 
         let mut scan = RowScan::new(self, read, offsets_per_batch);
         while scan.rows.is_empty() && !scan.is_done() {
@@ -606,22 +625,32 @@ async fn expire(read_ahead: &Weak<ReadAhead>, load: &Load, limits: &ColdReads, c
     let mut memory_waiters = limits.memory_waiters.subscribe();
     loop {
         let is_memory_full = *memory_waiters.borrow_and_update() > 0;
-        let time_left = {
-            let Some(read_ahead) = read_ahead.upgrade() else { return };
-            let mut chunks = read_ahead.chunks.lock();
-            let Some(chunk) = chunks.get(load.from, load.id) else { return };
-            let time_left = chunk.time_left(is_memory_full);
-            if time_left.is_zero() {
-                chunks.by_start.remove(&load.from);
-                return;
-            }
-            time_left
-        };
+        let Expiry::After(time_left) = remove_if_expired(read_ahead, load, is_memory_full) else { return };
 
+        // The time left can shrink when the chunk is consumed, or when a load begins to wait for memory.
         tokio::select! {
             () = tokio::time::sleep(time_left) => {}
             () = consumed.notified() => {}
             _ = memory_waiters.changed() => {}
         }
     }
+}
+
+enum Expiry {
+    /// The chunk no longer exists.
+    Gone,
+    After(Duration),
+}
+
+fn remove_if_expired(read_ahead: &Weak<ReadAhead>, load: &Load, is_memory_full: bool) -> Expiry {
+    let Some(read_ahead) = read_ahead.upgrade() else { return Expiry::Gone };
+    let mut chunks = read_ahead.chunks.lock();
+    let Some(chunk) = chunks.get(load.from, load.id) else { return Expiry::Gone };
+
+    let time_left = chunk.time_left(is_memory_full);
+    if time_left.is_zero() {
+        chunks.by_start.remove(&load.from);
+        return Expiry::Gone;
+    }
+    Expiry::After(time_left)
 }

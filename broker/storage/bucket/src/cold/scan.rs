@@ -3,6 +3,9 @@
 //!
 //! SlateDB starts to read every file that has rows of a scan before it returns the first row. So a scan ends at the
 //! offset that the wanted bytes are expected to reach, and another one follows if that was too early.
+//!
+//! A [`RowScan`] collects the rows of one read in *steps*. A step has one scan of SlateDB for each [`ScanRange`]:
+//! offsets whose rows are in the same shard, and have the same key *prefix*.
 
 use std::ops::Range;
 
@@ -65,9 +68,11 @@ impl StoredRows {
     ) -> Result<Self, StoreError> {
         let keys = keys::batch_range(prefix, number, last_offsets);
         let scan = async {
+            // Load the filters with which SlateDB skips the files that lack these keys.
             shard.reads.warmed.warm(&shard.db, prefix).await;
             shard.db.scan_with_options(keys, &scan_options(bytes)).await
         };
+        // `catch_damage` turns a panic of SlateDB's decoders into an error.
         catch_damage(scan).await.map(Self).map_err(read_error)
     }
 
@@ -129,14 +134,7 @@ impl<'a> RowScan<'a> {
             }
         }
 
-        let scanned_offsets = until - from;
-        let new_rows = self.rows.len() - rows_before;
-        self.min_offsets = if new_rows == 0 {
-            scanned_offsets.saturating_mul(EMPTY_SCAN_GROWTH)
-        } else {
-            // The average number of offsets in a batch.
-            (scanned_offsets / new_rows as Offset).max(1)
-        };
+        self.min_offsets = next_min_offsets(until - from, self.rows.len() - rows_before);
         self.read.from = until;
         Ok(())
     }
@@ -165,7 +163,7 @@ impl<'a> RowScan<'a> {
         while !self.is_full
             && let Some((last_offset, value)) = rows.next().await?
         {
-            self.add(BatchRow::decode(None, range.prefix, last_offset, value)?);
+            self.add(BatchRow::decode(/* home */ None, range.prefix, last_offset, value)?);
         }
         Ok(())
     }
@@ -177,19 +175,17 @@ impl<'a> RowScan<'a> {
             let read = self.handle.read_loan(home, range.prefix, from..range.until, self.bytes_left());
             // If more rows follow, the page comes with the size of the next batch.
             let (rows, next_batch_len) = read.await?;
-            from = match rows.last() {
-                Some(row) if next_batch_len.is_some() => row.last_offset + 1,
-                _ => range.until,
-            };
+            let page_end = rows.last().map(|row| row.last_offset);
             for row in rows {
                 self.add(row);
             }
 
-            if let Some(len) = next_batch_len
-                && !self.read.fits(self.bytes, len)
-            {
+            let Some(next_batch_len) = next_batch_len else { break };
+            if !self.read.fits(self.bytes, next_batch_len) {
                 self.is_full = true;
             }
+            let Some(last_offset) = page_end else { break };
+            from = last_offset + 1;
         }
         Ok(())
     }
@@ -198,15 +194,24 @@ impl<'a> RowScan<'a> {
         self.read.max_bytes.saturating_sub(self.bytes)
     }
 
-    /// Adds the row if its batch fits, and otherwise marks the scan as full.
+    /// Adds the row if its batch and all earlier ones fit, and otherwise marks the scan as full.
     fn add(&mut self, row: BatchRow) {
-        if !self.read.fits(self.bytes, row.len()) {
+        if self.is_full || !self.read.fits(self.bytes, row.len()) {
             self.is_full = true;
+            return;
         }
-        if !self.is_full {
-            self.bytes += row.len();
-            self.rows.push(row);
-        }
+        self.bytes += row.len();
+        self.rows.push(row);
+    }
+}
+
+/// The fewest offsets that the next step covers, after one that has found `new_rows` in `scanned_offsets`.
+fn next_min_offsets(scanned_offsets: Offset, new_rows: usize) -> Offset {
+    if new_rows == 0 {
+        scanned_offsets.saturating_mul(EMPTY_SCAN_GROWTH)
+    } else {
+        // The average number of offsets in a batch.
+        (scanned_offsets / new_rows as Offset).max(1)
     }
 }
 

@@ -108,7 +108,7 @@ const BATCH: &[Field] = &[
 
 /// The key of a segment (the first three fields), and then its value.
 const SEGMENT: &[Field] = &[
-    (6, Usually(2)), // kind of key
+    (6, Usually(2)), // the prefix of metadata (five zeros), and the kind of key
     (4, Near(Partition)),
     (8, Near(Offset)), // start
     (1, Usually(1)),   // version
@@ -121,7 +121,7 @@ const SEGMENT: &[Field] = &[
 
 /// The key of a producer's state (the first four fields), and then its value.
 const PRODUCER_STATE: &[Field] = &[
-    (6, Usually(3)), // kind of key
+    (6, Usually(3)), // the prefix of metadata (five zeros), and the kind of key
     (4, Near(Partition)),
     (1, Usually(b'p' as i64)),
     (8, Near(Producer)),
@@ -263,22 +263,27 @@ fn pack_change(change: &Change<'_>, last_values: &mut LastValues, packed: &mut V
 
     let mut row = change.row;
     for group in layout.fields_in(row.len()).chunks(FIELDS_IN_GROUP) {
-        // This byte gets one bit for each field of the group that differs from its guess.
-        let marks_position = packed.len();
-        packed.put_u8(0);
-        for (bit, &(width, guess)) in group.iter().enumerate() {
-            let value = row.get_int(width);
-            let difference = value.wrapping_sub(last_values.guess(guess));
-            if difference != 0 {
-                packed[marks_position] |= 1 << bit;
-                put_number(packed, difference);
-            }
-            last_values.learn(guess, value);
-        }
+        pack_group(group, &mut row, last_values, packed);
     }
 
     // The bytes after the last field are copied unchanged.
     packed.put_slice(row);
+}
+
+/// Takes the fields of one group from the front of `row`, and writes their marks and differences.
+fn pack_group(group: &[Field], row: &mut &[u8], last_values: &mut LastValues, packed: &mut Vec<u8>) {
+    // This byte gets one bit for each field of the group that differs from its guess.
+    let marks_position = packed.len();
+    packed.put_u8(0);
+    for (bit, &(width, guess)) in group.iter().enumerate() {
+        let value = row.get_int(width);
+        let difference = value.wrapping_sub(last_values.guess(guess));
+        if difference != 0 {
+            packed[marks_position] |= 1 << bit;
+            put_number(packed, difference);
+        }
+        last_values.learn(guess, value);
+    }
 }
 
 /// Returns the bytes that [`pack_write`] was given, or `None` if the packed write is damaged.
@@ -309,19 +314,27 @@ fn unpack_change(packed: &mut &[u8], last_values: &mut LastValues, write: &mut V
     write.put_u32(key_len);
     write.put_u32(value_len);
 
-    let mut remaining_len = row_len(key_len as usize, value_len);
-    for group in layout.fields_in(remaining_len).chunks(FIELDS_IN_GROUP) {
-        let marks = packed.try_get_u8().ok()?;
-        for (bit, &(width, guess)) in group.iter().enumerate() {
-            let difference = if marks & (1 << bit) == 0 { 0 } else { take_number(packed)? };
-            let value = last_values.guess(guess).wrapping_add(difference);
-            write.put_int(value, width);
-            last_values.learn(guess, value);
-            remaining_len -= width;
-        }
+    let len = row_len(key_len as usize, value_len);
+    let row_start = write.len();
+    for group in layout.fields_in(len).chunks(FIELDS_IN_GROUP) {
+        unpack_group(group, packed, last_values, write)?;
     }
 
-    write.put_slice(packed.split_off(..remaining_len)?);
+    // The bytes after the last field are copied unchanged.
+    let fields_len = write.len() - row_start;
+    write.put_slice(packed.split_off(..len - fields_len)?);
+    Some(())
+}
+
+/// Reverses [`pack_group`]. Returns `None` if the group is damaged.
+fn unpack_group(group: &[Field], packed: &mut &[u8], last_values: &mut LastValues, write: &mut Vec<u8>) -> Option<()> {
+    let marks = packed.try_get_u8().ok()?;
+    for (bit, &(width, guess)) in group.iter().enumerate() {
+        let difference = if marks & (1 << bit) == 0 { 0 } else { take_number(packed)? };
+        let value = last_values.guess(guess).wrapping_add(difference);
+        write.put_int(value, width);
+        last_values.learn(guess, value);
+    }
     Some(())
 }
 
