@@ -23,7 +23,7 @@ use lockgate_server::{Components, Server};
 use lockgate_store_disk::fs::RealFs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::start_failure::{self, FailureKind};
 use super::{panics, systemd};
@@ -289,12 +289,13 @@ async fn serve(
     let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket: None, obstacle };
 
     let file_limit = raise_file_limit();
-    let mut panics = panics::watch();
+    // The channel reports panics of *essential* tasks, without which the broker cannot continue.
+    let mut task_panics = panics::watch();
     systemd::start_watchdog();
 
     let StartedServer { instance, server } = tokio::select! {
         result = start_server(config, components) => result?,
-        Some(error) = panics.recv() => return Err(error),
+        Some(error) = task_panics.recv() => return Err(error),
         // Signals also end the start, because a broker may wait a long time for its cluster.
         _ = signals.terminate.recv() => return Ok(()),
         _ = signals.interrupt.recv() => return Ok(()),
@@ -306,36 +307,8 @@ async fn serve(
     }
     check_file_limit(&server, file_limit);
 
-    // These three futures run beside the wait for signals, and never end.
-    let mut start_announcement = Box::pin(announce_start(&server, &state.is_starting));
-    let mut cloud_lifecycle = Box::pin(follow_cloud_lifecycle(instance.as_deref(), &server));
-    let mut status_reports = Box::pin(systemd::report_status(|| server.not_ready()));
-
-    let stop_cause = loop {
-        tokio::select! {
-            _ = signals.terminate.recv() => break StopCause::Signal,
-            _ = signals.interrupt.recv() => break StopCause::Signal,
-            never = &mut cloud_lifecycle => match never {},
-            never = &mut start_announcement => match never {},
-            never = &mut status_reports => match never {},
-            _ = signals.hangup.recv() => {
-                systemd::notify_reloading();
-                settings.reload();
-                server.reload();
-                systemd::notify_ready();
-            }
-            reason = server.refused() => break StopCause::Refused(reason),
-            Some(error) = panics.recv() => {
-                // The store is not closed, so that the next start checks it as after a crash.
-                server.hand_over(panics::HANDOVER_TIMEOUT).await;
-                return Err(error);
-            }
-        }
-    };
-
-    // These futures borrow the server, which is stopped next.
-    drop((cloud_lifecycle, start_announcement, status_reports));
-
+    let stop_cause =
+        run_until_stop(&server, instance.as_deref(), &settings, state, &mut signals, &mut task_panics).await?;
     if let StopCause::Refused(reason) = stop_cause {
         server.stop().await?;
         anyhow::bail!("{reason}");
@@ -347,11 +320,48 @@ async fn serve(
     server.stop().await?;
 
     // An essential task may have panicked during the stop.
-    if let Ok(error) = panics.try_recv() {
+    if let Ok(error) = task_panics.try_recv() {
         return Err(error);
     }
     tracing::info!("broker stopped");
     Ok(())
+}
+
+/// Reloads the config on each SIGHUP, until the server has to stop. If an essential task panics, hands over the shards and fails.
+async fn run_until_stop(
+    server: &Server,
+    instance: Option<&dyn CloudInstance>,
+    settings: &ReloadableSettings,
+    state: &RunState,
+    signals: &mut Signals,
+    task_panics: &mut mpsc::UnboundedReceiver<anyhow::Error>,
+) -> anyhow::Result<StopCause> {
+    // These three futures run beside the wait for signals, and never end.
+    let mut start_announcement = Box::pin(announce_start(server, &state.is_starting));
+    let mut cloud_lifecycle = Box::pin(follow_cloud_lifecycle(instance, server));
+    let mut status_reports = Box::pin(systemd::report_status(|| server.not_ready()));
+
+    loop {
+        tokio::select! {
+            _ = signals.terminate.recv() => return Ok(StopCause::Signal),
+            _ = signals.interrupt.recv() => return Ok(StopCause::Signal),
+            never = &mut cloud_lifecycle => match never {},
+            never = &mut start_announcement => match never {},
+            never = &mut status_reports => match never {},
+            _ = signals.hangup.recv() => {
+                systemd::notify_reloading();
+                settings.reload();
+                server.reload();
+                systemd::notify_ready();
+            }
+            reason = server.refused() => return Ok(StopCause::Refused(reason)),
+            Some(error) = task_panics.recv() => {
+                // The store is not closed, so that the next start checks it as after a crash.
+                server.hand_over(panics::HANDOVER_TIMEOUT).await;
+                return Err(error);
+            }
+        }
+    }
 }
 
 struct StartedServer {
@@ -378,6 +388,7 @@ async fn announce_start(server: &Server, is_starting: &Cell<bool>) -> Infallible
     is_starting.set(false);
     log_start(server);
     systemd::notify_ready();
+    // Give back the memory of the code that only the start has used.
     #[cfg(target_os = "linux")]
     super::program_pages::release();
     std::future::pending().await

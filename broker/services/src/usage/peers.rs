@@ -101,17 +101,7 @@ pub async fn count_namespaces(services: Arc<Services>) {
     let catalog = &services.cluster.catalog;
     let mut catalog_versions = catalog.watch();
     loop {
-        let image = catalog.image();
-        let namespaces = image.namespaces.clone();
-        // The traffic counters also depend on which namespaces exist.
-        services.clients.traffic.follow(&namespaces);
-        if !namespaces.is_empty() {
-            services.groups.runtime().recount(&image);
-            services.transactions.runtime().recount(&image);
-            services.update_peer_counts().await;
-        }
-        // Do not keep an old version of the catalog in memory during the wait.
-        drop(image);
+        let namespaces = recount_namespaces(&services).await;
 
         let next_change = wait_for_namespace_change(catalog, &mut catalog_versions, &namespaces);
         if namespaces.is_empty() {
@@ -121,6 +111,20 @@ pub async fn count_namespaces(services: Arc<Services>) {
             let _ = timeout(COUNT_INTERVAL, next_change).await;
         }
     }
+}
+
+/// Brings this broker's and the peers' counts up to date. Returns the namespaces that were counted.
+async fn recount_namespaces(services: &Services) -> Arc<Namespaces> {
+    let image = services.cluster.catalog.image();
+    let namespaces = image.namespaces.clone();
+    // The traffic counters also depend on which namespaces exist.
+    services.clients.traffic.follow(&namespaces);
+    if !namespaces.is_empty() {
+        services.groups.runtime().recount(&image);
+        services.transactions.runtime().recount(&image);
+        services.update_peer_counts().await;
+    }
+    namespaces
 }
 
 /// Waits until the catalog has other namespaces than `old_namespaces`.
@@ -214,7 +218,8 @@ impl Services {
         }
     }
 
-    /// Whether the group exists. Fails unless this broker is its coordinator.
+    /// Whether the group exists. Fails unless this broker is its coordinator, for which it needs a *lease*, a time-limited right.
+    /// `leases` are those that the caller has waited for. With `ConfirmedLeases::NONE`, only leases that are valid now count.
     pub(super) fn has_own_group(&self, group: &str, leases: &ConfirmedLeases) -> Result<bool, String> {
         let exists =
             self.cluster.as_coordinator_sync(CoordinatorKey::Group(group), leases, || self.groups.exists(group));

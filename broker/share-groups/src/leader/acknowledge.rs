@@ -80,12 +80,15 @@ fn apply_to_partition(
     }
 
     let live = session.group.partition(id).ok_or_else(|| no_state_error(broker, topic, id.index))?;
+    // This fails unless the log is open, and this broker has its lease: the time-limited right to serve it.
     live.log.check(broker, leases)?;
 
     let now = Instant::now().into_std();
-    let result = live
-        .change(|state, config| state.acknowledge(session.holder(), batches, config, now))
-        .ok_or_else(|| no_state_error(broker, topic, id.index))?;
+    let member = session.holder();
+    let Some(result) = live.change(|state, config| state.acknowledge(member, batches, config, now)) else {
+        // The state is closed, or not loaded yet.
+        return Err(no_state_error(broker, topic, id.index));
+    };
     if let Err(error) = result {
         let code =
             if error.is_invalid_request() { ResponseError::InvalidRequest } else { ResponseError::InvalidRecordState };
@@ -118,11 +121,7 @@ impl Applied {
             let outcome = outcomes.of(id);
             match result {
                 Ok(Changed::State { live, confirmation }) => {
-                    let is_stored = match timeout_at(deadline, confirmation.wait()).await {
-                        Ok(true) => IsStored::Yes,
-                        Ok(false) => IsStored::PartitionClosed,
-                        Err(_) => IsStored::TimedOut,
-                    };
+                    let is_stored = wait_until_stored(confirmation, deadline).await;
                     writes.push(StateWrite { id, live, is_stored });
                 }
                 Ok(Changed::Nothing) => outcome.acknowledge_error = None,
@@ -131,6 +130,11 @@ impl Applied {
         }
         Written { outcomes, writes }
     }
+}
+
+async fn wait_until_stored(confirmation: Confirmation, deadline: Instant) -> IsStored {
+    let Ok(is_confirmed) = timeout_at(deadline, confirmation.wait()).await else { return IsStored::TimedOut };
+    if is_confirmed { IsStored::Yes } else { IsStored::PartitionClosed }
 }
 
 /// Acknowledgements whose writes have ended, with whether each was stored.

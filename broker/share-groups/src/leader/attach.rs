@@ -27,6 +27,14 @@ use crate::state::Snapshot;
 /// result, because clients do not expect a coordinator's error in a fetch response.
 pub(super) type Attached = Vec<(PartitionId, Result<(), ShareError>)>;
 
+/// How an attempt to attach a partition has ended.
+enum AttachOutcome {
+    /// The coordinator has stored or checked the live state.
+    Confirmed,
+    Outdated,
+    NotLoaded,
+}
+
 /// Attaches the session's unattached partitions. It adds to `results` as it goes, so that a cancelled call loses none.
 pub(super) async fn attach(
     broker: &Arc<dyn Broker>,
@@ -59,19 +67,15 @@ async fn attach_once(
 
     let mut outdated_ids = Vec::new();
     for live in partitions {
-        // A group's first start offset has to be durable before any delivery. Otherwise a new leader would resolve `latest`
-        // to a later offset, and skip records.
-        let is_confirmed = match live.confirmation() {
-            Some(confirmation) => confirmation.wait().await,
-            // The state could not be loaded, or is closed.
-            None => false,
-        };
-        if is_confirmed {
-            session.state.lock().unattached.swap_remove(&live.id());
-            session.queue.push(live.id());
-            results.push((live.id(), Ok(())));
-        } else if live.is_closed() {
-            outdated_ids.push(live.id());
+        match wait_for_coordinator(&live).await {
+            AttachOutcome::Confirmed => {
+                session.state.lock().unattached.swap_remove(&live.id());
+                // Fetches look for records in the partitions of this queue.
+                session.queue.push(live.id());
+                results.push((live.id(), Ok(())));
+            }
+            AttachOutcome::Outdated => outdated_ids.push(live.id()),
+            AttachOutcome::NotLoaded => {}
         }
     }
 
@@ -80,6 +84,20 @@ async fn attach_once(
         state.unattached.shrink_to_fit();
     }
     outdated_ids
+}
+
+/// Waits until the coordinator has confirmed the live state.
+///
+/// A group's first start offset has to be durable before any delivery. Otherwise a new leader would resolve `latest` to a
+/// later offset, and skip records.
+async fn wait_for_coordinator(live: &LivePartition) -> AttachOutcome {
+    if let Some(confirmation) = live.confirmation() {
+        let is_confirmed = confirmation.wait().await;
+        if is_confirmed {
+            return AttachOutcome::Confirmed;
+        }
+    }
+    if live.is_closed() { AttachOutcome::Outdated } else { AttachOutcome::NotLoaded }
 }
 
 /// Subscribes the session to the live states of these partitions, and returns them. Errors go to `results`.
@@ -96,20 +114,20 @@ fn subscribe(
         let result = readable_topic(access, id).and_then(|topic| {
             session.group.subscribe(broker, leases, topic, id.index, &session.queue).map_err(ShareError::from)
         });
-        let subscription = match result {
-            Ok(subscription) => Some(subscription),
+        // The partition has no slot if the session has ended, or has dropped the partition meanwhile.
+        match result {
+            Ok(subscription) => {
+                if let Some(slot) = session.state.lock().slots.get_mut(&id) {
+                    partitions.push(subscription.live.clone());
+                    slot.subscription = Some(subscription);
+                }
+            }
             Err(error) => {
                 results.push((id, Err(error)));
-                None
+                if let Some(slot) = session.state.lock().slots.get_mut(&id) {
+                    slot.subscription = None;
+                }
             }
-        };
-
-        // The session may have ended or dropped the partition meanwhile. The subscription is then dropped too.
-        if let Some(slot) = session.state.lock().slots.get_mut(&id) {
-            if let Some(subscription) = &subscription {
-                partitions.push(subscription.live.clone());
-            }
-            slot.subscription = subscription;
         }
     }
     partitions
@@ -131,8 +149,8 @@ async fn load_missing_states(
     // Another session may have loaded some of the states during the wait for the lock.
     let partitions_to_load: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();
     let loads = partitions_to_load.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker, leases, session, chunk));
-    for errors in join_all(loads).await {
-        results.extend(errors);
+    for (id, error) in join_all(loads).await.into_iter().flatten() {
+        results.push((id, Err(error)));
     }
 }
 
@@ -142,7 +160,7 @@ async fn load(
     leases: &ConfirmedLeases,
     session: &ShareSession,
     partitions: &[&Arc<LivePartition>],
-) -> Attached {
+) -> Vec<(PartitionId, ShareError)> {
     let loads = partitions.iter().map(|live| ShareStateLoad {
         topic: live.id().topic,
         partition: live.id().index,
@@ -153,25 +171,32 @@ async fn load(
 
     let mut errors = Vec::new();
     for (live, load_result) in partitions.iter().zip(load_results) {
-        let result = match load_result {
-            Ok(state) => install(broker, leases, live, state).await.map_err(ShareError::from),
-            Err(ResponseError::FencedLeaderEpoch) => Err(ResponseError::NotLeaderOrFollower.into()),
-            // Kafka answers with this code for a partition that was never assigned.
-            Err(error) if is_refusal(error) => Err(ShareError::new(
-                ResponseError::UnknownServerError,
-                "the share group has no state for this partition; subscribe to its topic first",
-            )),
+        match load_result {
+            Ok(state) => {
+                if let Err(error) = install(broker, leases, live, state).await {
+                    errors.push((live.id(), ShareError::from(error)));
+                }
+            }
+            Err(error) if is_refusal(error) => errors.push((live.id(), error_for_refusal(error))),
             // The partition stays unattached without an error, so a later fetch tries again.
             Err(error) => {
                 tracing::debug!(group = &*session.group.name, %error, "delivery state not loaded, retrying");
-                Ok(())
             }
-        };
-        if let Err(error) = result {
-            errors.push((live.id(), Err(error)));
         }
     }
     errors
+}
+
+/// The client's error for a load that the coordinator has refused for good.
+fn error_for_refusal(refusal: ResponseError) -> ShareError {
+    match refusal {
+        ResponseError::FencedLeaderEpoch => ResponseError::NotLeaderOrFollower.into(),
+        // Kafka answers with this code for a partition that was never assigned.
+        _ => ShareError::new(
+            ResponseError::UnknownServerError,
+            "the share group has no state for this partition; subscribe to its topic first",
+        ),
+    }
 }
 
 /// Makes a loaded state live. Without a stored snapshot, the group's offset reset decides where it starts.
@@ -191,7 +216,7 @@ async fn install(
         }
     };
 
-    // A closed partition reports bounds of 0. Checking afterwards that it is open proves that these bounds are real.
+    // A closed partition reports bounds of 0. `check` fails for a closed one, so its success proves that these bounds are real.
     let readable_offsets = live.log.partition.bounds().readable();
     live.log.check(broker, leases)?;
     live.load(&snapshot, readable_offsets, loaded_state.state_epoch, is_stored);

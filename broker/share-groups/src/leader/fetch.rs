@@ -8,16 +8,8 @@
 //! A partition can be visited only once it is *attached*: connected with its *live* state, the group's delivery state in memory.
 //! A partition is *cold* if its next records are only in the bucket. The fetch starts to load them, and is woken when they arrive.
 //!
-//! So each round of a fetch attaches new partitions, visits the ready ones, and then either responds or parks.
-//!
-//! These are the usual results of a visit:
-//!
-//! | The partition                            | Goes to                    | Is visited again               |
-//! |------------------------------------------|----------------------------|--------------------------------|
-//! | has delivered records                    | `served`                   | by the next fetch              |
-//! | has records that are too large, or cold  | `deferred`                 | in the next round              |
-//! | has no records                           | no list                    | when it adds itself to the queue |
-//! | has an error, or is closed               | the session's `unattached` | after it is attached again     |
+//! So a fetch first attaches the new partitions, and then runs *rounds*. Each round visits the ready partitions, sorts them by
+//! their [`VisitOutcome`], and chooses the [`NextStep`].
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -71,12 +63,81 @@ fn batch_offsets(list: &BatchList) -> Vec<Batch> {
         .collect()
 }
 
+/// How the visit of a partition has ended.
+enum VisitOutcome {
+    /// Its records are in the response. The next fetch visits it again.
+    Served,
+    /// Its next records are too large, or cold. The next round visits it again.
+    Deferred,
+    /// It has no records. It adds itself to the session's queue when it has some.
+    Empty,
+    /// All reads that one visit may make have found nothing to deliver. The next round continues without waiting.
+    OutOfReads,
+    /// Its log or its live state was closed. It has to be attached again.
+    Closed,
+}
+
 /// How one read of a partition has ended.
 enum ReadOutcome {
-    /// The partition is served or deferred, so its visit is over.
-    Done,
+    EndVisit(VisitOutcome),
     /// The read had nothing for this member, but a further one may have.
     ReadAgain,
+}
+
+/// What a round has found, besides records and errors.
+#[derive(Default)]
+struct RoundFindings {
+    has_closed_partition: bool,
+    /// Whether a cold partition waits for its records.
+    is_loading: bool,
+}
+
+/// What a fetch does after a round.
+enum NextStep {
+    Respond,
+    AttachAgain,
+    ParkUntil(Instant),
+}
+
+/// What a partition contributes to the fetch's `min_bytes`.
+enum Contribution {
+    /// It has this many, which are fewer than the missing bytes.
+    Bytes(usize),
+    /// It has at least the missing bytes.
+    Enough,
+    /// It is closed or cold, or has an error. Only a visit handles that.
+    NeedsVisit,
+}
+
+/// The cold partitions of one round.
+#[derive(Default)]
+struct ColdPartitions {
+    /// The field `at` of each is its index in `cold_logs`.
+    cold: Vec<ColdPartition>,
+    /// The live states of the cold partitions, through which their logs are read.
+    cold_logs: Vec<Arc<LivePartition>>,
+}
+
+impl ColdPartitions {
+    /// Adds the partition if the read that returned `list` has found it cold. `has_records` says whether it was served.
+    fn add_if_cold(&mut self, live: &Arc<LivePartition>, list: BatchList, has_records: bool) {
+        let Some(read) = list.cold else { return };
+        let at = self.cold_logs.len();
+        self.cold.push(ColdPartition { at, next_offset: list.next_offset, has_records, read });
+        self.cold_logs.push(live.clone());
+    }
+
+    /// Starts to load the next records, for a response of `max_bytes`. Their arrival wakes the session's fetch.
+    fn start_loading(&self, max_bytes: usize, session: &ShareSession) {
+        start_loads(&self.cold, max_bytes, |cold_partition, bytes| {
+            let partition = &self.cold_logs[cold_partition.at].log.partition;
+            partition.read_ahead(cold_partition.next_offset, bytes, &session.queue.notify)
+        });
+    }
+
+    fn is_any_waiting(&self) -> bool {
+        self.cold.iter().any(ColdPartition::is_waiting)
+    }
 }
 
 /// One ShareFetch in progress.
@@ -99,11 +160,7 @@ pub struct ShareFetch<'a> {
     served: IndexSet<PartitionId>,
     /// The partition that ended the last wait, if one did.
     woken_for: Option<PartitionId>,
-    /// The cold partitions of this round. The field `at` of each is its index in `cold_logs`.
-    cold: Vec<ColdPartition>,
-    /// The live states of the cold partitions, through which their logs are read.
-    cold_logs: Vec<Arc<LivePartition>>,
-    /// Whether the next round has partitions to attach.
+    /// Whether the session had unattached partitions when the fetch began.
     should_attach: bool,
     /// Whether a partition has an error that the client has not been told of. The fetch then responds without waiting.
     has_new_errors: bool,
@@ -154,8 +211,6 @@ impl<'a> ShareFetch<'a> {
             deferred: Vec::new(),
             served: IndexSet::new(),
             woken_for: None,
-            cold: Vec::new(),
-            cold_logs: Vec::new(),
             should_attach: !state.unattached.is_empty(),
             has_new_errors: false,
         }
@@ -163,31 +218,33 @@ impl<'a> ShareFetch<'a> {
 
     /// Runs rounds until there is something to respond, or the deadline has passed. The results go to `outcomes`.
     pub async fn run(mut self) {
-        loop {
-            if self.should_attach {
-                self.should_attach = false;
-                self.attach().await;
-            }
-            if self.must_end() {
-                return;
-            }
-
-            let is_loading = self.visit_ready().await;
-            let deadline = if is_loading { self.limits.load_deadline } else { self.limits.deadline };
-            let has_response = !self.served.is_empty() || self.has_new_errors;
-            if has_response {
-                return;
-            }
-            if self.should_attach {
-                // A visit has found a closed state. The next round replaces it, without waiting for records.
-                tokio::task::yield_now().await;
-                continue;
-            }
-            if Instant::now() >= deadline {
-                return;
-            }
-            self.wait_for_records(deadline).await;
+        if self.should_attach {
+            self.attach().await;
         }
+
+        while !self.must_end() {
+            let findings = self.visit_ready().await;
+            match self.next_step(findings) {
+                NextStep::Respond => return,
+                NextStep::AttachAgain => {
+                    tokio::task::yield_now().await;
+                    self.attach().await;
+                }
+                NextStep::ParkUntil(deadline) => self.wait_for_records(deadline).await,
+            }
+        }
+    }
+
+    fn next_step(&self, findings: RoundFindings) -> NextStep {
+        if !self.served.is_empty() || self.has_new_errors {
+            return NextStep::Respond;
+        }
+        if findings.has_closed_partition {
+            return NextStep::AttachAgain;
+        }
+
+        let deadline = if findings.is_loading { self.limits.load_deadline } else { self.limits.deadline };
+        if Instant::now() >= deadline { NextStep::Respond } else { NextStep::ParkUntil(deadline) }
     }
 
     /// Whether the fetch has to end without visiting partitions.
@@ -269,32 +326,52 @@ impl<'a> ShareFetch<'a> {
         }
     }
 
-    /// Acquires records from the ready partitions until the response is full. Returns whether a cold partition waits for its
-    /// records to be loaded from the bucket.
-    async fn visit_ready(&mut self) -> bool {
+    /// Runs one round: acquires records from the ready partitions until the response is full.
+    async fn visit_ready(&mut self) -> RoundFindings {
         let rules = self.session.group.refresh_rules(self.broker.as_ref());
         self.collect_ready_partitions();
 
         let waits_for_min_bytes = self.limits.min_bytes > 1 && Instant::now() < self.limits.deadline;
         if waits_for_min_bytes && !self.has_min_bytes(&rules).await {
             self.deferred.extend(self.ready.drain(..));
-            return false;
+            return RoundFindings::default();
         }
 
+        let mut cold = ColdPartitions::default();
+        let mut has_closed_partition = false;
         // A partition stays in the list during its visit, in case the request is cancelled.
         while self.has_room()
             && let Some(&id) = self.ready.front()
         {
-            if let Some(live) = self.session.attached(id)
-                && let Err(error) = self.visit(&live, &rules).await
-            {
-                self.detach(id);
-                self.report(id, Err(error));
+            if let Some(live) = self.session.attached(id) {
+                let result = self.visit(&live, &rules, &mut cold).await;
+                has_closed_partition |= matches!(result, Ok(VisitOutcome::Closed));
+                self.finish_visit(id, result);
             }
             self.ready.pop_front();
         }
 
-        self.start_cold_loads()
+        cold.start_loading(self.limits.max_bytes, self.session);
+        RoundFindings { has_closed_partition, is_loading: cold.is_any_waiting() }
+    }
+
+    /// Puts a visited partition where it waits for its next visit.
+    fn finish_visit(&mut self, id: PartitionId, result: Result<VisitOutcome, ShareError>) {
+        match result {
+            Ok(VisitOutcome::Served) => {
+                self.served.insert(id);
+            }
+            Ok(VisitOutcome::Deferred) => self.deferred.push(id),
+            Ok(VisitOutcome::Empty) => {}
+            Ok(VisitOutcome::OutOfReads) => {
+                self.session.queue.push(id);
+            }
+            Ok(VisitOutcome::Closed) => self.detach(id),
+            Err(error) => {
+                self.detach(id);
+                self.report(id, Err(error));
+            }
+        }
     }
 
     /// Puts the partitions of this round into `ready`, each once: first those of the session's queue, then those left over.
@@ -309,90 +386,84 @@ impl<'a> ShareFetch<'a> {
         self.limits.max_records > 0 && self.limits.max_bytes > 0
     }
 
-    /// Starts to load the next records of this round's cold partitions. Returns whether any partition waits for its load.
-    fn start_cold_loads(&mut self) -> bool {
-        let cold_partitions = std::mem::take(&mut self.cold);
-        let cold_logs = std::mem::take(&mut self.cold_logs);
-        start_loads(&cold_partitions, self.limits.max_bytes, |cold_partition, bytes| {
-            let partition = &cold_logs[cold_partition.at].log.partition;
-            partition.read_ahead(cold_partition.next_offset, bytes, &self.session.queue.notify)
-        });
-        cold_partitions.iter().any(ColdPartition::is_waiting)
+    /// Fails unless the partition's log is open, and this broker has its *lease*, the time-limited right to serve it.
+    fn check_leadership(&self, live: &LivePartition) -> Result<(), LogError> {
+        live.log.check(self.broker.as_ref(), self.leases)
     }
 
-    /// Whether the ready partitions have `min_bytes` of records. It is also true if one has an error or is cold, because only a
-    /// visit handles that.
-    ///
-    /// The session is registered as waiting with each partition before that is measured, so that further records wake the fetch.
+    /// Whether the wait for `min_bytes` is over: the ready partitions have that many, or one of them needs a visit anyway.
     async fn has_min_bytes(&self, rules: &GroupRules) -> bool {
-        let queue = &self.session.queue;
         let mut missing_bytes = self.limits.min_bytes;
         for live in self.ready.iter().filter_map(|id| self.session.attached(*id)) {
-            live.wait_for_more(queue);
-            // Asking for one record is enough, because only the first offset is needed.
-            let from = match live.supply(queue, 1, rules) {
-                Supply::Records(offsets) => offsets.start,
-                Supply::Nothing if live.log.check(self.broker.as_ref(), self.leases).is_ok() => continue,
-                // The partition is closed or has lost its lease.
-                Supply::Nothing | Supply::Closed => return true,
-            };
-
-            let read_result = live
-                .log
-                .partition
-                .fetch_buffered(from, missing_bytes, /* at_least_one */ true, rules.isolation, &queue.notify)
-                .await;
-            let Ok((log_read, cold_read)) = read_result else { return true };
-            if cold_read.is_some() {
-                return true;
-            }
-
-            missing_bytes = missing_bytes.saturating_sub(log_read.slice.len());
-            // A read stops before the visible end if the next batch is larger than the missing bytes, so there are enough.
-            let has_more_records = log_read.slice.next_offset < log_read.bounds.visible_end(rules.isolation);
-            if missing_bytes == 0 || has_more_records {
-                return true;
+            // The session registers before the partition is measured, so that all further records wake the fetch.
+            live.wait_for_more(&self.session.queue);
+            match self.measure(&live, missing_bytes, rules).await {
+                Contribution::Bytes(bytes) => missing_bytes -= bytes,
+                Contribution::Enough | Contribution::NeedsVisit => return true,
             }
         }
         false
     }
 
-    /// Reads a partition's log, and acquires records from it.
-    async fn visit(&mut self, live: &Arc<LivePartition>, rules: &GroupRules) -> Result<(), ShareError> {
+    /// Finds out how many of `missing_bytes` a partition has, without acquiring records.
+    async fn measure(&self, live: &Arc<LivePartition>, missing_bytes: usize, rules: &GroupRules) -> Contribution {
+        let queue = &self.session.queue;
+        // Asking for one record is enough, because only the first offset is needed.
+        let from = match live.supply(queue, 1, rules) {
+            Supply::Records(offsets) => offsets.start,
+            Supply::Nothing if self.check_leadership(live).is_ok() => return Contribution::Bytes(0),
+            Supply::Nothing | Supply::Closed => return Contribution::NeedsVisit,
+        };
+
+        let read_result = live
+            .log
+            .partition
+            .fetch_buffered(from, missing_bytes, /* at_least_one */ true, rules.isolation, &queue.notify)
+            .await;
+        let Ok((log_read, cold_read)) = read_result else { return Contribution::NeedsVisit };
+        if cold_read.is_some() {
+            return Contribution::NeedsVisit;
+        }
+
+        let bytes = log_read.slice.len();
+        // A read stops before the visible end if the next batch is larger than the missing bytes, so there are enough.
+        let has_more_records = log_read.slice.next_offset < log_read.bounds.visible_end(rules.isolation);
+        if bytes >= missing_bytes || has_more_records { Contribution::Enough } else { Contribution::Bytes(bytes) }
+    }
+
+    /// Reads a partition's log, and acquires records from it. A cold partition is added to `cold`.
+    async fn visit(
+        &mut self,
+        live: &Arc<LivePartition>,
+        rules: &GroupRules,
+        cold: &mut ColdPartitions,
+    ) -> Result<VisitOutcome, ShareError> {
         let id = live.id();
         let queue = &self.session.queue;
-        let log = &live.log;
         // The topic may have been deleted, or the client's permission removed, since the partition was attached.
         readable_topic(self.access, id)?;
 
         for attempt in 0..SHARE_READS_PER_VISIT {
             let mut offsets = match live.supply(queue, self.limits.max_records as u64, rules) {
                 Supply::Records(offsets) => offsets,
-                Supply::Nothing if log.check_open().is_ok() => {
-                    // There are no records now. A lost lease is still reported to the client.
-                    log.check(self.broker.as_ref(), self.leases)?;
-                    return Ok(());
-                }
-                // The log or the live state was closed, so the partition needs a new live state.
-                Supply::Nothing | Supply::Closed => {
-                    self.detach(id);
-                    self.should_attach = true;
-                    return Ok(());
+                Supply::Closed => return Ok(VisitOutcome::Closed),
+                Supply::Nothing if live.log.check_open().is_err() => return Ok(VisitOutcome::Closed),
+                Supply::Nothing => {
+                    // A lost lease is reported to the client even without records.
+                    self.check_leadership(live)?;
+                    return Ok(VisitOutcome::Empty);
                 }
             };
 
             // Reads cover at least 1, 2, 4, ... offsets, to get past long runs of offsets without records.
             let min_offset_count = 1 << attempt;
             offsets.end = offsets.end.max(offsets.start.saturating_add(min_offset_count));
-            match self.read_and_acquire(live, offsets, rules).await? {
-                ReadOutcome::Done => return Ok(()),
+            match self.read_and_acquire(live, offsets, rules, cold).await? {
+                ReadOutcome::EndVisit(outcome) => return Ok(outcome),
                 ReadOutcome::ReadAgain => {}
             }
         }
-
-        // All attempts have found nothing to deliver. The next round continues with this partition.
-        queue.push(id);
-        Ok(())
+        Ok(VisitOutcome::OutOfReads)
     }
 
     /// Makes one attempt of a visit: reads the batches at `offsets`, and acquires records from them.
@@ -401,8 +472,8 @@ impl<'a> ShareFetch<'a> {
         live: &Arc<LivePartition>,
         offsets: Range<i64>,
         rules: &GroupRules,
+        cold: &mut ColdPartitions,
     ) -> Result<ReadOutcome, ShareError> {
-        let id = live.id();
         let queue = &self.session.queue;
         let log = &live.log;
         let from = offsets.start;
@@ -414,7 +485,7 @@ impl<'a> ShareFetch<'a> {
             .list_batches(offsets, self.limits.max_bytes, at_least_one, rules.isolation, &queue.notify)
             .await;
         // This is checked after the read: another broker may have taken over while this one was suspended.
-        log.check(self.broker.as_ref(), self.leases)?;
+        self.check_leadership(live)?;
         let list = match read_result {
             Ok(list) => list,
             // Retention has moved the log start offset. The next attempt reads from the new one.
@@ -429,21 +500,9 @@ impl<'a> ShareFetch<'a> {
             return Ok(ReadOutcome::ReadAgain);
         }
 
-        if let Some(read) = list.cold {
-            self.cold.push(ColdPartition {
-                at: self.cold_logs.len(),
-                next_offset: list.next_offset,
-                has_records,
-                read,
-            });
-            self.cold_logs.push(live.clone());
-        }
-        if has_records {
-            self.served.insert(id);
-        } else {
-            self.deferred.push(id);
-        }
-        Ok(ReadOutcome::Done)
+        cold.add_if_cold(live, list, has_records);
+        let outcome = if has_records { VisitOutcome::Served } else { VisitOutcome::Deferred };
+        Ok(ReadOutcome::EndVisit(outcome))
     }
 
     /// Locks records of the batches that were read from the offset `from`, and adds them to the response.
@@ -455,7 +514,10 @@ impl<'a> ShareFetch<'a> {
         let request = AcquireRequest { member: self.session.holder(), mode, max_records, batch_size };
 
         let now = Instant::now().into_std();
-        let ranges = live.change(|state, config| state.acquire(&request, &read, config, now)).unwrap_or_default();
+        let Some(ranges) = live.change(|state, config| state.acquire(&request, &read, config, now)) else {
+            // The state was closed during the read.
+            return false;
+        };
         let Some(first_range) = ranges.first() else { return false };
         let last_range = &ranges[ranges.len() - 1];
 

@@ -15,10 +15,10 @@ use futures_util::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep_until};
 
-use super::Broker;
 use super::coordinator::{is_refusal, write_states};
 use super::group::LiveGroup;
 use super::live::{LivePartition, WriteOutcome};
+use super::{Broker, ShareStateWrite};
 use crate::limits::{
     SHARE_EXPIRY_INTERVAL, SHARE_STATE_CHECK_INTERVAL, SHARE_STATE_RETRY_PAUSE, SHARE_STATE_TIMEOUT, SHARE_WRITE_BYTES,
     SHARE_WRITES_IN_FLIGHT,
@@ -31,8 +31,15 @@ const WRITE_OVERHEAD_BYTES: usize = 100;
 /// A partition in a write.
 struct WrittenPartition {
     live: Arc<LivePartition>,
-    /// The partition's sequence number that the write confirms if it succeeds.
+    /// A partition numbers its changes and checks. A successful write confirms them up to this number.
     sequence: u64,
+}
+
+/// A write that is not sent yet.
+struct PreparedWrite {
+    partitions: Vec<WrittenPartition>,
+    /// The request's entry for each of `partitions`.
+    entries: Vec<ShareStateWrite>,
 }
 
 struct FinishedWrite {
@@ -48,7 +55,7 @@ pub(super) struct GroupTask {
     writes: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
     /// After a failed write, no other starts before this time.
     paused_until: Option<Instant>,
-    /// When the current series of failed writes began, or when it was last logged. `None` while writes succeed.
+    /// Since when writes have been failing without a warning in the log. `None` while writes succeed.
     failing_since: Option<Instant>,
     /// When all states are checked next.
     next_check: Instant,
@@ -81,7 +88,7 @@ impl GroupTask {
         let group = self.group.clone();
         let stopping = self.broker.parts().stopping.child_token();
         let mut stop_signal = pin!(stopping.cancelled());
-        let mut is_stopping = false;
+        let mut has_seen_stop = false;
         let mut timer = pin!(sleep_until(self.next_check));
 
         loop {
@@ -102,7 +109,7 @@ impl GroupTask {
                 () = group.notify.notified() => {}
                 () = &mut timer => self.run_timers(),
                 // A stopping broker wakes the task once, because the group may then be removed although it has partitions.
-                () = &mut stop_signal, if !is_stopping => is_stopping = true,
+                () = &mut stop_signal, if !has_seen_stop => has_seen_stop = true,
             }
         }
     }
@@ -137,6 +144,7 @@ impl GroupTask {
 
         if self.next_check <= now {
             self.next_check = now + SHARE_STATE_CHECK_INTERVAL;
+            // A check is sent as part of a write.
             for partition in &self.group.partitions() {
                 partition.request_check();
             }
@@ -145,44 +153,43 @@ impl GroupTask {
 
     /// Starts writes until none is due or too many are in flight. Starts none during the pause after a failure.
     fn start_due_writes(&mut self) {
-        while self.paused_until.is_none() && self.writes.len() < SHARE_WRITES_IN_FLIGHT {
-            let has_started = self.start_write();
-            if !has_started {
-                break;
-            }
+        while self.paused_until.is_none()
+            && self.writes.len() < SHARE_WRITES_IN_FLIGHT
+            && let Some(write) = self.prepare_write()
+        {
+            self.start_write(write);
         }
     }
 
-    /// Starts one write with the next partitions that the group has scheduled, and removes those among them that are unused.
-    /// Returns false if there was nothing to write.
-    fn start_write(&mut self) -> bool {
+    /// Fills one write from the group's queue of due partitions. Returns `None` if none of them has anything to write.
+    fn prepare_write(&self) -> Option<PreparedWrite> {
         let mut partitions = Vec::new();
-        let mut writes = Vec::new();
+        let mut entries = Vec::new();
         let mut bytes = 0;
         while bytes < SHARE_WRITE_BYTES
             && let Some(live) = self.group.next_due()
         {
             match live.take_work(&self.broker) {
-                Some(write) => {
-                    bytes += WRITE_OVERHEAD_BYTES + write.snapshot.as_ref().map_or(0, Snapshot::encoded_len);
-                    partitions.push(WrittenPartition { live, sequence: write.sequence });
-                    writes.push(write);
+                Some(entry) => {
+                    bytes += WRITE_OVERHEAD_BYTES + entry.snapshot.as_ref().map_or(0, Snapshot::encoded_len);
+                    partitions.push(WrittenPartition { live, sequence: entry.sequence });
+                    entries.push(entry);
                 }
+                // It has nothing to write. A partition also becomes due when it is no longer used.
                 None => self.group.remove_partition_if_unused(&live),
             }
         }
-        if writes.is_empty() {
-            return false;
-        }
+        if entries.is_empty() { None } else { Some(PreparedWrite { partitions, entries }) }
+    }
 
+    fn start_write(&mut self, PreparedWrite { partitions, entries }: PreparedWrite) {
         let broker = self.broker.clone();
         let group = self.group.name.clone();
         let write = async move {
-            let results = write_states(broker.as_ref(), group, writes).await;
+            let results = write_states(broker.as_ref(), group, entries).await;
             FinishedWrite { partitions, results }
         };
         self.writes.push(write.boxed());
-        true
     }
 
     /// Passes the coordinator's answer on to each partition. A state that it has refused is outdated, and is closed.

@@ -10,8 +10,8 @@
 //! Sessions *subscribe* to the partition, and are identified by their ready queues. A session whose fetch finds no records *waits*.
 //! When there are records again, the partition adds itself to the queues of waiting sessions, until that wakes a sleeping fetch.
 //!
-//! Three methods wake sessions. `wake_next` takes the lock and calls `wake_first`, which wakes one fetch if there are records.
-//! `wake_all` tells every session even without records, so that their fetches notice an error.
+//! A record that was rejected or has reached the delivery limit may need a *dead letter*, a record about it in another topic.
+//! A separate task writes these letters, and then finishes the failed records.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -52,7 +52,16 @@ enum Phase {
     Closed,
 }
 
-/// The delivery state, and the progress of storing it with the coordinator.
+struct Loaded {
+    state: SharePartition,
+    /// The epoch that the coordinator gave with the load. It refuses writes with an outdated one.
+    state_epoch: u64,
+    progress: WriteProgress,
+    /// The task that is writing dead letters, if there is one.
+    dead_letters: Option<AbortOnDropHandle<()>>,
+}
+
+/// How far the coordinator has confirmed the changes and checks.
 ///
 /// An example of how the four sequence numbers move:
 ///
@@ -64,22 +73,18 @@ enum Phase {
 /// | Write 1 fails.                   | 1         | 1        | 0      | 0           |
 /// | A check is requested.            | 1         | 2        | 0      | 0           |
 /// | Write 2 begins, and succeeds.    | 1         | 2        | 2      | 2           |
-struct Loaded {
-    state: SharePartition,
-    /// The epoch that the coordinator gave with the load. It refuses writes with an outdated one.
-    state_epoch: u64,
+#[derive(Default)]
+struct WriteProgress {
     /// The sequence number of the last change.
     changed: u64,
     /// The sequence number of the last change or check.
     wanted: u64,
-    /// The sequence number of the last write that began.
+    /// The numbers up to this one need no new write: they are confirmed, or a write with them is in flight.
     sent: u64,
     /// The sequence number of the last write that succeeded.
     confirmed: u64,
     /// Each waiter is told when its sequence number is confirmed.
     waiters: Vec<ConfirmationWaiter>,
-    /// The task that is writing dead letters, if there is one.
-    dead_letters: Option<AbortOnDropHandle<()>>,
 }
 
 /// A caller that waits for a [`Confirmation`].
@@ -157,10 +162,25 @@ impl Inner {
         }
     }
 
+    fn has_waiting_session(&self) -> bool {
+        self.subscribers.iter().any(|subscriber| subscriber.is_waiting)
+    }
+
+    /// Adds the partition to the queues of the waiting sessions in turn, until one of them has a sleeping fetch to wake.
+    fn offer_to_waiting_sessions(&mut self, id: PartitionId) {
+        for subscriber in self.subscribers.iter_mut().filter(|subscriber| subscriber.is_waiting) {
+            subscriber.is_waiting = false;
+            let has_woken_fetch = subscriber.queue.push(id);
+            if has_woken_fetch {
+                return;
+            }
+        }
+    }
+
     /// Whether the group's task has a state or dead letters to write.
     fn has_work(&self) -> bool {
         let Phase::Loaded(loaded) = &self.phase else { return false };
-        loaded.is_write_due() || loaded.has_new_dead_letters()
+        loaded.progress.is_write_due() || loaded.has_new_dead_letters()
     }
 
     /// Whether the partition can be dropped without losing a subscriber, an unstored change, a lock, a delay or a dead letter.
@@ -168,7 +188,7 @@ impl Inner {
         match &self.phase {
             Phase::NotLoaded => self.subscribers.is_empty(),
             Phase::Loaded(loaded) => {
-                self.subscribers.is_empty() && !loaded.has_unstored_change() && loaded.state.is_idle()
+                self.subscribers.is_empty() && !loaded.progress.has_unstored_change() && loaded.state.is_idle()
             }
             Phase::Closed => true,
         }
@@ -177,18 +197,43 @@ impl Inner {
 
 impl Loaded {
     fn new(state: SharePartition, state_epoch: u64, is_stored: bool) -> Self {
-        // A state that is not stored counts as the first change.
-        let sequence = if is_stored { 0 } else { 1 };
-        Self {
-            state,
-            state_epoch,
-            changed: sequence,
-            wanted: sequence,
-            sent: 0,
-            confirmed: 0,
-            waiters: Vec::new(),
-            dead_letters: None,
+        let mut progress = WriteProgress::default();
+        if !is_stored {
+            progress.add_change();
         }
+        Self { state, state_epoch, progress, dead_letters: None }
+    }
+
+    /// Makes a write due if the state has changed since the last call.
+    fn note_change(&mut self) {
+        let has_changed = self.state.take_change();
+        if has_changed {
+            self.progress.add_change();
+        }
+    }
+
+    /// Builds the write that carries all changes and checks so far, and notes it as sent.
+    fn begin_write(&mut self, id: PartitionId) -> ShareStateWrite {
+        let sequence = self.progress.mark_all_sent();
+        // Without a change, the write only checks the state epoch.
+        let snapshot = if self.progress.has_unstored_change() { Some(self.state.snapshot()) } else { None };
+        ShareStateWrite { topic: id.topic, partition: id.index, state_epoch: self.state_epoch, sequence, snapshot }
+    }
+
+    /// Whether dead letters are due, and no task is writing any.
+    fn has_new_dead_letters(&self) -> bool {
+        self.dead_letters.is_none() && self.state.dead_letters().next().is_some()
+    }
+}
+
+impl WriteProgress {
+    fn add_change(&mut self) {
+        self.wanted += 1;
+        self.changed = self.wanted;
+    }
+
+    fn add_check(&mut self) {
+        self.wanted += 1;
     }
 
     /// Whether there is a change or check that no write has carried yet, or whose write has failed.
@@ -200,18 +245,10 @@ impl Loaded {
         self.changed > self.confirmed
     }
 
-    /// Builds the write that carries all changes and checks so far, and notes it as sent.
-    fn begin_write(&mut self, id: PartitionId) -> ShareStateWrite {
+    /// Notes that a write begins, and returns its sequence number.
+    fn mark_all_sent(&mut self) -> u64 {
         self.sent = self.wanted;
-        // Without a change, the write only checks the state epoch.
-        let snapshot = if self.has_unstored_change() { Some(self.state.snapshot()) } else { None };
-        ShareStateWrite {
-            topic: id.topic,
-            partition: id.index,
-            state_epoch: self.state_epoch,
-            sequence: self.sent,
-            snapshot,
-        }
+        self.sent
     }
 
     /// Makes a new write due, unless another one has already taken the place of the failed one.
@@ -234,15 +271,6 @@ impl Loaded {
         self.waiters.shrink_to_fit();
     }
 
-    /// Takes the next sequence number if the state has changed since the last call, which makes a write due.
-    fn note_change(&mut self) {
-        let has_changed = self.state.take_change();
-        if has_changed {
-            self.wanted += 1;
-            self.changed = self.wanted;
-        }
-    }
-
     fn confirmation(&mut self) -> Confirmation {
         if self.wanted <= self.confirmed {
             return Confirmation::Confirmed;
@@ -253,11 +281,6 @@ impl Loaded {
         self.waiters.retain(|waiter| !waiter.sender.is_closed());
         self.waiters.push(ConfirmationWaiter { sequence: self.wanted, sender });
         Confirmation::Pending(receiver)
-    }
-
-    /// Whether dead letters are due, and no task is writing any.
-    fn has_new_dead_letters(&self) -> bool {
-        self.dead_letters.is_none() && self.state.dead_letters().next().is_some()
     }
 }
 
@@ -298,19 +321,23 @@ impl LivePartition {
         let rules = self.group.rules();
         let mut inner = self.inner.lock();
         if matches!(inner.phase, Phase::NotLoaded) {
-            // `count` moves the state's counters into the metrics.
-            self.count(&mut loaded.state, &rules.delivery);
-            loaded.note_change();
+            self.account_for_change(&mut loaded, &rules.delivery);
             inner.phase = Phase::Loaded(loaded);
             self.schedule_if_due(&mut inner);
         }
+    }
+
+    /// Moves the state's counters into the metrics, and makes a write due if the state has changed.
+    fn account_for_change(&self, loaded: &mut Loaded, config: &DeliveryConfig) {
+        self.count(&mut loaded.state, config);
+        loaded.note_change();
     }
 
     /// Schedules a check. If the coordinator finds that the stored state was reset or deleted, the partition is closed.
     pub(super) fn request_check(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
         if let Phase::Loaded(loaded) = &mut inner.phase {
-            loaded.wanted += 1;
+            loaded.progress.add_check();
             self.schedule_if_due(&mut inner);
         }
     }
@@ -318,7 +345,7 @@ impl LivePartition {
     /// Returns a confirmation of all changes and checks so far, or `None` if the state is not loaded, or closed.
     pub(super) fn confirmation(&self) -> Option<Confirmation> {
         let Phase::Loaded(loaded) = &mut self.inner.lock().phase else { return None };
-        Some(loaded.confirmation())
+        Some(loaded.progress.confirmation())
     }
 
     /// Calls `inspect` with the state, if that is loaded.
@@ -339,8 +366,7 @@ impl LivePartition {
         let Phase::Loaded(loaded) = &mut inner.phase else { return None };
 
         let result = change(&mut loaded.state, &rules.delivery);
-        self.count(&mut loaded.state, &rules.delivery);
-        loaded.note_change();
+        self.account_for_change(loaded, &rules.delivery);
 
         if let Some(timeout) = loaded.state.next_timeout(&rules.delivery) {
             self.group.note_timeout(timeout.into());
@@ -384,27 +410,20 @@ impl LivePartition {
         self.wake_first(&mut self.inner.lock(), &rules);
     }
 
-    /// If records can be acquired, tells the waiting sessions in turn, until one of them has a sleeping fetch to wake.
+    /// Does the work of [`Self::wake_next`], for a caller that holds the lock.
     fn wake_first(&self, inner: &mut Inner, rules: &GroupRules) {
         let Phase::Loaded(loaded) = &inner.phase else { return };
-        if !inner.subscribers.iter().any(|subscriber| subscriber.is_waiting) {
-            return;
-        }
-        let readable_end = self.log.partition.bounds().visible_end(rules.isolation);
-        if loaded.state.acquirable(readable_end, &rules.delivery) == 0 {
-            return;
-        }
-
-        for subscriber in inner.subscribers.iter_mut().filter(|subscriber| subscriber.is_waiting) {
-            subscriber.is_waiting = false;
-            let has_woken_fetch = subscriber.queue.push(self.id());
-            if has_woken_fetch {
-                return;
-            }
+        if inner.has_waiting_session() && self.has_acquirable_records(&loaded.state, rules) {
+            inner.offer_to_waiting_sessions(self.id());
         }
     }
 
-    /// Adds the partition to the ready queues of all sessions, so that their fetches look at it again.
+    fn has_acquirable_records(&self, state: &SharePartition, rules: &GroupRules) -> bool {
+        let readable_end = self.log.partition.bounds().visible_end(rules.isolation);
+        state.acquirable(readable_end, &rules.delivery) > 0
+    }
+
+    /// Adds the partition to the ready queues of all sessions, even without records, so that their fetches notice an error.
     pub(super) fn wake_all(&self) {
         for subscriber in &self.inner.lock().subscribers {
             subscriber.queue.push(self.id());
@@ -454,7 +473,7 @@ impl LivePartition {
             loaded.dead_letters = Some(AbortOnDropHandle::new(task));
         }
 
-        if loaded.is_write_due() { Some(loaded.begin_write(self.id())) } else { None }
+        if loaded.progress.is_write_due() { Some(loaded.begin_write(self.id())) } else { None }
     }
 
     /// Takes the outcome of the write with this sequence number. Writes can finish out of order.
@@ -463,8 +482,8 @@ impl LivePartition {
         let Phase::Loaded(loaded) = &mut inner.phase else { return };
 
         match outcome {
-            WriteOutcome::Stored => loaded.confirm_up_to(sequence),
-            WriteOutcome::Failed => loaded.note_failed_write(sequence),
+            WriteOutcome::Stored => loaded.progress.confirm_up_to(sequence),
+            WriteOutcome::Failed => loaded.progress.note_failed_write(sequence),
         }
 
         self.schedule_if_due(&mut inner);
@@ -480,16 +499,19 @@ impl LivePartition {
 
         self.group.refresh_rules(broker.as_ref());
         self.change(|state, _| {
+            // Both calls finish only records that still wait for a letter. `discard` also counts them, so it comes first.
             for range in ranges_without_letters {
                 state.discard(range.offsets);
             }
-            // This skips the records that were just discarded.
             for range in due_ranges {
                 state.archive(range.offsets);
             }
         });
+        self.forget_dead_letter_task();
+    }
 
-        // This task is done, so another one may start for the dead letters that have become due in the meantime.
+    /// Lets another task start, for the dead letters that have become due in the meantime.
+    fn forget_dead_letter_task(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
         if let Phase::Loaded(loaded) = &mut inner.phase {
             loaded.dead_letters = None;

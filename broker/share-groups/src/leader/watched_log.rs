@@ -32,6 +32,14 @@ pub(super) struct WatchedLog {
     readers: Mutex<Vec<Weak<LivePartition>>>,
 }
 
+/// Why a log is no longer watched.
+enum WatchEnd {
+    /// No reader was left, and the log has been unregistered.
+    Unused,
+    /// The partition has failed, is closed, or has another leader epoch.
+    PartitionLost,
+}
+
 impl WatchedLog {
     /// Creates a reader with `create`, and adds it to the partition's watched log. The first reader starts the log's task.
     pub(super) fn add_reader(
@@ -49,9 +57,7 @@ impl WatchedLog {
 
         let mut logs = broker.leader().logs.lock();
         let log = match logs.get(&new_log.partition.id()) {
-            Some(log) if Arc::ptr_eq(&log.partition, &new_log.partition) && log.leader_epoch == leader_epoch => {
-                log.clone()
-            }
+            Some(log) if log.is_same_as(&new_log) => log.clone(),
             // The partition is not watched yet, or it has been reopened or has a new leader epoch.
             _ => {
                 let log = Arc::new(new_log);
@@ -66,7 +72,12 @@ impl WatchedLog {
         Ok(live)
     }
 
-    /// Fails unless the partition is still open in the same leader epoch, and this broker has its lease.
+    fn is_same_as(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.partition, &other.partition) && self.leader_epoch == other.leader_epoch
+    }
+
+    /// Fails unless the partition is still open in the same leader epoch, and this broker has its *lease*, the time-limited
+    /// right to serve it. With `ConfirmedLeases::NONE`, only a lease that is valid now counts.
     pub(super) fn check(&self, broker: &dyn Broker, leases: &ConfirmedLeases) -> Result<(), LogError> {
         self.check_open()?;
         broker.check_lease(&self.topic, self.partition.id().index, leases)
@@ -80,6 +91,21 @@ impl WatchedLog {
 
     /// The log's task. `changes` reports new records, and a failure of the partition.
     async fn run(self: Arc<Self>, broker: Arc<dyn Broker>, mut changes: watch::Receiver<DurableEnd>) {
+        match self.keep_readers_informed(broker.as_ref(), &mut changes).await {
+            WatchEnd::Unused => {}
+            WatchEnd::PartitionLost => {
+                self.unregister(&mut broker.leader().logs.lock());
+                self.for_each_reader(|live| live.close());
+            }
+        }
+    }
+
+    /// Wakes one fetch of each reader when records arrive, and checks the lease and the log start offset at intervals.
+    async fn keep_readers_informed(
+        self: &Arc<Self>,
+        broker: &dyn Broker,
+        changes: &mut watch::Receiver<DurableEnd>,
+    ) -> WatchEnd {
         let mut checks = interval_at(Instant::now() + SHARE_LOG_CHECK_INTERVAL, SHARE_LOG_CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut log_start = self.partition.bounds().log_start;
@@ -88,23 +114,21 @@ impl WatchedLog {
             tokio::select! {
                 changed = changes.changed() => {
                     if changed.is_err() || changes.borrow().failed.is_some() {
-                        break;
+                        return WatchEnd::PartitionLost;
                     }
                     self.for_each_reader(|live| live.wake_next());
                 }
                 _ = checks.tick() => {
-                    let is_unregistered = self.unregister_if_unused(broker.as_ref());
+                    let is_unregistered = self.unregister_if_unused(broker);
                     if is_unregistered {
-                        return;
+                        return WatchEnd::Unused;
                     }
-                    self.wake_readers_if_lease_is_lost(broker.as_ref());
+                    self.wake_readers_if_lease_is_lost(broker);
                     log_start = self.pass_on_log_start(log_start);
                 }
             }
         }
-
-        self.unregister(&mut broker.leader().logs.lock());
-        self.for_each_reader(|live| live.close());
+        WatchEnd::PartitionLost
     }
 
     /// Without the lease, all fetches are woken to report the error. The readers are not closed, so that members

@@ -69,6 +69,12 @@ pub struct AcquiredRange {
     pub delivery_count: i16,
 }
 
+impl AcquiredRange {
+    fn new(offsets: &Range<i64>, delivery_count: i16) -> Self {
+        Self { first_offset: offsets.start, last_offset: offsets.end - 1, delivery_count }
+    }
+}
+
 impl SharePartition {
     /// The offset from which to read the log, or `None` while the limit of locks is reached. It may be beyond the log's end.
     pub fn next_offset(&self, config: &DeliveryConfig) -> Option<i64> {
@@ -115,16 +121,10 @@ impl SharePartition {
                     self.is_changed = true;
                     Delivery::FINISHED
                 }
-                Step::Deliver { earlier: earlier_deliveries, first: first_delivery } => {
+                Step::Deliver { earlier: earlier_deliveries, first: first_delivery, .. } => {
+                    self.count_delivery(&offsets, earlier_deliveries);
                     let count = earlier_deliveries.saturating_add(1);
-                    let counters = self.counters.get_or_insert_default();
-                    if earlier_deliveries > 0 {
-                        counters.redelivered += len(&offsets) as u64;
-                    }
-
-                    let first_offset = offsets.start;
-                    let last_offset = offsets.end - 1;
-                    acquired_ranges.push(AcquiredRange { first_offset, last_offset, delivery_count: count });
+                    acquired_ranges.push(AcquiredRange::new(&offsets, count));
 
                     let state =
                         State::Acquired { member: Arc::clone(request.member), until: now + config.lock_duration };
@@ -138,6 +138,13 @@ impl SharePartition {
         self.window.change(&changes, |span, delivery| span.delivery = delivery.clone());
         acquired_ranges
     }
+
+    fn count_delivery(&mut self, offsets: &Range<i64>, earlier_deliveries: i16) {
+        let counters = self.counters.get_or_insert_default();
+        if earlier_deliveries > 0 {
+            counters.redelivered += len(offsets) as u64;
+        }
+    }
 }
 
 /// Plans an acquisition without changing the window. The steps are in the order of their offsets.
@@ -147,7 +154,8 @@ fn plan_steps(
     read: &LogRead<'_>,
     config: &DeliveryConfig,
 ) -> Vec<PlannedStep> {
-    let mut selection = Selection { request, config, start: window.start(), steps: Vec::new(), taken: 0, piece: None };
+    let budget = Budget { request, config, start: window.start(), taken: 0 };
+    let mut selection = Selection { request, config, steps: Vec::new(), budget };
     // The steps are valid whether the walk has reached the end of the read or has stopped at a limit.
     let _ = selection.select(window, read);
     selection.steps
@@ -193,7 +201,15 @@ enum Step {
         earlier: i16,
         /// The first of those deliveries, if there was one.
         first: Option<FirstDelivery>,
+        /// The size limit after repeated failures. It follows from the other two fields, by [`piece_size`].
+        piece: Option<i64>,
     },
+}
+
+impl Step {
+    fn is_piece(&self) -> bool {
+        matches!(self, Self::Deliver { piece: Some(_), .. })
+    }
 }
 
 struct PlannedStep {
@@ -224,13 +240,8 @@ struct AvailableRecords<'a> {
 struct Selection<'a> {
     request: &'a AcquireRequest<'a>,
     config: &'a DeliveryConfig,
-    /// The start offset after the steps so far.
-    start: i64,
     steps: Vec<PlannedStep>,
-    /// The number of records that the steps so far deliver.
-    taken: i64,
-    /// The size limit, if this is a delivery after repeated failures.
-    piece: Option<i64>,
+    budget: Budget<'a>,
 }
 
 impl Selection<'_> {
@@ -264,7 +275,7 @@ impl Selection<'_> {
             return ControlFlow::Continue(());
         }
 
-        let records_before_batch = self.taken;
+        let records_before_batch = self.budget.taken;
         // All offsets after the window are treated as one more span.
         let new_span = Span { offsets: window.end()..i64::MAX, delivery: Delivery::NEW };
         let spans = window.spans_from(offsets.start).iter().chain([&new_span]);
@@ -273,7 +284,7 @@ impl Selection<'_> {
             match span.delivery.state {
                 State::Available if content == Content::Records => {
                     let is_new = overlap.start >= window.end();
-                    let is_batch_begun = self.taken > records_before_batch;
+                    let is_batch_begun = self.budget.taken > records_before_batch;
                     self.deliver(&AvailableRecords {
                         offsets: overlap,
                         delivery: &span.delivery,
@@ -283,16 +294,69 @@ impl Selection<'_> {
                 }
                 // These offsets have no records for consumers, so they are finished without a delivery.
                 State::Available => {
-                    self.pass(&overlap);
+                    self.budget.pass(&overlap);
                     self.push(overlap, Step::Skip);
                 }
-                State::Finished => self.pass(&overlap),
+                State::Finished => self.budget.pass(&overlap),
                 State::Acquired { .. } | State::Delayed { .. } | State::AwaitingDeadLetter(_) => {}
             }
         }
         ControlFlow::Continue(())
     }
 
+    /// Plans to deliver as many of the records as the limits allow. Breaks unless that is all of them.
+    fn deliver(&mut self, records: &AvailableRecords<'_>) -> ControlFlow<()> {
+        let AvailableRecords { offsets, delivery, .. } = records;
+        let piece = piece_size(delivery, self.config);
+        let step = Step::Deliver { earlier: delivery.count, first: delivery.first.clone(), piece };
+        if !self.may_join_plan(&step) {
+            return ControlFlow::Break(());
+        }
+
+        let record_count = self.budget.room_at(records, piece).min(len(offsets));
+        if record_count > 0 {
+            self.budget.taken += record_count;
+            self.push(offsets.start..offsets.start + record_count, step);
+        }
+        if record_count == len(offsets) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    /// A piece has only records with the same delivery count and the same first delivery. Other deliveries may be mixed.
+    fn may_join_plan(&self, step: &Step) -> bool {
+        let Some(last_delivery) = self.steps.iter().rfind(|planned| planned.step != Step::Skip) else { return true };
+        let involves_piece = step.is_piece() || last_delivery.step.is_piece();
+        !involves_piece || last_delivery.step == *step
+    }
+
+    /// Adds a step, or extends the last one if it is the same and directly before.
+    /// With `BatchOptimized`, a step of first deliveries is not extended once it has the request's `batch_size`.
+    fn push(&mut self, offsets: Range<i64>, step: Step) {
+        let has_size_limit =
+            self.request.mode == AcquireMode::BatchOptimized && matches!(step, Step::Deliver { earlier: 0, .. });
+
+        if let Some(last) = self.steps.last_mut() {
+            let continues_last = last.offsets.end == offsets.start && last.step == step;
+            let is_last_full = has_size_limit && len(&last.offsets) >= i64::from(self.request.batch_size);
+            if continues_last && !is_last_full {
+                last.offsets.end = offsets.end;
+                return;
+            }
+        }
+        self.steps.push(PlannedStep { offsets, step });
+    }
+}
+
+/// How much of the three limits the planned steps have used.
+struct Budget<'a> {
+    request: &'a AcquireRequest<'a>,
+    config: &'a DeliveryConfig,
+    /// The start offset after the steps so far.
+    start: i64,
+    /// The number of records that the steps so far deliver.
+    taken: i64,
+}
+
+impl Budget<'_> {
     /// Moves the planned start offset past these finished offsets, if they begin at it. That also raises the lock limit.
     fn pass(&mut self, offsets: &Range<i64>) {
         if offsets.start == self.start {
@@ -300,42 +364,14 @@ impl Selection<'_> {
         }
     }
 
-    /// Plans to deliver as many of the records as the limits allow. Breaks unless that is all of them.
-    fn deliver(&mut self, records: &AvailableRecords<'_>) -> ControlFlow<()> {
-        let AvailableRecords { offsets, delivery, .. } = records;
-        let step = Step::Deliver { earlier: delivery.count, first: delivery.first.clone() };
-        let piece = piece_size(delivery, self.config);
-        let involves_piece = piece.is_some() || self.piece.is_some();
-        if self.taken == 0 {
-            // The first records decide whether this acquisition is a piece.
-            self.piece = piece;
-        } else if involves_piece && self.differs_from_last_delivery(&step) {
-            // A piece has only records with the same delivery count and the same first delivery.
-            return ControlFlow::Break(());
-        }
-
-        let record_count = self.room_at(records).min(len(offsets));
-        if record_count > 0 {
-            self.taken += record_count;
-            self.push(offsets.start..offsets.start + record_count, step);
-        }
-        if record_count == len(offsets) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    }
-
-    /// Whether the last step that delivers records differs from `step`.
-    fn differs_from_last_delivery(&self, step: &Step) -> bool {
-        let last_delivery = self.steps.iter().rev().find(|planned| planned.step != Step::Skip);
-        last_delivery.is_some_and(|planned| planned.step != *step)
-    }
-
     /// How many more records the three limits allow, from the first of `records` on.
     /// The result is negative if a limit is exceeded already.
-    fn room_at(&self, records: &AvailableRecords<'_>) -> i64 {
+    fn room_at(&self, records: &AvailableRecords<'_>, piece: Option<i64>) -> i64 {
         let mut room = self.room_in_request(records.is_batch_begun);
         if records.is_new {
             room = room.min(self.room_below_lock_limit(records.offsets.start));
         }
-        if let Some(piece_size) = self.piece {
+        if let Some(piece_size) = piece {
             room = room.min(piece_size - self.taken);
         }
         room
@@ -359,22 +395,5 @@ impl Selection<'_> {
             AcquireMode::BatchOptimized => room + MAX_BATCH_OVERSHOOT,
             AcquireMode::RecordLimit => room,
         }
-    }
-
-    /// Adds a step, or extends the last one if it is the same and directly before.
-    /// With `BatchOptimized`, a step of first deliveries is not extended once it has the request's `batch_size`.
-    fn push(&mut self, offsets: Range<i64>, step: Step) {
-        let has_size_limit =
-            self.request.mode == AcquireMode::BatchOptimized && matches!(step, Step::Deliver { earlier: 0, .. });
-
-        if let Some(last) = self.steps.last_mut() {
-            let continues_last = last.offsets.end == offsets.start && last.step == step;
-            let is_last_full = has_size_limit && len(&last.offsets) >= i64::from(self.request.batch_size);
-            if continues_last && !is_last_full {
-                last.offsets.end = offsets.end;
-                return;
-            }
-        }
-        self.steps.push(PlannedStep { offsets, step });
     }
 }

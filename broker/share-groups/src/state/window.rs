@@ -150,18 +150,12 @@ impl Window {
             let mut rest = Some(span);
             while let Some(mut part) = rest {
                 remaining_changes = changes_from(remaining_changes, part.offsets.start);
-                rest = match remaining_changes.first() {
-                    // The next change covers the beginning of the part.
-                    Some((offsets, change)) if offsets.start <= part.offsets.start => {
-                        let after_change = part.split_off(offsets.end);
-                        apply(&mut part, change);
-                        after_change
-                    }
-                    // The part stays as it is up to the next change.
-                    Some((offsets, _)) => part.split_off(offsets.start),
-                    // No change is left, so the whole part stays as it is.
-                    None => None,
-                };
+                let PartPlan { end, change } = plan_first_part(&part.offsets, remaining_changes);
+
+                rest = part.split_off(end);
+                if let Some(change) = change {
+                    apply(&mut part, change);
+                }
                 self.push(part);
             }
         }
@@ -170,6 +164,22 @@ impl Window {
             // An idle partition keeps no allocation.
             self.spans = Vec::new();
         }
+    }
+}
+
+/// Where a part of a span ends, and the value of the change that covers it, if one does.
+struct PartPlan<'a, T> {
+    end: i64,
+    change: Option<&'a T>,
+}
+
+/// Plans the part of `offsets` up to the next bound of a change. All `changes` end after the start of `offsets`.
+fn plan_first_part<'a, T>(offsets: &Range<i64>, changes: &'a [(Range<i64>, T)]) -> PartPlan<'a, T> {
+    let Some((changed_offsets, change)) = changes.first() else { return PartPlan { end: offsets.end, change: None } };
+    if changed_offsets.start <= offsets.start {
+        PartPlan { end: changed_offsets.end.min(offsets.end), change: Some(change) }
+    } else {
+        PartPlan { end: changed_offsets.start.min(offsets.end), change: None }
     }
 }
 

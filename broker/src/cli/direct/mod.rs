@@ -22,6 +22,7 @@ const VERIFY_TIME: Duration = Duration::from_secs(20);
 
 pub(super) struct DirectAccess;
 
+/// Opens a bucket with the standard credentials, or with Terraform's if the standard ones cannot read `public/ca.pem`.
 async fn open(url: &str) -> lockgate_client::Result<Bucket> {
     Ok(url.parse::<ClusterUrl>()?.open_as_client("public/ca.pem").await?)
 }
@@ -40,6 +41,7 @@ async fn open_target(url: &str, transfer: &Transfer) -> lockgate_client::Result<
     let bucket = open(url).await?;
 
     let source_url: ClusterUrl = transfer.from.parse()?;
+    // The copier makes server-side copies. It is `None` if the store cannot make them.
     let copier = target_url.copier(&bucket, &source_url).await;
     let transfers = Transfers::new(transfer.memory_mib, copier, transfer.progress.clone());
     Ok(Target { bucket, transfers })
@@ -62,17 +64,17 @@ fn failed(error: impl Into<BackupError>) -> CliError {
 /// this machine can add days.
 async fn warn_of_refusal<T>(transfers: &Transfers, mut work: impl Future<Output = T> + Unpin) -> T {
     let mut refusal = transfers.copy_refusal();
-    tokio::select! {
-        result = &mut work => {
-            // The refusal may have come just before the end of the work.
-            warn_if_refused(transfers);
-            return result;
-        }
-        _ = refusal.wait_for(Option::is_some) => {}
-    }
+    let early_result = tokio::select! {
+        result = &mut work => Some(result),
+        _ = refusal.wait_for(Option::is_some) => None,
+    };
 
+    // Even if the work has ended first, a refusal may have come just before.
     warn_if_refused(transfers);
-    work.await
+    match early_result {
+        Some(result) => result,
+        None => work.await,
+    }
 }
 
 fn warn_if_refused(transfers: &Transfers) {
@@ -97,7 +99,7 @@ impl BucketAccess for DirectAccess {
     fn run<'a>(&self, url: &'a str, task: DamageTask) -> CliFuture<'a, DamageReport> {
         Box::pin(async move {
             let bucket = open(url).await?;
-            // A repair calls this function to write its audit entry.
+            // A repair calls this function to write its audit entry. The cast turns the future into a trait object.
             let audit = |resource| {
                 Box::pin(audit_direct_change(bucket.clone(), SystemClock.now_ms(), "RepairShard", resource)) as _
             };
@@ -165,6 +167,7 @@ impl BucketAccess for DirectAccess {
             let restoring = backup::restore(&source, id, &bucket, options, now_ms, &transfers);
             let report = warn_of_refusal(&transfers, restoring).await.map_err(failed)?;
 
+            // A repeated restore has written nothing, because the target had it already.
             if !options.dry_run && !report.repeated {
                 let resource = format!("RestorePoint:{}", report.point.id);
                 if let Err(error) = audit_direct_change(bucket, now_ms, "RestoreCluster", resource).await {

@@ -3,9 +3,9 @@
 //! Only this task acknowledges writes. In the order of the writes, it advances the partitions' durable end offsets,
 //! notifies callers, and releases memory.
 //!
-//! A write is *acknowledged* as soon as either the journal's members or the bucket have stored it. Its memory is
-//! *released* only when the bucket has. A *group* is a series of writes that [`super::writer`] sends to the bucket
-//! together.
+//! The *journal* keeps copies of recent writes on other brokers, its *members*. A write is *acknowledged* as soon as either
+//! they or the bucket have stored it. Its memory is *released* only when the bucket has. A *group* is a series of writes
+//! that [`super::writer`] sends to the bucket together.
 //!
 //! For example, the journaled writes 7, 8 and 9 are pending. The bucket has the writes up to 7, and the journal those up to 8.
 //! Write 7 is acknowledged and released, and leaves the queue. Write 8 is acknowledged, but stays until the bucket has it too.
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use lockgate_log::store::Offset;
-use slatedb::DbStatus;
+use slatedb::{DbStatus, VersionedManifest};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -32,8 +32,15 @@ pub(super) struct PendingWrite {
     /// When the write began to wait for the bucket.
     since: Instant,
     batches: Vec<AppendedBatch>,
-    /// Set for the last write of a group. `None` for a write that journal members can acknowledge.
-    group: Option<GroupEnd>,
+    group: GroupRole,
+}
+
+/// The part that a write plays in its group.
+enum GroupRole {
+    /// Journal members can acknowledge the write, without waiting for the rest of the group.
+    Journaled,
+    /// The write ends the group. Only the bucket acknowledges its batches.
+    End(GroupEnd),
 }
 
 /// Describes a group. The acknowledger uses it once the group is stored in the bucket.
@@ -63,12 +70,12 @@ impl GroupEnd {
 impl PendingWrite {
     /// A write that journal members can acknowledge before the bucket has stored it.
     pub(super) fn journaled(sequence: u64, batches: Vec<AppendedBatch>) -> Self {
-        Self { sequence, since: Instant::now(), batches, group: None }
+        Self { sequence, since: Instant::now(), batches, group: GroupRole::Journaled }
     }
 
     /// The write that ends a group. `batches` are those that only the bucket acknowledges.
     pub(super) fn group(sequence: u64, since: Instant, batches: Vec<AppendedBatch>, end: GroupEnd) -> Self {
-        Self { sequence, since, batches, group: Some(end) }
+        Self { sequence, since, batches, group: GroupRole::End(end) }
     }
 }
 
@@ -80,22 +87,16 @@ pub(super) async fn run_acknowledger(
     mut new_writes: mpsc::UnboundedReceiver<PendingWrite>,
 ) {
     let mut queue = PendingWrites::default();
-    let mut last_manifest_version = None;
+    let mut manifests = ManifestTracker::default();
     loop {
         // The block limits the borrow of the status, which holds its channel's lock.
         let (durable_sequence, close_reason) = {
             let status = status.borrow_and_update();
-            let manifest = &status.current_manifest;
-            let manifest_version = Some((manifest.id(), manifest.last_l0_seq()));
-            // A new manifest may have new L0 files, which free the memory of their memtables.
-            if last_manifest_version != manifest_version {
-                last_manifest_version = manifest_version;
-                shard.memory.release_memtable(manifest.last_l0_seq());
-                shard.count_l0_files(manifest);
-            }
+            manifests.report_if_new(&shard, &status.current_manifest);
             (status.durable_seq, status.close_reason)
         };
         if let Some(journal) = shard.journal() {
+            // Tell the journal which writes the bucket has.
             journal.durable(durable_sequence);
         }
 
@@ -116,11 +117,37 @@ pub(super) async fn run_acknowledger(
 
         tokio::select! {
             biased;
+            // Journal members have confirmed writes, or a group has ended.
             () = shard.acknowledger_due.notified() => {}
             changed = status.changed() => if changed.is_err() {
                 shard.fail("the database was dropped");
                 return;
             },
+        }
+    }
+}
+
+/// Notices new versions of SlateDB's manifest.
+#[derive(Default)]
+struct ManifestTracker {
+    last_version: Option<ManifestVersion>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct ManifestVersion {
+    id: u64,
+    /// The sequence number of the last write in an L0 file, which is a flushed memtable.
+    last_l0_sequence: u64,
+}
+
+impl ManifestTracker {
+    /// For a new manifest, releases the memory of the flushed memtables, and tells the throttle the backlog of L0 files.
+    fn report_if_new(&mut self, shard: &ShardContext, manifest: &VersionedManifest) {
+        let version = ManifestVersion { id: manifest.id(), last_l0_sequence: manifest.last_l0_seq() };
+        if self.last_version != Some(version) {
+            self.last_version = Some(version);
+            shard.memory.release_memtable(version.last_l0_sequence);
+            shard.count_l0_files(manifest);
         }
     }
 }
@@ -189,12 +216,19 @@ impl PendingWrites {
         while let Some(write) = self.writes.get(self.held)
             && write.sequence <= sequence
         {
-            let is_journaled = write.group.is_none();
-            if is_journaled {
+            if matches!(write.group, GroupRole::Journaled) {
                 ends.add(&write.batches);
             }
             self.held += 1;
         }
+    }
+
+    /// Removes the oldest write, if the bucket has it.
+    fn pop_durable(&mut self, durable_sequence: u64) -> Option<PendingWrite> {
+        let write = self.writes.pop_front_if(|write| write.sequence <= durable_sequence)?;
+        // The held writes are the oldest. So if there are any, this was one of them.
+        self.held = self.held.saturating_sub(1);
+        Some(write)
     }
 
     /// Removes the writes up to `durable_sequence`, releases their memory, and adds their batches to `ends`. Returns
@@ -202,15 +236,13 @@ impl PendingWrites {
     fn release(&mut self, shard: &ShardContext, durable_sequence: u64, ends: &mut NewEnds) -> Vec<oneshot::Sender<()>> {
         let mut callers = Vec::new();
         let mut batches = Vec::new();
-        while let Some(write) = self.writes.pop_front_if(|write| write.sequence <= durable_sequence) {
-            // `held` counts from the front of the queue, which has just lost a write.
-            self.held = self.held.saturating_sub(1);
+        while let Some(write) = self.pop_durable(durable_sequence) {
             match write.group {
-                Some(group) => {
+                GroupRole::End(group) => {
                     group.report_stored(shard);
                     callers.extend(group.callers);
                 }
-                None => {
+                GroupRole::Journaled => {
                     let journaled_bytes = write.batches.iter().map(|batch| batch.bytes).sum();
                     shard.memory.remove_journaled(journaled_bytes);
                 }

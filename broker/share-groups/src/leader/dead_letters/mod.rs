@@ -25,6 +25,7 @@ use tokio::sync::{Semaphore, watch};
 
 use self::batch::{BatchSettings, Letters};
 use super::Broker;
+use super::live::LivePartition;
 use crate::limits::{
     DEAD_LETTER_BATCH_BYTES, DEAD_LETTER_QUIET_FAILURES, DEAD_LETTER_READ_BYTES, DEAD_LETTER_TIMEOUT,
     DEAD_LETTER_WARNING_INTERVAL, DEAD_LETTER_WARNINGS, DEAD_LETTER_WRITES, DeadLetterBackoff,
@@ -58,54 +59,43 @@ pub(super) async fn write(
     partition: &Arc<Partition>,
     due_ranges: &[DeadLetterRange],
 ) -> VecDeque<DeadLetterRange> {
-    let mut writer = Writer { broker, group, topic, partition, due: due_ranges.iter().cloned().collect(), halvings: 0 };
-    let mut backoff = DeadLetterBackoff::default();
+    let mut writer = Writer { broker, group, topic, partition, due: due_ranges.iter().cloned().collect() };
     while !writer.due.is_empty() {
-        let check = if backoff.failures > 0 { StateCheck::Always } else { StateCheck::IfChanged };
-        let is_stored = writer.is_state_stored(check).await;
-        if !is_stored {
-            // The live state is closed, so this task is about to be cancelled. It must not return, which would archive the records.
-            return std::future::pending().await;
+        match writer.write_batch_with_retries().await {
+            BatchOutcome::Stored => {}
+            BatchOutcome::NoLettersWanted => break,
+            // Returning would archive the records without their letters.
+            BatchOutcome::StateClosed => wait_for_cancellation().await,
         }
-
-        // The watch begins before the config is read, so that no later change of the config is missed.
-        let mut catalog_changes = broker.parts().catalog.watch();
-        let group_config = broker.parts().settings.of(group, &broker.parts().catalog.image());
-        let Some(config) = group_config.dead_letters else { break };
-        // A group that reads its own dead letter topic would get letters about letters without end.
-        if config.topic == topic.name.as_str() {
-            break;
-        }
-
-        let error = match writer.write_batch(&config).await {
-            Ok(()) => {
-                backoff.failures = 0;
-                writer.halvings = 0;
-                continue;
-            }
-            Err(error) => error,
-        };
-
-        // The dead letter topic's codec can make a batch larger than it was built, so the next attempt uses half the size.
-        if matches!(error, WriteError::Append(ResponseError::MessageTooLarge)) {
-            writer.halvings += 1;
-        }
-        // This also counts the failure.
-        let pause = backoff.next_delay();
-        if backoff.failures > DEAD_LETTER_QUIET_FAILURES {
-            writer.warn_of_failure(&config, &error);
-        }
-
-        pause_before_retry(pause, &mut catalog_changes).await;
     }
     writer.due
 }
 
-/// Waits for `pause`, or until the catalog changes, since that may have corrected the config. The backoff's shortest pause
-/// always applies, so that a busy catalog does not cause a stream of attempts.
+/// Never returns.
+async fn wait_for_cancellation() {
+    std::future::pending().await
+}
+
+/// Waits until the coordinator has stored the delivery state, so that no dead letter is written for a state that was
+/// reset, deleted or taken over by another leader.
+async fn wait_until_stored(live: Arc<LivePartition>, attempt: Attempt) -> Result<(), StateClosed> {
+    if attempt == Attempt::Retry {
+        // The state may have been reset during the pause, so the coordinator is asked even if there is nothing to store.
+        live.request_check();
+    }
+    let confirmation = live.confirmation().ok_or(StateClosed)?;
+    let is_confirmed = confirmation.wait().await;
+    if is_confirmed { Ok(()) } else { Err(StateClosed) }
+}
+
+/// Waits for `pause`, or until the catalog changes, since that may have corrected the config.
 async fn pause_before_retry(pause: Duration, catalog_changes: &mut watch::Receiver<u64>) {
-    let early_retry = async { tokio::join!(tokio::time::sleep(DeadLetterBackoff::FIRST), catalog_changes.changed()) };
-    let _ = tokio::time::timeout(pause, early_retry).await;
+    let catalog_change = async {
+        // The backoff's first pause comes before it, so that a busy catalog does not cause a stream of attempts.
+        tokio::time::sleep(DeadLetterBackoff::FIRST).await;
+        let _ = catalog_changes.changed().await;
+    };
+    let _ = tokio::time::timeout(pause, catalog_change).await;
 }
 
 /// Counts a warning against the rate limit for its group and reason, and returns whether it may be logged.
@@ -113,14 +103,23 @@ pub(super) fn may_warn(group: &str, reason: String) -> bool {
     WARNINGS.admit((group.to_owned(), reason), Instant::now()).is_some()
 }
 
-/// When the coordinator is asked whether the delivery state is still valid.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum StateCheck {
-    /// Only as part of storing a changed state.
-    IfChanged,
-    /// Even without a change. Retries need this, because the state may have been reset during their pause.
-    Always,
+/// How the attempts to write one batch have ended.
+enum BatchOutcome {
+    Stored,
+    /// The group has no dead letter topic, or the failed records are in that topic.
+    NoLettersWanted,
+    /// The live state is closed, so this task is about to be cancelled.
+    StateClosed,
 }
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    First,
+    Retry,
+}
+
+/// The live state was closed before the coordinator confirmed it.
+struct StateClosed;
 
 /// The failed records that a batch of dead letters can copy.
 struct SourceRecords {
@@ -144,21 +143,50 @@ struct Writer<'a> {
     partition: &'a Partition,
     /// The records whose dead letters are not stored yet.
     due: VecDeque<DeadLetterRange>,
-    /// How often the size of the next batch is halved.
-    halvings: u32,
 }
 
 impl Writer<'_> {
-    /// Waits until the coordinator has stored the delivery state, so that no dead letter is written for a state that was
-    /// reset, deleted or taken over by another leader. Returns false if the live state is closed.
-    async fn is_state_stored(&self, check: StateCheck) -> bool {
-        let group = self.broker.leader().groups.lock().get(self.group).cloned();
-        let Some(live) = group.and_then(|group| group.partition(self.partition.id())) else { return false };
-        if check == StateCheck::Always {
-            live.request_check();
+    async fn write_batch_with_retries(&mut self) -> BatchOutcome {
+        let mut backoff = DeadLetterBackoff::default();
+        let mut attempt = Attempt::First;
+        let mut halvings = 0;
+        loop {
+            let Some(live) = self.live_state() else { return BatchOutcome::StateClosed };
+            if let Err(StateClosed) = wait_until_stored(live, attempt).await {
+                return BatchOutcome::StateClosed;
+            }
+
+            // The watch begins before the config is read, so that no later change of the config is missed.
+            let mut catalog_changes = self.broker.parts().catalog.watch();
+            let Some(config) = self.current_config() else { return BatchOutcome::NoLettersWanted };
+            let Err(error) = self.write_batch(&config, halvings).await else { return BatchOutcome::Stored };
+
+            // The dead letter topic's codec can make a batch larger than it was built, so the next attempt uses half the size.
+            if matches!(error, WriteError::Append(ResponseError::MessageTooLarge)) {
+                halvings += 1;
+            }
+            // `next_delay` also raises `backoff.failures`.
+            let pause = backoff.next_delay();
+            if backoff.failures > DEAD_LETTER_QUIET_FAILURES {
+                self.warn_of_failure(&config, &error);
+            }
+
+            pause_before_retry(pause, &mut catalog_changes).await;
+            attempt = Attempt::Retry;
         }
-        let Some(confirmation) = live.confirmation() else { return false };
-        confirmation.wait().await
+    }
+
+    fn live_state(&self) -> Option<Arc<LivePartition>> {
+        let group = self.broker.leader().groups.lock().get(self.group).cloned()?;
+        group.partition(self.partition.id())
+    }
+
+    /// The group's config for dead letters, or `None` if the failed records are to get none.
+    fn current_config(&self) -> Option<DeadLetterConfig> {
+        let parts = self.broker.parts();
+        let group_config = parts.settings.of(self.group, &parts.catalog.image());
+        // A group that reads its own dead letter topic would get letters about letters without end.
+        group_config.dead_letters.filter(|config| config.topic != self.topic.name.as_str())
     }
 
     fn warn_of_failure(&self, config: &DeadLetterConfig, error: &WriteError) {
@@ -184,12 +212,13 @@ impl Writer<'_> {
     }
 
     /// Stores one batch with the first dead letters that are due, and removes them from `self.due`.
-    async fn write_batch(&mut self, config: &DeadLetterConfig) -> Result<(), WriteError> {
+    /// The batch's size limit is halved `halvings` times.
+    async fn write_batch(&mut self, config: &DeadLetterConfig, halvings: u32) -> Result<(), WriteError> {
         let broker = self.broker;
         let (target, allowed_bytes) = broker.clone().dead_letter_target(&config.topic).await?;
         let _permit = WRITES.acquire().await;
 
-        let settings = self.batch_settings(allowed_bytes);
+        let settings = self.batch_settings(allowed_bytes, halvings);
         let SourceRecords { batches, end_offset } = if config.copies_records && self.may_copy() {
             self.read(self.due[0].offsets.start).await?
         } else {
@@ -223,14 +252,14 @@ impl Writer<'_> {
     }
 
     /// The settings of the next batch. `allowed_bytes` is the size of the largest batch that the dead letter topic takes.
-    fn batch_settings(&self, allowed_bytes: usize) -> BatchSettings {
+    fn batch_settings(&self, allowed_bytes: usize, halvings: u32) -> BatchSettings {
         let full_batch_bytes = allowed_bytes.min(DEAD_LETTER_BATCH_BYTES);
         BatchSettings {
             group: self.group.to_owned(),
             topic: self.topic.name.as_str().to_owned(),
             partition: self.partition.id().index,
             timestamp: self.broker.parts().clock.now_ms(),
-            max_bytes: full_batch_bytes.checked_shr(self.halvings).unwrap_or(0),
+            max_bytes: full_batch_bytes.checked_shr(halvings).unwrap_or(0),
         }
     }
 

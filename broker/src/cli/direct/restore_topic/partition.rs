@@ -35,6 +35,25 @@ enum RecordAction {
     Restore,
 }
 
+impl RecordAction {
+    /// The action for the record that has this offset in the new topic.
+    fn at(offset: i64, restored_before: i64) -> Self {
+        if offset >= restored_before {
+            Self::Restore
+        } else if offset + 1 == restored_before {
+            Self::Compare
+        } else {
+            Self::Skip
+        }
+    }
+}
+
+/// How far the source could be read.
+enum SourceEnd {
+    Complete,
+    Unreadable(CliError),
+}
+
 pub(super) struct PartitionRestore<'a> {
     admin: &'a Admin,
     target: &'a TargetTopic<'a>,
@@ -64,21 +83,14 @@ impl<'a> PartitionRestore<'a> {
 
     pub(super) async fn run(mut self, topic: &PointTopic) -> CliResult {
         self.check_log_start().await?;
-        self.report.restored_before = self.offset(OffsetSpec::Latest).await?;
+        let restored_before = self.offset(OffsetSpec::Latest).await?;
+        self.report.restored_before = restored_before;
 
-        // The next batches are read while the current ones are sent.
-        let mut reader = topic.read(self.source);
-        let mut read_result = reader.next_batches().await;
-        while let Ok(Some(batches)) = read_result {
-            let (next_read_result, add_result) = tokio::join!(reader.next_batches(), self.add_batches(&batches));
-            add_result?;
-            read_result = next_read_result;
-        }
-
+        let source_end = self.add_all_batches(topic, restored_before).await?;
         // The last batch is sent even after a failed read, to save the records before a damaged object.
         self.send().await?;
-        if let Err(error) = read_result {
-            return Err(CliError::Text(format!("stopped after {} records: {}", self.count, failed(error))));
+        if let SourceEnd::Unreadable(error) = source_end {
+            return Err(CliError::Text(format!("stopped after {} records: {error}", self.count)));
         }
         self.report.records = Some(self.count);
 
@@ -91,11 +103,30 @@ impl<'a> PartitionRestore<'a> {
         Ok(())
     }
 
-    async fn add_batches(&mut self, batches: &[Bytes]) -> CliResult {
+    /// Goes through the source from its start. The last records stay in the outgoing batch.
+    async fn add_all_batches(&mut self, topic: &PointTopic, restored_before: i64) -> CliResult<SourceEnd> {
+        let mut reader = topic.read(self.source);
+        let mut read_result = reader.next_batches().await;
+        loop {
+            let batches = match read_result {
+                Ok(Some(batches)) => batches,
+                Ok(None) => return Ok(SourceEnd::Complete),
+                Err(error) => return Ok(SourceEnd::Unreadable(failed(error))),
+            };
+
+            // The next batches are read while the current ones are sent.
+            let (next_read_result, add_result) =
+                tokio::join!(reader.next_batches(), self.add_batches(&batches, restored_before));
+            add_result?;
+            read_result = next_read_result;
+        }
+    }
+
+    async fn add_batches(&mut self, batches: &[Bytes], restored_before: i64) -> CliResult {
         for batch in batches {
             let header = BatchHeader::parse(batch).map_err(unreadable)?;
             if !header.attributes.control() && header.count > 0 {
-                self.add_records(&header, batch).await?;
+                self.add_records(&header, batch, restored_before).await?;
             }
             self.target.restore.transfer.progress.send_modify(|progress| progress.done_bytes += batch.len() as u64);
         }
@@ -103,9 +134,8 @@ impl<'a> PartitionRestore<'a> {
     }
 
     /// Counts the committed records of one source batch, and restores those that the new topic lacks.
-    async fn add_records(&mut self, header: &BatchHeader, batch: &[u8]) -> CliResult {
+    async fn add_records(&mut self, header: &BatchHeader, batch: &[u8], restored_before: i64) -> CliResult {
         let log_start = self.source.stored.log_start;
-        let restored_before = self.report.restored_before;
         let batch_records = i64::from(header.count);
         // This batch belongs to a transaction that is not committed.
         if self.source.uncommitted.contains(header) {
@@ -131,7 +161,7 @@ impl<'a> PartitionRestore<'a> {
                 continue;
             }
 
-            match self.action_for_next_record() {
+            match RecordAction::at(self.count, restored_before) {
                 RecordAction::Skip => {}
                 RecordAction::Compare => self.compare_last(header, &record).await?,
                 RecordAction::Restore => self.queue_record(header, &record).await?,
@@ -141,26 +171,13 @@ impl<'a> PartitionRestore<'a> {
         Ok(())
     }
 
-    fn action_for_next_record(&self) -> RecordAction {
-        let restored_before = self.report.restored_before;
-        if self.count >= restored_before {
-            RecordAction::Restore
-        } else if self.count + 1 == restored_before {
-            RecordAction::Compare
-        } else {
-            RecordAction::Skip
-        }
-    }
-
     /// Adds a record to the outgoing batch. If it does not fit, that batch is sent first.
     async fn queue_record(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> CliResult {
-        loop {
-            let was_added = self.batch.try_add(header, record, self.target.batch_bytes);
-            if was_added {
-                return Ok(());
-            }
+        // An empty batch takes any record, so this sends at most once.
+        while !self.batch.try_add(header, record, self.target.batch_bytes) {
             self.send().await?;
         }
+        Ok(())
     }
 
     /// Checks that the new topic ends with this source record. If another producer has written to the topic, a
@@ -210,6 +227,7 @@ impl<'a> PartitionRestore<'a> {
     async fn produce(&mut self, batch: Bytes) -> CliResult<i64> {
         let mut size_retries = 0;
         loop {
+            // `retry` repeats the request after transient errors. This loop repeats it while the batch is too large.
             let error = match retry(async || self.leader.produce(batch.clone()).await).await {
                 Ok(offset) => return Ok(offset),
                 Err(error) => error,
@@ -237,6 +255,7 @@ impl<'a> PartitionRestore<'a> {
     /// Asks for the start or end offset of the new topic's partition.
     async fn offset(&self, spec: OffsetSpec) -> CliResult<i64> {
         let partitions = slice::from_ref(&self.partition);
+        // `only` takes the result of the single partition out of the response.
         let offset = retry(async || only(self.admin.list_offsets(partitions, spec).await?)).await?;
         Ok(offset)
     }

@@ -2,6 +2,9 @@
 //!
 //! A data object consists of *runs*: consecutive batches of one partition. SlateDB has a *row* (a key and its value)
 //! that lists the object's runs, and a *pointer* to each of its batches.
+//!
+//! Both identify a batch by its last offset. So a run of two batches, with the offsets 0 to 9 and 10 to 19, has
+//! `first_offset` 9 and `last_offset` 19.
 
 use std::collections::VecDeque;
 
@@ -13,7 +16,7 @@ use crate::check::headers::Headers;
 use crate::check::segments::first_offset;
 use crate::check::snapshot::{Snapshot, StoredFile};
 use crate::keys::{self, ShardKey};
-use crate::objects::layout::{BatchPointer, ObjectName, ObjectRow};
+use crate::objects::layout::{BatchPointer, ObjectName, ObjectRow, ObjectRun};
 
 /// The bytes of a batch before its CRC, which does not cover them.
 const UNCOVERED_BYTES: usize = 17;
@@ -50,21 +53,20 @@ fn batches(mut bytes: &[u8]) -> Option<Vec<Batch<'_>>> {
 pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
     for run in &row.runs {
         let Some((run_bytes, rest)) = bytes.split_at_checked(run.bytes as usize) else { return false };
-        let Some(batches) = batches(run_bytes) else { return false };
-
-        let Some(first) = batches.first() else { return false };
-        let last = &batches[batches.len() - 1];
-        // A run names both its first and its last batch by the batch's last offset. With batches of the offsets 0 to 9 and 10 to
-        // 19, it has `first_offset` 9 and `last_offset` 19.
-        let matches_run = first.header.last_offset == run.first_offset
-            && last.header.last_offset == run.last_offset
-            && are_consecutive(&batches);
-        if !matches_run {
+        if !matches_run(run_bytes, run) {
             return false;
         }
         bytes = rest;
     }
     true
+}
+
+fn matches_run(run_bytes: &[u8], run: &ObjectRun) -> bool {
+    let Some(batches) = batches(run_bytes) else { return false };
+    let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return false };
+    first.header.last_offset == run.first_offset
+        && last.header.last_offset == run.last_offset
+        && are_consecutive(&batches)
 }
 
 /// Whether each batch begins at the offset after the previous batch.
@@ -88,31 +90,46 @@ pub(super) async fn matches_pointers(
     name: ObjectName,
     row: &ObjectRow,
 ) -> Result<bool, StoreError> {
-    for run in row.runs.iter().filter(|run| run.first_offset <= run.last_offset) {
-        let batch_keys = keys::batch_range(name.prefix, run.partition, run.first_offset..run.last_offset + 1);
-        let mut cursor = Cursor::new(shard, name.prefix, batch_keys.start.clone());
-        let mut last_damaged_offset = None;
-        while let Some((key, value)) = cursor.next(&batch_keys).await? {
-            let Some(ShardKey::Batch(_prefix, _partition, last_offset)) = ShardKey::parse(&key) else { continue };
-            let Some(pointer) = BatchPointer::decode(&value).filter(|pointer| pointer.object == name.id) else {
-                // The batch is stored in SlateDB itself, or in another data object.
-                continue;
-            };
-
-            if !has_intact_batch(bytes, &pointer, last_offset) {
-                last_damaged_offset = Some(last_offset);
-            }
+    for run in &row.runs {
+        let is_emptied_by_compaction = run.first_offset > run.last_offset;
+        if is_emptied_by_compaction {
+            continue;
         }
+        let Some(damaged_offset) = find_last_damaged_batch(bytes, shard, name, run).await? else { continue };
 
         // Damage below the log start does not count: pointers to deleted records stay until a merge.
-        if let Some(offset) = last_damaged_offset
-            && let Some(partition) = Headers::read(shard).await?.partitions.get(&run.partition)
-            && offset >= partition.row.log_start
+        let shard_headers = Headers::read(shard).await?;
+        if let Some(partition) = shard_headers.partitions.get(&run.partition)
+            && damaged_offset >= partition.row.log_start
         {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// Follows the shard's pointers into one run of a data object. Returns the last offset of the last batch that is not intact.
+async fn find_last_damaged_batch(
+    bytes: &[u8],
+    shard: &Snapshot,
+    name: ObjectName,
+    run: &ObjectRun,
+) -> Result<Option<i64>, StoreError> {
+    let batch_keys = keys::batch_range(name.prefix, run.partition, run.first_offset..run.last_offset + 1);
+    let mut cursor = Cursor::new(shard, name.prefix, batch_keys.start.clone());
+    let mut last_damaged_offset = None;
+    while let Some((key, value)) = cursor.next(&batch_keys).await? {
+        let Some(ShardKey::Batch(_prefix, _partition, last_offset)) = ShardKey::parse(&key) else { continue };
+        let Some(pointer) = BatchPointer::decode(&value).filter(|pointer| pointer.object == name.id) else {
+            // The batch is stored in SlateDB itself, or in another data object.
+            continue;
+        };
+
+        if !has_intact_batch(bytes, &pointer, last_offset) {
+            last_damaged_offset = Some(last_offset);
+        }
+    }
+    Ok(last_damaged_offset)
 }
 
 /// Whether the source's data object may overwrite the target's copy: only if the copy is damaged, or is a prefix of the

@@ -44,6 +44,14 @@ struct Unused {
     scanned: BTreeSet<Vec<u128>>,
 }
 
+/// The result of planning the copy of a point.
+struct CopyPlan {
+    /// The objects to copy, for each shard.
+    plans: Vec<ShardPlan>,
+    /// The candidates for deletion, by shard number.
+    unused: BTreeMap<u32, Unused>,
+}
+
 impl PointStore {
     /// Opens the destination of a backup. Fails if the URL holds a cluster and no backup yet.
     pub async fn for_backup(bucket: Bucket) -> Result<Self, StoreError> {
@@ -122,39 +130,14 @@ impl PointStore {
         }
 
         let trusted_point = if verify_again { None } else { find_trusted_point(&backup_points, point) };
-
-        let source = &from.data(point);
         let target = &self.data(point);
-        let mut planned_shards = stream::iter(point.manifests.clone())
-            .map(|(number, manifest)| async move {
-                let mut listings = Listings::read(source, target, number).await?;
-                let shard = listings.source.snapshot(source, number, manifest).await?;
-                from.check_manifest(point, &shard)?;
-                let plan = plan_shard(shard, target, trusted_point, &mut listings).await?;
-                Ok::<_, StoreError>((plan, listings.target))
-            })
-            .buffered(PARALLEL_SHARDS);
-
-        let mut plans = Vec::new();
-        let mut unused = BTreeMap::new();
-        while let Some((plan, target_listing)) = planned_shards.try_next().await? {
-            unused.insert(plan.source.number, Unused::after_planning(&plan, target_listing));
-            plans.push(plan);
-        }
+        let CopyPlan { plans, unused } = plan_copy(from, target, point, trusted_point).await?;
 
         // Corrupt objects do not stop the transfer. They are reported afterwards, and the record is then not written.
         transfers.run(&plans, CorruptObjects::Skip).await?;
-        if let Some(damaged_object) = from.status_after(point, &plans).await?.damaged_objects.first() {
-            return Err(corrupt(format_args!(
-                "the restore point {0} was not copied: {1} is {2} in the source. Restore an earlier version of it, or use \
-                 another point; `lockgate backup verify {0} --from {3} --checksums` names all damage",
-                point.id,
-                damaged_object.name,
-                damaged_object.state,
-                from.quoted_url()
-            )));
-        }
+        check_no_damage(from, point, &plans).await?;
 
+        // Store the checksums of the verified objects. With them, a restore need not read these objects.
         for plan in &plans {
             plan.checksums.write_verified(target, plan.source.number).await?;
         }
@@ -170,7 +153,8 @@ impl PointStore {
     /// Deletes a point of a backup, and then all objects that none of the others needs.
     pub async fn delete_copy(&self, id: &str) -> Result<(), StoreError> {
         let deleting = Box::pin(self.delete_with_unused_objects(id));
-        Locks::new(&self.bucket, &watch::Sender::default()).hold(LockKind::Delete, deleting).await
+        let unwatched_progress = watch::Sender::default();
+        Locks::new(&self.bucket, &unwatched_progress).hold(LockKind::Delete, deleting).await
     }
 
     async fn delete_with_unused_objects(&self, id: &str) -> Result<(), StoreError> {
@@ -239,7 +223,10 @@ impl Unused {
         let records = folders.folder("records");
         let unused_objects = self.listed.objects.into_entries().map(move |(name, _size)| name.path(&records));
         delete_all(data, unused_objects.chain(unused_files.into_keys()).chain(unused_manifests.into_keys())).await?;
-        store_checksums::prune(data, number, kept_points.is_empty()).await
+
+        // The backup's lists of checksums still have entries for the deleted objects.
+        let has_no_points = kept_points.is_empty();
+        store_checksums::prune(data, number, has_no_points).await
     }
 
     /// Removes the data objects that `shard` needs from the candidates.
@@ -273,7 +260,49 @@ fn find_trusted_point<'a>(backup_points: &'a [RestorePoint], point: &RestorePoin
     }
 }
 
+/// Lists each shard in both buckets, copies its manifest to `target`, and plans the copy of its other objects.
+async fn plan_copy(
+    from: &PointStore,
+    target: &Bucket,
+    point: &RestorePoint,
+    trusted_point: Option<&RestorePoint>,
+) -> Result<CopyPlan, StoreError> {
+    let source = &from.data(point);
+    let mut planned_shards = stream::iter(point.manifests.clone())
+        .map(|(number, manifest)| async move {
+            let mut listings = Listings::read(source, target, number).await?;
+            let shard = listings.source.snapshot(source, number, manifest).await?;
+            from.check_manifest(point, &shard)?;
+            let plan = plan_shard(shard, target, trusted_point, &mut listings).await?;
+            Ok::<_, StoreError>((plan, listings.target))
+        })
+        .buffered(PARALLEL_SHARDS);
+
+    let mut plans = Vec::new();
+    let mut unused = BTreeMap::new();
+    while let Some((plan, target_listing)) = planned_shards.try_next().await? {
+        unused.insert(plan.source.number, Unused::after_planning(&plan, target_listing));
+        plans.push(plan);
+    }
+    Ok(CopyPlan { plans, unused })
+}
+
+/// Fails if the transfer of `plans` has found a damaged object in the source.
+async fn check_no_damage(from: &PointStore, point: &RestorePoint, plans: &[ShardPlan]) -> Result<(), StoreError> {
+    let status = from.status_after(point, plans).await?;
+    let Some(damaged_object) = status.damaged_objects.first() else { return Ok(()) };
+    Err(corrupt(format_args!(
+        "the restore point {0} was not copied: {1} is {2} in the source. Restore an earlier version of it, or use \
+         another point; `lockgate backup verify {0} --from {3} --checksums` names all damage",
+        point.id,
+        damaged_object.name,
+        damaged_object.state,
+        from.quoted_url()
+    )))
+}
+
 /// Copies a shard's manifest to `target`, and plans the copy of its other objects.
+/// In `listings.target`, it adds the files that are going to be copied, and strikes off the data objects that the shard needs.
 async fn plan_shard(
     shard: Snapshot,
     target: &Bucket,
@@ -293,6 +322,7 @@ async fn plan_shard(
             return ShardPlan::copy(shard, &trusted_shard, listings).await;
         }
     }
+    // There is no trusted shard. Planning against an empty one trusts no object of the target.
     ShardPlan::copy(shard, &empty_target, listings).await
 }
 

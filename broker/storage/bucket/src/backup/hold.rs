@@ -1,4 +1,4 @@
-//! An owner's part in a restore point: it *holds*, or pauses, the shard's writer, and stores a checkpoint of all
+//! A shard's part in a restore point: its broker *holds*, or pauses, the shard's writer, and stores a checkpoint of all
 //! earlier writes.
 //!
 //! The hold only fixes which writes come before the checkpoint. The checkpoint is queued behind them on their way to
@@ -34,8 +34,12 @@ use crate::{rejected, unknown};
 
 /// The id of the manifest with the stored checkpoint.
 type CheckpointResult = Result<u64, slatedb::Error>;
-/// The message that releases a writer. The writer answers on it to confirm that it was still held.
-type Release = oneshot::Sender<()>;
+
+/// The message that releases a writer.
+struct Release {
+    /// The writer confirms here that it was still held.
+    confirmation: oneshot::Sender<()>,
+}
 
 /// Asks the shard's writer to put a checkpoint behind its writes so far, and then to pause.
 pub(crate) struct HoldRequest {
@@ -76,7 +80,7 @@ pub struct ShardHold {
 
 impl Shard {
     /// Holds the writer, and returns when the shard takes no more writes. The shard needs the format of
-    /// [`Feature::Backups`], because the sweep of earlier releases would delete the point's objects.
+    /// [`Feature::Backups`], because earlier releases would delete the point's data objects as unused.
     pub async fn hold_writes(&self, point: &str) -> Result<ShardHold, StoreError> {
         let number = self.number();
         if !self.has_format(Feature::Backups) || self.context.is_ending() {
@@ -84,12 +88,7 @@ impl Shard {
         }
 
         let (result_sender, result_receiver) = oneshot::channel();
-        let registry = self.context.registry.clone();
-        registry.write().pending_checkpoints += 1;
-        let point = point.to_owned();
-        // The writer sets the real value when it takes the request.
-        let last_object = ObjectId::from_bits(0);
-        let checkpoint = PendingCheckpoint { point, registry, stored: Some(result_sender), last_object };
+        let checkpoint = PendingCheckpoint::new(point, self.context.registry.clone(), result_sender);
 
         let (paused_sender, paused_receiver) = oneshot::channel();
         let (release_sender, release_receiver) = oneshot::channel();
@@ -107,7 +106,7 @@ impl ShardHold {
     pub fn release(self) -> impl Future<Output = Result<(u32, u64), StoreError>> + Send {
         let Self { number, release, stored: result_receiver } = self;
         let (confirmation_sender, confirmation) = oneshot::channel();
-        _ = release.send(confirmation_sender);
+        _ = release.send(Release { confirmation: confirmation_sender });
 
         async move {
             confirmation
@@ -129,16 +128,24 @@ impl Pause {
             return;
         };
         // An error means that the `ShardHold` was dropped, so no caller waits for a confirmation.
-        if let Ok(confirmation_sender) = release {
-            _ = confirmation_sender.send(());
+        if let Ok(Release { confirmation }) = release {
+            _ = confirmation.send(());
         }
     }
 }
 
 impl PendingCheckpoint {
+    /// Counts the checkpoint as pending in `registry`, until it is dropped.
+    fn new(point: &str, registry: Arc<PartitionRegistry>, result_sender: oneshot::Sender<CheckpointResult>) -> Self {
+        registry.write().pending_checkpoints += 1;
+        // The writer sets the real value when it takes the request.
+        let last_object = ObjectId::from_bits(0);
+        Self { point: point.to_owned(), registry, stored: Some(result_sender), last_object }
+    }
+
     /// Begins the checkpoint, and returns when later writes can no longer become part of it. A task waits until it is
     /// stored.
-    pub(crate) async fn begin(mut self, shard: &ShardContext) {
+    pub(crate) async fn begin(self, shard: &ShardContext) {
         let name = PointCheckpoint::name(&self.point, self.last_object);
         let options = CheckpointOptions { name: Some(name), ..CheckpointOptions::default() };
         // Without this flush, the checkpoint would pin objects of the write-ahead log. Listings of that log begin at
@@ -153,13 +160,18 @@ impl PendingCheckpoint {
                 Ok(checkpoint) => checkpoint.wait().await.map(|created| created.manifest_id),
                 Err(error) => Err(error),
             };
-            let sender = self.stored.take();
-            // Dropping comes first, so that the checkpoint no longer counts as pending when the caller gets the result.
-            drop(self);
-            if let Some(sender) = sender {
-                _ = sender.send(result);
-            }
+            self.finish(result);
         });
+    }
+
+    /// Sends the result to the [`ShardHold`].
+    fn finish(mut self, result: CheckpointResult) {
+        let sender = self.stored.take();
+        // Dropping comes first, so that the checkpoint no longer counts as pending when the caller gets the result.
+        drop(self);
+        if let Some(sender) = sender {
+            _ = sender.send(result);
+        }
     }
 }
 

@@ -75,6 +75,17 @@ enum LockState {
     Expired,
 }
 
+/// What a waiting command concludes from one listing of the locks.
+enum Verdict {
+    /// A running command holds a conflicting lock.
+    Conflict,
+    /// A conflicting lock is undecided.
+    Wait,
+    Proceed {
+        expired_locks: Vec<Path>,
+    },
+}
+
 /// The locks and the time at the start of a wait.
 struct WaitStart {
     locks: BTreeMap<Path, ObjectMeta>,
@@ -117,6 +128,7 @@ impl<'a> Locks<'a> {
         kind: LockKind,
         work: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
+        // The count is part of the lock's name. It is kept here, because the deletion needs it after `keep_renewing` is cancelled.
         let mut renewals = 0;
         put(self.bucket, &self.path(kind, renewals), kind.name().to_owned()).await?;
 
@@ -185,30 +197,38 @@ impl<'a> Locks<'a> {
 
         let mut locks = start.locks.clone();
         loop {
-            let mut expired_locks = Vec::new();
-            let mut must_wait = false;
-            for (path, lock) in locks.into_iter().filter(|(path, _)| !self.is_own(path)) {
-                let is_conflicting = path.filename().is_some_and(|name| name.starts_with(other_command));
-                match start.state_of(&path, &lock) {
-                    LockState::Active if is_conflicting => {
-                        return Err(rejected(format_args!(
-                            "`lockgate backup {other_command}` is using this backup; try again when it has ended"
-                        )));
-                    }
-                    LockState::Undecided if is_conflicting => must_wait = true,
-                    LockState::Active | LockState::Undecided => {}
-                    LockState::Expired => expired_locks.push(path),
+            match self.judge(locks, &start, conflicting_kind) {
+                Verdict::Conflict => {
+                    return Err(rejected(format_args!(
+                        "`lockgate backup {other_command}` is using this backup; try again when it has ended"
+                    )));
                 }
-            }
-
-            self.progress.send_modify(|progress| progress.waits_for_lock = must_wait);
-            if !must_wait {
-                _ = delete_all(self.bucket, expired_locks.into_iter()).await;
-                return Ok(());
+                Verdict::Wait => self.progress.send_modify(|progress| progress.waits_for_lock = true),
+                Verdict::Proceed { expired_locks } => {
+                    self.progress.send_modify(|progress| progress.waits_for_lock = false);
+                    _ = delete_all(self.bucket, expired_locks.into_iter()).await;
+                    return Ok(());
+                }
             }
 
             sleep(POLL_INTERVAL).await;
             locks = list(&*self.bucket.store, &self.folder).await?;
         }
+    }
+
+    /// Compares the other commands' locks in a listing with those at the start of the wait.
+    fn judge(&self, locks: BTreeMap<Path, ObjectMeta>, start: &WaitStart, conflicting_kind: LockKind) -> Verdict {
+        let mut expired_locks = Vec::new();
+        let mut must_wait = false;
+        for (path, lock) in locks.into_iter().filter(|(path, _)| !self.is_own(path)) {
+            let is_conflicting = path.filename().is_some_and(|name| name.starts_with(conflicting_kind.name()));
+            match start.state_of(&path, &lock) {
+                LockState::Active if is_conflicting => return Verdict::Conflict,
+                LockState::Undecided if is_conflicting => must_wait = true,
+                LockState::Active | LockState::Undecided => {}
+                LockState::Expired => expired_locks.push(path),
+            }
+        }
+        if must_wait { Verdict::Wait } else { Verdict::Proceed { expired_locks } }
     }
 }

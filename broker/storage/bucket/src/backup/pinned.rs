@@ -4,6 +4,9 @@
 //! SlateDB's checkpoint protects the manifest and the files. Data objects are deleted by the sweep once they are
 //! *dead*, that is, no longer used by the running shard. So the sweep asks [`PinnedObjects`] first which of them no
 //! restore point needs.
+//!
+//! A data object's name consists of the key *prefix* under which its row is stored, and an id that grows with each upload.
+//! A [`Snapshot`] reads the shard as one manifest describes it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,6 +135,41 @@ struct Search {
     candidates: Range<usize>,
 }
 
+impl Search {
+    /// The index of the point to examine. The first step takes the newest point instead of the middle one, because most
+    /// objects have died after it.
+    fn pivot(&self, point_count: usize) -> usize {
+        let candidates = &self.candidates;
+        let is_first_step = candidates.len() == point_count;
+        if is_first_step { candidates.end - 1 } else { candidates.start + candidates.len() / 2 }
+    }
+}
+
+/// An object's state at the time of a restore point.
+enum ObjectState {
+    NotUploadedYet,
+    HasRow,
+    Dead,
+}
+
+/// What one restore point says about the objects of a search.
+struct PointContents {
+    names_with_row: BTreeSet<ObjectName>,
+    last_object: ObjectId,
+}
+
+impl PointContents {
+    fn state_of(&self, name: ObjectName) -> ObjectState {
+        if self.names_with_row.contains(&name) {
+            ObjectState::HasRow
+        } else if name.id > self.last_object {
+            ObjectState::NotUploadedYet
+        } else {
+            ObjectState::Dead
+        }
+    }
+}
+
 impl PinnedObjects {
     /// Returns the objects of `dead` that no restore point needs, and remembers the others. `dead` must be sorted.
     pub(crate) async fn unpinned(
@@ -139,6 +177,7 @@ impl PinnedObjects {
         context: &ShardContext,
         mut dead: Vec<ObjectName>,
     ) -> Result<Vec<ObjectName>, StoreError> {
+        // A shard without the format for backups has no restore points.
         if dead.is_empty() || !context.registry.read().formats.contains(&Feature::Backups) {
             return Ok(dead);
         }
@@ -155,17 +194,17 @@ impl PinnedObjects {
         self.pinned_by.retain(|_, manifest| manifests.contains(manifest));
         dead.retain(|name| !self.pinned_by.contains_key(name));
 
-        let mut snapshots = BTreeMap::new();
+        // Search the points for the other objects, and leave out those that turn out to be pinned too.
+        let mut lookup = PointLookup { context, snapshots: BTreeMap::new() };
         for names in dead.chunk_by(|one, other| one.prefix == other.prefix) {
-            self.find_points(context, &points, names.to_vec(), &mut snapshots).await?;
+            self.find_points(&mut lookup, &points, names.to_vec()).await?;
         }
         dead.retain(|name| !self.pinned_by.contains_key(name));
         Ok(dead)
     }
 
     /// Finds the newest point that has each object's row, and adds it to `pinned_by`. A row is in all points between
-    /// the object's upload and the row's removal, which allows a binary search. `snapshots` caches the points that were
-    /// read, by manifest id.
+    /// the object's upload and the row's removal, which allows a binary search.
     ///
     /// Example: of the points 0 to 4, only 1 and 2 have an object's row. Each step examines one point, the *pivot*:
     ///
@@ -178,45 +217,30 @@ impl PinnedObjects {
     /// All `names` are searched together: each step divides them between the older and the newer candidates.
     async fn find_points(
         &mut self,
-        context: &ShardContext,
+        lookup: &mut PointLookup<'_>,
         points: &[PointCheckpoint],
         names: Vec<ObjectName>,
-        snapshots: &mut BTreeMap<u64, Snapshot>,
     ) -> Result<(), StoreError> {
         let mut searches = vec![Search { names, candidates: 0..points.len() }];
-        while let Some(Search { names, candidates }) = searches.pop() {
-            if names.is_empty() || candidates.is_empty() {
+        while let Some(search) = searches.pop() {
+            if search.names.is_empty() || search.candidates.is_empty() {
                 continue;
             }
 
-            // The first step examines the newest point instead of the middle one, because most objects have died after
-            // it.
-            let is_first_step = candidates.len() == points.len();
-            let pivot = if is_first_step { candidates.end - 1 } else { candidates.start + candidates.len() / 2 };
-            let PointCheckpoint { manifest, last_object, .. } = points[pivot];
+            let pivot = search.pivot(points.len());
+            let contents = lookup.contents(&points[pivot], &search.names).await?;
 
-            // The pivot is read only if one of the objects was uploaded before it.
-            let pivot_objects = match names.iter().rfind(|name| name.id <= last_object) {
-                Some(&last_before_pivot) => {
-                    let snapshot = cached_snapshot(context, manifest, snapshots).await?;
-                    object_rows(snapshot, names[0]..=last_before_pivot).await?
-                }
-                None => BTreeSet::new(),
-            };
-
-            let mut before_pivot = Search { names: Vec::new(), candidates: candidates.start..pivot };
-            let mut after_pivot = Search { names: Vec::new(), candidates: pivot + 1..candidates.end };
-            for name in names {
-                if pivot_objects.contains(&name) {
-                    // The pivot pins the object, but a newer point may pin it too.
-                    self.pinned_by.insert(name, manifest);
-                    after_pivot.names.push(name);
-                } else if name.id > last_object {
-                    // The object was uploaded after the pivot.
-                    after_pivot.names.push(name);
-                } else {
-                    // The object was already dead at the pivot.
-                    before_pivot.names.push(name);
+            let mut before_pivot = Search { names: Vec::new(), candidates: search.candidates.start..pivot };
+            let mut after_pivot = Search { names: Vec::new(), candidates: pivot + 1..search.candidates.end };
+            for name in search.names {
+                match contents.state_of(name) {
+                    ObjectState::NotUploadedYet => after_pivot.names.push(name),
+                    ObjectState::HasRow => {
+                        // The pivot pins the object, but a newer point may pin it too.
+                        self.pinned_by.insert(name, points[pivot].manifest);
+                        after_pivot.names.push(name);
+                    }
+                    ObjectState::Dead => before_pivot.names.push(name),
                 }
             }
             searches.push(before_pivot);
@@ -226,18 +250,35 @@ impl PinnedObjects {
     }
 }
 
-/// Returns the shard's snapshot at this manifest id. Reads it and adds it to `cache` if it is not there yet.
-async fn cached_snapshot<'a>(
-    context: &ShardContext,
-    manifest: u64,
-    cache: &'a mut BTreeMap<u64, Snapshot>,
-) -> Result<&'a Snapshot, StoreError> {
-    match cache.entry(manifest) {
-        Entry::Occupied(entry) => Ok(entry.into_mut()),
-        Entry::Vacant(entry) => {
-            let shard_number = context.moves.number;
-            let snapshot = Snapshot::of_manifest(&context.moves.bucket, shard_number, manifest).await?;
-            Ok(entry.insert(snapshot))
+/// Looks up objects in a shard's restore points.
+struct PointLookup<'a> {
+    context: &'a ShardContext,
+    /// The points that were opened so far, by manifest id.
+    snapshots: BTreeMap<u64, Snapshot>,
+}
+
+impl PointLookup<'_> {
+    /// Looks up `names`, which are sorted and have one prefix. The point is read only if one of them was uploaded before it.
+    async fn contents(&mut self, point: &PointCheckpoint, names: &[ObjectName]) -> Result<PointContents, StoreError> {
+        let last_object = point.last_object;
+        let Some(&last_uploaded) = names.iter().rfind(|name| name.id <= last_object) else {
+            return Ok(PointContents { names_with_row: BTreeSet::new(), last_object });
+        };
+
+        let snapshot = self.snapshot(point.manifest).await?;
+        let names_with_row = object_rows(snapshot, names[0]..=last_uploaded).await?;
+        Ok(PointContents { names_with_row, last_object })
+    }
+
+    async fn snapshot(&mut self, manifest: u64) -> Result<&Snapshot, StoreError> {
+        let context = self.context;
+        match self.snapshots.entry(manifest) {
+            Entry::Occupied(entry) => Ok(entry.into_mut()),
+            Entry::Vacant(entry) => {
+                let shard_number = context.moves.number;
+                let snapshot = Snapshot::of_manifest(&context.moves.bucket, shard_number, manifest).await?;
+                Ok(entry.insert(snapshot))
+            }
         }
     }
 }
