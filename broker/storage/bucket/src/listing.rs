@@ -65,20 +65,22 @@ impl NumberedFolder {
     /// fence, which decides where the first listing starts.
     pub(super) fn wal_written(&self, location: &Path) {
         if let Some(number) = number(location) {
-            self.move_start(UNKNOWN, number.saturating_sub(WAL_LOOK_BACK));
+            self.init_start(number.saturating_sub(WAL_LOOK_BACK));
         }
     }
 
     /// Lists the folder from the current start, and moves the start to the oldest deletable object that was found.
     pub(super) async fn list(self: Arc<Self>) -> Result<Vec<ObjectMeta>> {
-        let start = self.start().await?;
+        self.init_start_from_boundary().await?;
+        let start = self.start();
         let objects = self.list_from(start).await?;
         if let Some(oldest) = objects.iter().filter_map(deletable_number).min() {
             self.move_start(start, oldest);
         }
 
         let earlier_listings = self.listings.fetch_add(1, Ordering::Relaxed);
-        if earlier_listings % WHOLE_LISTING_INTERVAL == FIRST_WHOLE_LISTING {
+        let is_whole_listing_due = earlier_listings % WHOLE_LISTING_INTERVAL == FIRST_WHOLE_LISTING;
+        if is_whole_listing_due {
             tokio::spawn(self.find_older_garbage());
         }
         Ok(objects)
@@ -103,19 +105,35 @@ impl NumberedFolder {
         let _ = self.start.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// Where the next listing starts. The first call derives that from the boundary, if the folder has one.
-    async fn start(&self) -> Result<u64> {
+    /// The number at which the next listing starts, or [`UNKNOWN`].
+    fn start(&self) -> u64 {
+        self.start.load(Ordering::Acquire)
+    }
+
+    /// Sets the start, unless it is known already.
+    fn init_start(&self, start: u64) {
+        self.move_start(UNKNOWN, start);
+    }
+
+    /// Derives the start from the folder's boundary, if it has one and the start is still unknown.
+    async fn init_start_from_boundary(&self) -> Result<()> {
         if let Some(boundary) = &self.boundary
-            && self.start.load(Ordering::Acquire) == UNKNOWN
+            && self.start() == UNKNOWN
         {
-            let deleted_up_to: u64 = match self.store.get(boundary).await {
-                Ok(object) => String::from_utf8_lossy(&object.bytes().await?).trim().parse().unwrap_or(0),
-                Err(Error::NotFound { .. }) => 0,
-                Err(error) => return Err(error),
-            };
-            self.move_start(UNKNOWN, deleted_up_to.saturating_sub(BOUNDARY_LOOK_BACK));
+            let deleted_up_to = self.read_boundary(boundary).await?;
+            self.init_start(deleted_up_to.saturating_sub(BOUNDARY_LOOK_BACK));
         }
-        Ok(self.start.load(Ordering::Acquire))
+        Ok(())
+    }
+
+    /// Reads a boundary, which is stored as decimal text. A missing or invalid one counts as 0, so that nothing is skipped.
+    async fn read_boundary(&self, boundary: &Path) -> Result<u64> {
+        let text = match self.store.get(boundary).await {
+            Ok(object) => object.bytes().await?,
+            Err(Error::NotFound { .. }) => return Ok(0),
+            Err(error) => return Err(error),
+        };
+        Ok(String::from_utf8_lossy(&text).trim().parse().unwrap_or(0))
     }
 
     /// Lists the whole folder to find garbage before the start. Nothing waits for this listing, so it may be slow or fail.

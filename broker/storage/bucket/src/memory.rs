@@ -13,8 +13,13 @@
 //! | recent | `release` | newer batches of any shard displace them |
 //! | in memtables | `add_to_memtable` | `release_memtable` |
 //!
-//! The limits in [`BucketSettings`] apply to all shards of a broker together. Nothing here waits or refuses records:
-//! [`super::throttle`] slows producers before they append.
+//! The *journal* is the brokers that keep a shard's newest writes until the bucket has them.
+//!
+//! The limits in [`BucketSettings`] apply to all shards of a broker together. Nothing here waits:
+//!
+//! - With too many undurable bytes, `has_room` tells [`super::throttle`] to slow producers. Internal topics are not
+//!   throttled, so `reserve` refuses their batches at a limit of their own.
+//! - With too many bytes in memtables, `should_flush_memtable` tells the shard with the largest one to flush it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -81,7 +86,8 @@ impl BrokerMemory {
     fn next_to_flush(&self, settings: &BucketSettings) -> Option<usize> {
         let active = self.active.lock();
         // A shard counts with at most one full memtable, because SlateDB flushes a full one by itself.
-        let total_bytes: usize = active.values().map(|bytes| settings.l0_bytes.min(*bytes)).sum();
+        let full_memtable = settings.l0_bytes;
+        let total_bytes: usize = active.values().map(|&bytes| bytes.min(full_memtable)).sum();
         if total_bytes <= memtable_flush_threshold(settings) {
             return None;
         }
@@ -113,6 +119,7 @@ impl BrokerMemory {
         {
             recent.bytes -= bytes;
             if let Some(partition) = partition.upgrade() {
+                // The batch itself is in its partition's tail, the part of the log that is read from memory.
                 partition.log.lock().tail.remove_below(end);
             }
         }
@@ -159,13 +166,28 @@ struct ShardUsage {
     memtable_writes: VecDeque<MemtableWrite>,
     /// The total size of `memtable_writes`.
     memtable: usize,
-    /// Whether the shard's memtable is being flushed.
-    is_flushing: bool,
-    /// The shard has ended, and no longer counts for the broker.
-    closed: bool,
+    phase: ShardPhase,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum ShardPhase {
+    /// The shard is a candidate for the next flush of a memtable.
+    #[default]
+    Active,
+    /// The shard's memtable is being flushed.
+    Flushing,
+    /// The shard has ended for good, and no longer counts for the broker.
+    Closed,
+}
+
+impl ShardUsage {
+    fn is_open(&self) -> bool {
+        self.phase != ShardPhase::Closed
+    }
 }
 
 struct MemtableWrite {
+    /// The write's sequence number in SlateDB.
     sequence: u64,
     bytes: usize,
 }
@@ -184,8 +206,8 @@ impl ShardMemory {
     /// Removes the shard from the broker's totals. This cannot wait for the drop, because handles may long outlive their shard.
     pub(super) fn close(&self) {
         let mut usage = self.usage.lock();
-        if !usage.closed {
-            usage.closed = true;
+        if usage.is_open() {
+            usage.phase = ShardPhase::Closed;
             self.broker.shards.fetch_sub(1, Ordering::Relaxed);
             self.broker.undurable.fetch_sub(usage.undurable, Ordering::AcqRel);
             self.broker.memtables.fetch_sub(usage.memtable, Ordering::AcqRel);
@@ -206,7 +228,7 @@ impl ShardMemory {
 
         usage.undurable += bytes;
         usage.oldest_undurable.get_or_insert_with(Instant::now);
-        if !usage.closed {
+        if usage.is_open() {
             self.broker.undurable.fetch_add(bytes, Ordering::AcqRel);
         }
         true
@@ -230,19 +252,24 @@ impl ShardMemory {
         let internal_bytes: usize = batches.iter().filter(|batch| batch.is_internal).map(|batch| batch.bytes).sum();
 
         let mut usage = self.usage.lock();
-        if bytes > 0
-            && let Some(since) = usage.oldest_undurable
-            && let Some(observer) = self.flush_observer.get()
-        {
-            observer(since.elapsed());
+        if bytes > 0 {
+            self.report_waiting_time(&usage);
         }
 
         usage.undurable -= bytes;
         usage.internal -= internal_bytes;
         usage.oldest_undurable =
             if usage.undurable == 0 { None } else { Some(next_write_since.unwrap_or_else(Instant::now)) };
-        if !usage.closed {
+        if usage.is_open() {
             self.broker.undurable.fetch_sub(bytes, Ordering::AcqRel);
+        }
+    }
+
+    fn report_waiting_time(&self, usage: &ShardUsage) {
+        if let Some(since) = usage.oldest_undurable
+            && let Some(observer) = self.flush_observer.get()
+        {
+            observer(since.elapsed());
         }
     }
 
@@ -285,7 +312,7 @@ impl ShardMemory {
         let mut usage = self.usage.lock();
         usage.memtable_writes.push_back(MemtableWrite { sequence, bytes });
         usage.memtable += bytes;
-        if !usage.closed {
+        if usage.is_open() {
             self.broker.memtables.fetch_add(bytes, Ordering::AcqRel);
         }
         self.update_active(&usage);
@@ -298,7 +325,7 @@ impl ShardMemory {
             usage.memtable_writes.pop_front_if(|write| write.sequence <= flushed_sequence)
         {
             usage.memtable -= bytes;
-            if !usage.closed {
+            if usage.is_open() {
                 self.broker.memtables.fetch_sub(bytes, Ordering::AcqRel);
             }
         }
@@ -307,16 +334,18 @@ impl ShardMemory {
 
     pub(super) fn set_flushing(&self, is_flushing: bool) {
         let mut usage = self.usage.lock();
-        usage.is_flushing = is_flushing;
+        if usage.is_open() {
+            usage.phase = if is_flushing { ShardPhase::Flushing } else { ShardPhase::Active };
+        }
         self.update_active(&usage);
     }
 
     /// Updates this shard's entry among the candidates for the next memtable flush.
     fn update_active(&self, usage: &ShardUsage) {
-        if usage.closed || usage.is_flushing {
-            self.broker.active.lock().remove(&self.id);
-        } else {
+        if usage.phase == ShardPhase::Active {
             self.broker.active.lock().insert(self.id, usage.memtable);
+        } else {
+            self.broker.active.lock().remove(&self.id);
         }
     }
 

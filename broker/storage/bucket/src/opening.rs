@@ -1,4 +1,6 @@
 //! Opens the SlateDB database of a shard, and says why if that fails.
+//!
+//! Each opening raises the database's *writer epoch*. That *fences* earlier owners: their writes fail from then on.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -46,15 +48,17 @@ pub(super) async fn open_database(
     let ShardEnvironment { settings, clock, cold_reads, merges: broker_merges, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
-    let polls = MergePolls::new(clock.clone(), &settings);
+    // This is SlateDB's clock. It ends the waits between the compactor's polls when the store has written new work for it.
+    let polling_clock = MergePolls::new(clock.clone(), &settings);
     let store = DatabaseStore::new(&bucket, &path).with_progress(progress);
-    let store = Arc::new(store.with_merges(polls.clone(), broker_merges.uploads.clone()));
+    let store = Arc::new(store.with_merges(polling_clock.clone(), broker_merges.uploads.clone()));
 
+    // `ShardMerges` tells the compactor which files to merge, and which rows to drop.
     let retention = ShardRetention { registry: registry.clone(), clock };
     let shard_merges = Arc::new(ShardMerges {
         retention,
         broker: broker_merges,
-        polls: polls.clone(),
+        polls: polling_clock.clone(),
         l0_bytes: settings.l0_bytes as u64,
     });
     let compactor = CompactorBuilder::new(path.clone(), store.clone())
@@ -67,8 +71,9 @@ pub(super) async fn open_database(
         .with_settings(settings.slatedb(bucket.local))
         .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
         .with_compactor_builder(compactor)
+        // All shards share one cache, each under its own number.
         .with_db_cache(cold_reads.cache.clone(), u64::from(number))
-        .with_system_clock(polls)
+        .with_system_clock(polling_clock)
         .with_filter_policies(filter_policies())
         // A flush caches no data blocks, because new records are read from memory, see `tail`.
         .with_block_cache_policy(
@@ -78,28 +83,39 @@ pub(super) async fn open_database(
         builder = builder.with_expected_epoch(expected);
     }
 
-    // The check for missing objects runs while SlateDB opens the database, so that it does not slow a failover. The lock holds
-    // back SlateDB's writes until the check has passed. If it fails, the opening is cancelled before it has written anything.
+    let db = build_if_complete(builder, &store, &bucket, number).await?;
+    Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })
+}
+
+/// Opens the database, unless objects of the shard are missing.
+///
+/// The check runs while SlateDB opens the database, so that it does not slow a failover. The store's lock holds back SlateDB's
+/// writes until the check has passed. If it fails, the opening is cancelled before it has written anything.
+async fn build_if_complete(
+    builder: DbBuilder<Path>,
+    store: &DatabaseStore,
+    bucket: &Bucket,
+    number: u32,
+) -> Result<Db, StoreError> {
     let write_guard = store.write_lock.write().await;
     let checking = async {
-        check_complete(&bucket, number).await?;
+        check_complete(bucket, number).await?;
         drop(write_guard);
         Ok::<_, StoreError>(())
     };
-    let building = build_database(builder, &bucket, number);
+    let building = build_database(builder, bucket, number);
 
-    let db = match select(Box::pin(checking), Box::pin(building)).await {
+    // Whichever ends first, the check's error takes precedence, because it explains more.
+    match select(Box::pin(checking), Box::pin(building)).await {
         Either::Left((check_result, building)) => {
             check_result?;
-            building.await?
+            building.await
         }
-        // If both fail, the check's error is returned, because it explains more.
         Either::Right((build_result, checking)) => {
             checking.await?;
-            build_result?
+            build_result
         }
-    };
-    Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })
+    }
 }
 
 /// Lets SlateDB open the database. After a failure that is not temporary, it looks for a damaged object to name in the error.
@@ -119,6 +135,7 @@ fn open_error(number: u32, error: &slatedb::Error) -> StoreError {
         ErrorKind::Closed(CloseReason::Fenced) => opened_by_another(number),
         ErrorKind::Data if is_lost_race(error) => opened_by_another(number),
         ErrorKind::Data => corrupt(format_args!("shard {number}: {error}")),
+        // During a repair, the manifest names `LOCKED` as its format of keys, which SlateDB refuses.
         ErrorKind::Invalid if error.to_string().contains(LOCKED) => corrupt(format_args!(
             "shard {number} is being repaired; if that was interrupted, repeat `lockgate cluster repair`"
         )),
@@ -147,9 +164,10 @@ pub(super) async fn wait_for_opening(
     number: u32,
     mut opening: JoinHandle<Result<OpenDatabase, StoreError>>,
 ) -> Result<OpenDatabase, StoreError> {
+    // `watch` fails when the bucket has not responded for `timeout`.
     match progress.watch(number, timeout, &mut opening).await {
         Ok(Ok(result)) => result,
-        Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} failed: {error}"))),
+        Ok(Err(join_error)) => Err(unknown(format_args!("opening shard {number} failed: {join_error}"))),
         Err(timeout_error) => {
             tokio::spawn(async move {
                 if let Ok(Ok(OpenDatabase { db, .. })) = opening.await {

@@ -41,7 +41,7 @@ use super::tail::LogTail;
 use super::writer::{WriteOp, WriteRoute};
 use super::{rejected, unknown};
 
-/// The failure of all handles while the shard is handed over. [`PartitionLog::check_usable`] recognizes it by this text.
+/// The error text of all handles while the shard is handed over.
 const BEING_RELEASED: &str = "the shard is being released";
 
 /// Segments are closed at this size, whatever `segment.bytes` says (bytes): compaction holds a replaced segment in memory and
@@ -49,6 +49,18 @@ const BEING_RELEASED: &str = "the shard is being released";
 pub(super) const MAX_SEGMENT_BYTES: u64 = 32 << 20;
 /// Largest batch that is stored (bytes).
 const MAX_BATCH_BYTES: usize = 256 << 20;
+
+/// The options of a partition until its first opening replaces them.
+const UNOPENED_OPTIONS: PartitionOptions = PartitionOptions {
+    segment_bytes: MAX_SEGMENT_BYTES,
+    segment_ms: i64::MAX,
+    retention_ms: -1,
+    compacted: false,
+    may_be_compacted: false,
+    internal: false,
+    // Before the opening, writes may use the journal, because no earlier write has bypassed it.
+    journaled: true,
+};
 
 pub(super) struct BucketPartition {
     pub(super) number: PartitionNumber,
@@ -99,12 +111,19 @@ impl BucketSegment {
     }
 }
 
+/// Why a handle cannot be used.
+enum HandleFailure {
+    /// The shard goes to another broker.
+    BeingReleased(Arc<str>),
+    Other(Arc<str>),
+}
+
 /// The state of a partition that appends read and change.
 pub(super) struct PartitionLog {
     /// Generation of the current handle.
     generation: u64,
     /// Why the current handle cannot be used, or `None` while it can.
-    failure: Option<Arc<str>>,
+    failure: Option<HandleFailure>,
     options: PartitionOptions,
     pub(super) log_start: Offset,
     pub(super) moves: RowMoves,
@@ -149,18 +168,8 @@ impl BucketPartition {
         let end = segments.last().map_or(0, |segment| segment.row.end);
         let log = PartitionLog {
             generation: 0,
-            failure: Some(Arc::from("the partition is not open")),
-            // Opening the partition replaces these options.
-            options: PartitionOptions {
-                segment_bytes: MAX_SEGMENT_BYTES,
-                segment_ms: i64::MAX,
-                retention_ms: -1,
-                compacted: false,
-                may_be_compacted: false,
-                internal: false,
-                // Before the opening, writes may use the journal, because no earlier write has bypassed it.
-                journaled: true,
-            },
+            failure: Some(HandleFailure::Other(Arc::from("the partition is not open"))),
+            options: UNOPENED_OPTIONS,
             log_start: row.log_start,
             moves: row.moves,
             segments,
@@ -282,7 +291,7 @@ impl PartitionLog {
     /// Refuses appends and openings for good. Earlier appends still become durable.
     pub(super) fn seal(&mut self, seal: Seal) {
         self.moves.seal = Some(seal);
-        self.failure.get_or_insert_with(|| Arc::from("the partition is moving to another shard"));
+        self.failure.get_or_insert_with(|| HandleFailure::Other(Arc::from("the partition is moving to another shard")));
     }
 
     /// Ends the current handle, and returns the next generation.
@@ -311,7 +320,7 @@ impl PartitionLog {
 
     /// Makes the current handle unusable, and wakes the tasks that wait for its durable end.
     pub(super) fn fail(&mut self, reason: &Arc<str>) {
-        self.failure = Some(reason.clone());
+        self.failure = Some(HandleFailure::Other(reason.clone()));
         self.durable.send_if_modified(|durable| {
             if durable.failed.is_some() {
                 return false;
@@ -323,13 +332,13 @@ impl PartitionLog {
 
     /// Refuses appends from now on. Earlier appends still become durable.
     pub(super) fn refuse_appends(&mut self) {
-        self.failure.get_or_insert_with(|| Arc::from(BEING_RELEASED));
+        self.failure.get_or_insert_with(|| HandleFailure::BeingReleased(Arc::from(BEING_RELEASED)));
     }
 
     /// Refuses appends from now on, because this handle is being closed. Earlier appends still become durable.
     pub(super) fn start_closing(&mut self, generation: u64) -> Result<(), StoreError> {
         self.check_usable(generation)?;
-        self.failure = Some(Arc::from("the partition is being closed"));
+        self.failure = Some(HandleFailure::Other(Arc::from("the partition is being closed")));
         Ok(())
     }
 
@@ -339,8 +348,8 @@ impl PartitionLog {
         }
         match &self.failure {
             // Consumers are sent to the next leader, and see no storage error.
-            Some(reason) if &**reason == BEING_RELEASED => Err(StoreError::NotOwner(reason.clone())),
-            Some(reason) => Err(StoreError::Unknown(reason.clone())),
+            Some(HandleFailure::BeingReleased(reason)) => Err(StoreError::NotOwner(reason.clone())),
+            Some(HandleFailure::Other(reason)) => Err(StoreError::Unknown(reason.clone())),
             None => Ok(()),
         }
     }
@@ -373,11 +382,15 @@ impl PartitionLog {
     /// For example, if the second of four writes bypasses the journal, the routes are `Journal`, `Bucket`, `Withheld` and
     /// `Journal`. `Withheld` keeps that write and all later ones from the journal until the bucket has it.
     pub(super) fn next_route(&mut self) -> WriteRoute {
+        let route = self.choose_route();
         self.has_writes = true;
+        self.is_left_out = route == WriteRoute::Bucket;
+        route
+    }
+
+    fn choose_route(&self) -> WriteRoute {
         let uses_journal = self.options.journaled && !self.bypasses_journal;
         let journal_lacks_previous_write = self.is_left_out;
-        self.is_left_out = !uses_journal;
-
         if !uses_journal {
             WriteRoute::Bucket
         } else if journal_lacks_previous_write {
@@ -461,9 +474,7 @@ impl PartitionLog {
         let class = RetentionClass::of(&self.options);
         // Short time spans belong to the same shard format as data objects.
         let class = if has_data_objects { class.with_short_time_spans() } else { class };
-        let latest_prefix =
-            self.segments.iter().rev().map(|segment| segment.row.prefix).find(|prefix| prefix.class == class);
-        let time_span = class.time_span(now_ms).max(latest_prefix.map_or(0, |prefix| prefix.time_span));
+        let time_span = class.time_span(now_ms).max(self.latest_time_span(class).unwrap_or(0));
 
         let mut prefix = SegmentPrefix { class, time_span };
         // A prefix whose merge fails gets no new records: its L0 files would pile up and slow the producers.
@@ -471,6 +482,12 @@ impl PartitionLog {
             prefix.time_span += 1;
         }
         prefix
+    }
+
+    /// The time span of the newest segment of this class.
+    fn latest_time_span(&self, class: RetentionClass) -> Option<u32> {
+        let segment = self.segments.iter().rfind(|segment| segment.row.prefix.class == class)?;
+        Some(segment.row.prefix.time_span)
     }
 
     /// Whether a batch of `size` bytes needs a new segment. An empty segment takes any batch.
@@ -495,8 +512,11 @@ impl PartitionLog {
 
     /// The segments that have any of these offsets.
     pub(super) fn segments_in(&self, offsets: Range<Offset>) -> &[BucketSegment] {
+        if offsets.is_empty() {
+            return &[];
+        }
         let first = self.segments.partition_point(|segment| segment.row.end <= offsets.start);
-        let count = self.segments[first..].partition_point(|segment| segment.start.max(offsets.start) < offsets.end);
+        let count = self.segments[first..].partition_point(|segment| segment.start < offsets.end);
         &self.segments[first..first + count]
     }
 

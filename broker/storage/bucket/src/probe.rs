@@ -84,8 +84,9 @@ fn new_object_paths(bucket: &Bucket) -> Vec<Path> {
 /// Runs the sequence of writes on the first of `paths`, and a race on each of the others.
 async fn try_conditions(bucket: &Bucket, paths: &[Path]) -> Result<ProbeResult, ProbeError> {
     let probes: Vec<_> = paths.iter().map(|path| Probe { bucket, path }).collect();
-    let sequence = probes[0].run();
-    let races = join_all(probes[1..].iter().map(Probe::race));
+    let (sequence_probe, race_probes) = (&probes[0], &probes[1..]);
+    let sequence = sequence_probe.run();
+    let races = join_all(race_probes.iter().map(Probe::race));
 
     // Waits for all requests, also after a failure, so that no object is written after its deletion.
     let (sequence_result, race_results) = join(sequence, races).await;
@@ -126,39 +127,55 @@ struct StoredStamp {
     written_ms: i64,
 }
 
+/// A unique stamp for the write at this position of the sequence.
+fn sequence_stamp(position: u8) -> String {
+    format!("{position} {}", Uuid::new_v4())
+}
+
 impl Probe<'_> {
     /// Runs the sequence of writes: two creations, and two replacements of the same version. The second of each has to be refused.
     async fn run(&self) -> Result<ProbeResult, ProbeError> {
-        let [first, second, third, fourth] = ["1", "2", "3", "4"].map(|n| format!("{n} {}", Uuid::new_v4()));
-        let first_version = match self.put(&first, PutMode::Create, "creating an object").await? {
-            PutOutcome::Done(version) => version,
-            PutOutcome::Refused => {
-                return Err(self.unsafe_store("reports that an object exists although it was never created"));
-            }
+        let created = self.create_twice().await?;
+        if !self.bucket.local {
+            self.replace_twice(created.version).await?;
+        }
+        Ok(ProbeResult { store_ms: created.written_ms })
+    }
+
+    /// Tests create-if-absent, and returns the object that was created.
+    async fn create_twice(&self) -> Result<StoredStamp, ProbeError> {
+        let stamp = sequence_stamp(1);
+        let creation = self.put(&stamp, PutMode::Create, "creating an object").await?;
+        let PutOutcome::Done(version) = creation else {
+            return Err(self.unsafe_store("reports that an object exists although it was never created"));
         };
 
-        if let PutOutcome::Done(_) = self.put(&second, PutMode::Create, "creating an object again").await? {
-            return Err(self.unsafe_store("overwrites an object despite a create-if-absent condition"));
+        let violation = "overwrites an object despite a create-if-absent condition";
+        let repetition = self.put(&sequence_stamp(2), PutMode::Create, "creating an object again").await?;
+        if let PutOutcome::Done(_) = repetition {
+            return Err(self.unsafe_store(violation));
         }
-        let store_ms = self.expect(&first, "overwrites an object despite a create-if-absent condition").await?;
-        if self.bucket.local {
-            return Ok(ProbeResult { store_ms });
-        }
+        let written_ms = self.expect(&stamp, violation).await?;
+        Ok(StoredStamp { stamp, version, written_ms })
+    }
 
-        let stale_version = first_version.clone();
-        match self.put(&third, PutMode::Update(first_version), "replacing an object that is unchanged").await? {
-            PutOutcome::Done(_) => {}
-            PutOutcome::Refused => return Err(self.unsafe_store("refuses to replace an object that is unchanged")),
+    /// Tests replace-if-unchanged on the object, which has this `version` now.
+    async fn replace_twice(&self, version: UpdateVersion) -> Result<(), ProbeError> {
+        let if_unchanged = PutMode::Update(version);
+        let stamp = sequence_stamp(3);
+        let replacement = self.put(&stamp, if_unchanged.clone(), "replacing an object that is unchanged").await?;
+        if let PutOutcome::Refused = replacement {
+            return Err(self.unsafe_store("refuses to replace an object that is unchanged"));
         }
-        self.expect(&third, "loses a replacement that it acknowledged").await?;
+        self.expect(&stamp, "loses a replacement that it acknowledged").await?;
 
-        if let PutOutcome::Done(_) =
-            self.put(&fourth, PutMode::Update(stale_version), "replacing an object that changed").await?
-        {
-            return Err(self.unsafe_store("overwrites an object despite a replace-if-unchanged condition"));
+        let violation = "overwrites an object despite a replace-if-unchanged condition";
+        let repetition = self.put(&sequence_stamp(4), if_unchanged, "replacing an object that changed").await?;
+        if let PutOutcome::Done(_) = repetition {
+            return Err(self.unsafe_store(violation));
         }
-        self.expect(&third, "overwrites an object despite a replace-if-unchanged condition").await?;
-        Ok(ProbeResult { store_ms })
+        self.expect(&stamp, violation).await?;
+        Ok(())
     }
 
     /// Concurrent requests create the same object, and then replace it. Only one of them may succeed each time.
@@ -186,18 +203,21 @@ impl Probe<'_> {
         let answers = join_all(stamps.iter().map(|stamp| self.put(stamp, mode.clone(), operation))).await;
 
         let mut winner = None;
-        let mut failure = self.request_failed(operation, "all concurrent requests were refused");
+        let mut last_error = None;
         for (stamp, answer) in stamps.iter().zip(answers) {
             match answer {
                 Ok(PutOutcome::Done(_)) if winner.is_some() => return Err(self.unsafe_store(violation)),
                 Ok(PutOutcome::Done(version)) => winner = Some((stamp, version)),
                 Ok(PutOutcome::Refused) => {}
-                Err(error) => failure = error,
+                Err(error) => last_error = Some(error),
             }
         }
 
         // Failed requests matter only if there is no winner.
-        let (stamp, version) = winner.ok_or(failure)?;
+        let Some((stamp, version)) = winner else {
+            let all_refused = || self.request_failed(operation, "all concurrent requests were refused");
+            return Err(last_error.unwrap_or_else(all_refused));
+        };
         self.expect(stamp, violation).await?;
         Ok(version)
     }

@@ -56,11 +56,12 @@ impl BucketPartitionHandle {
 
         // The batches before the tail come from the bucket. The lock is not held meanwhile.
         let stored_range = ReadRange { from, until: read.until.min(tail_start), ..read };
-        let is_complete = self.with_read_timeout(from, self.read_stored(stored_range, tail_start, &mut slice)).await?;
+        let reading = self.read_stored(stored_range, tail_start, &mut slice);
+        let has_all_stored_batches = self.with_read_timeout(from, reading).await?;
 
         let log = self.partition.log.lock();
         // If batches have left the tail meanwhile, continuing there would skip them. The next read finds them in the bucket.
-        if is_complete && log.tail.start() == tail_start {
+        if has_all_stored_batches && log.tail.start() == tail_start {
             log.tail.read(tail_start, &read, &mut slice);
         }
         Ok(slice)
@@ -73,22 +74,13 @@ impl BucketPartitionHandle {
         tail_start: Offset,
         slice: &mut BatchSlice,
     ) -> Result<bool, StoreError> {
-        let mut scan = RowScan::new(self, read, ASSUMED_OFFSETS_PER_BATCH);
-        while !scan.is_done() {
-            // Scan a sixteenth more than fits, because it takes a batch that does not fit to show that the slice is full.
-            let bytes_left = read.max_bytes.saturating_sub(scan.bytes);
-            let scan_bytes = bytes_left.saturating_add(bytes_left / 16).max(MIN_SCAN_BYTES);
-            scan.advance(scan_bytes, Offset::MAX).await?;
-            // Even with a limit of 0, the scan goes on until it has found a batch.
-            if scan.bytes > 0 && scan.bytes >= read.max_bytes {
-                scan.is_full = true;
-            }
-        }
+        let scan = self.scan_until_full(read).await?;
 
         // The check for lost batches needs an offset at which a batch is known to end. A full scan has stopped before that offset.
         let batch_boundary = self.last_batch_boundary(read, tail_start);
         let reached_end = if scan.is_full { None } else { batch_boundary };
 
+        // A row is a batch, or points to one. Loading stops before a batch that is lost or unreadable; `has_all` is then false.
         let LoadedBatches { batches, has_all } = self.load_without_gaps(read.from, &scan.rows, reached_end).await?;
         let is_complete = !scan.is_full && has_all;
         for (last_offset, batch) in batches {
@@ -96,6 +88,23 @@ impl BucketPartitionHandle {
             slice.next_offset = last_offset + 1;
         }
         Ok(is_complete)
+    }
+
+    /// Finds the rows that SlateDB has for a range's batches. The scan is *full* if `read.max_bytes` has ended it.
+    async fn scan_until_full(&self, read: ReadRange) -> Result<RowScan<'_>, StoreError> {
+        let mut scan = RowScan::new(self, read, ASSUMED_OFFSETS_PER_BATCH);
+        while !scan.is_done() {
+            // Scan a sixteenth more than fits, because it takes a batch that does not fit to show that the slice is full.
+            let bytes_left = read.max_bytes.saturating_sub(scan.bytes);
+            let scan_bytes = bytes_left.saturating_add(bytes_left / 16).max(MIN_SCAN_BYTES);
+            scan.advance(scan_bytes, /* max_offsets */ Offset::MAX).await?;
+
+            // A scan that has used up the limit need not look for such a batch. Even with a limit of 0, it has to find one batch.
+            if scan.bytes > 0 && scan.bytes >= read.max_bytes {
+                scan.is_full = true;
+            }
+        }
+        Ok(scan)
     }
 
     /// The last offset of a range that is known to lie between two batches: the start of the tail, or the end of a segment. The
@@ -122,6 +131,7 @@ impl BucketPartitionHandle {
             Err(_) => Err(rejected(format_args!("reading timed out after {} s", timeout.as_secs()))),
         };
         result.inspect_err(|error| {
+            // This marks the partition as unreadable if the error is one of corruption.
             self.shard.health.read_failed(self.partition.number, offset, error);
             self.shard.reads.broker.warn(self.partition.id, offset, error);
         })
@@ -148,7 +158,9 @@ impl ShardContext {
         max_bytes: usize,
     ) -> Result<StatePage, StoreError> {
         let range = keys::state(number, from)..keys::state_range(number).end;
-        let mut rows = catch_damage(self.db.scan_with_options(range, &scan_options(0))).await.map_err(read_error)?;
+        // An expected size of 0 selects the smallest read-ahead.
+        let options = scan_options(0);
+        let mut rows = catch_damage(self.db.scan_with_options(range, &options)).await.map_err(read_error)?;
 
         let mut state = Vec::new();
         let mut bytes = 0;

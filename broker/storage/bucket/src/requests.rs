@@ -113,6 +113,25 @@ struct Outage {
 }
 
 impl Outage {
+    fn request_began(&mut self, now: Instant) {
+        // A request that was cancelled long ago does not indicate an outage now.
+        let was_idle = self.open_requests == 0 && self.ended.is_none_or(|ended| ended.elapsed() >= OUTAGE_GAP);
+        if was_idle || self.since.is_none() {
+            self.since = Some(now);
+        }
+        self.open_requests += 1;
+    }
+
+    /// Notes the end of a request, whether it has succeeded, has failed or was cancelled.
+    fn request_ended(&mut self) {
+        self.open_requests -= 1;
+        self.ended = Some(Instant::now());
+    }
+
+    fn got_usable_response(&mut self) {
+        self.since = None;
+    }
+
     /// When the store's state was last observed. Returns `None` without recent requests, because then it is unknown.
     fn last_observed(&self) -> Option<Instant> {
         if self.open_requests > 0 {
@@ -128,22 +147,14 @@ struct OpenRequest<'a>(&'a Mutex<Outage>);
 
 impl<'a> OpenRequest<'a> {
     fn begin(outage: &'a Mutex<Outage>, now: Instant) -> Self {
-        let mut state = outage.lock();
-        // A request that was cancelled long ago does not indicate an outage now.
-        if state.open_requests == 0 && state.ended.is_none_or(|ended| ended.elapsed() >= OUTAGE_GAP) {
-            state.since = None;
-        }
-        state.since.get_or_insert(now);
-        state.open_requests += 1;
+        outage.lock().request_began(now);
         Self(outage)
     }
 }
 
 impl Drop for OpenRequest<'_> {
     fn drop(&mut self) {
-        let mut outage = self.0.lock();
-        outage.open_requests -= 1;
-        outage.ended = Some(Instant::now());
+        self.0.lock().request_ended();
     }
 }
 
@@ -207,13 +218,8 @@ impl RequestStats {
         reads.rotate_left(1);
     }
 
-    fn note_write(&self, started: Instant, failed: bool) {
+    fn note_failed_write(&self, started: Instant) {
         let mut failed_writes = self.failed_writes.lock();
-        if !failed {
-            *failed_writes = None;
-            return;
-        }
-
         let first_at = match *failed_writes {
             Some(earlier) if earlier.last_at.elapsed() < MAX_FAILURE_AGE => earlier.first_at,
             _ => started,
@@ -228,29 +234,40 @@ impl RequestStats {
         let answer = request.await;
         drop(open_request);
 
-        let failure = answer.as_ref().err().filter(|error| !is_definite_answer(error));
+        let error = answer.as_ref().err();
+        let failure = error.filter(|error| !is_definite_answer(error));
         match failure {
-            Some(error) => self.note_error(error),
-            None => self.outage.lock().since = None,
-        }
-
-        let failed = failure.is_some();
-        if !failed && matches!(kind, RequestKind::Get | RequestKind::List) {
-            self.note_read(started);
-        }
-        // An unsupported operation does not show whether writes work, so it is not noted.
-        let unsupported = matches!(answer, Err(Error::NotImplemented { .. } | Error::NotSupported { .. }));
-        if kind == RequestKind::Put && !unsupported {
-            self.note_write(started, failed);
+            Some(failure) => self.note_failure(kind, started, failure),
+            None => self.note_usable_response(kind, started, error),
         }
 
         let mut count = self.counts[kind as usize].lock();
         count.requests += 1;
-        if failed {
+        if failure.is_some() {
             count.failed += 1;
         }
         count.took += started.elapsed();
         answer
+    }
+
+    fn note_failure(&self, kind: RequestKind, started: Instant, error: &Error) {
+        self.note_error(error);
+        if kind == RequestKind::Put {
+            self.note_failed_write(started);
+        }
+    }
+
+    /// Notes a success, or an `error` that shows that the store works.
+    fn note_usable_response(&self, kind: RequestKind, started: Instant, error: Option<&Error>) {
+        self.outage.lock().got_usable_response();
+
+        // An unsupported operation does not show whether writes work.
+        let is_unsupported = matches!(error, Some(Error::NotImplemented { .. } | Error::NotSupported { .. }));
+        match kind {
+            RequestKind::Get | RequestKind::List => self.note_read(started),
+            RequestKind::Put if !is_unsupported => *self.failed_writes.lock() = None,
+            RequestKind::Put | RequestKind::Delete => {}
+        }
     }
 }
 

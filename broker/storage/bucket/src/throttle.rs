@@ -56,7 +56,7 @@ const MAX_CREDIT: Duration = Duration::from_millis(20);
 const MANIFEST_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Throttle {
-    /// The upper bound of the window (bytes).
+    /// The broker's whole memory for undurable bytes, which is thus the upper bound of the window.
     max_window: usize,
     /// The window that suits the bucket's speed (bytes).
     window: AtomicUsize,
@@ -81,6 +81,17 @@ struct Pace {
     inline_share: f64,
 }
 
+/// The result of a request's attempt to pass both limits.
+#[derive(PartialEq, Eq)]
+enum Admission {
+    /// The request may append, and has been charged against the rate.
+    Admitted,
+    /// There are too many undurable bytes.
+    NoRoom,
+    /// The rate allows no request before this time.
+    NotBefore(Instant),
+}
+
 /// A guard that keeps a request counted as waiting until the request passes or is cancelled.
 struct Waiting {
     shard: Arc<ShardContext>,
@@ -95,6 +106,11 @@ impl Drop for Waiting {
 }
 
 impl Waiting {
+    fn begin(shard: Arc<ShardContext>) -> Self {
+        shard.throttle.waiting.fetch_add(1, Ordering::AcqRel);
+        Self { shard, since: Instant::now() }
+    }
+
     /// Waits until a request of this size may append, and then drops the guard.
     async fn finish(self, bytes: usize) {
         self.shard.wait_for_turn(bytes).await;
@@ -248,14 +264,28 @@ impl ShardContext {
 
     /// Returns `None` if a request with this many bytes may append now, or else a future that the request has to await first.
     pub(super) fn throttle_request(self: &Arc<Self>, bytes: usize) -> Option<BoxFuture<'static, ()>> {
-        // The charge comes last, because it is not only a test: if it succeeds, it delays the next request.
-        if !self.throttle.has_waiting_requests() && self.has_room() && self.try_charge(bytes).is_ok() {
-            return None;
+        // A new request must not overtake those that wait.
+        if !self.throttle.has_waiting_requests() {
+            let admission = self.try_admit(bytes);
+            if admission == Admission::Admitted {
+                return None;
+            }
         }
 
-        self.throttle.waiting.fetch_add(1, Ordering::AcqRel);
-        let waiting = Waiting { shard: self.clone(), since: Instant::now() };
+        let waiting = Waiting::begin(self.clone());
         Some(waiting.finish(bytes).boxed())
+    }
+
+    fn try_admit(&self, bytes: usize) -> Admission {
+        if !self.has_room() {
+            return Admission::NoRoom;
+        }
+
+        let memtable_fill = self.memory.broker.memtable_bytes() as f64 / self.settings.memtable_bytes as f64;
+        match self.throttle.try_charge(bytes, self.throttle.rate(memtable_fill), Instant::now()) {
+            Ok(()) => Admission::Admitted,
+            Err(retry_at) => Admission::NotBefore(retry_at),
+        }
     }
 
     /// Waits behind earlier requests, then for room in the window, and then for the rate limit. Returns early if the shard ends.
@@ -267,19 +297,18 @@ impl ShardContext {
             if self.is_ending() {
                 return;
             }
-            if !self.has_room() {
-                // A flush makes room. It is requested, because a shard with a journal may otherwise delay it.
-                self.request_flush();
-                wake_up.await;
-                continue;
+            match self.try_admit(bytes) {
+                Admission::Admitted => return,
+                Admission::NoRoom => {
+                    // A flush makes room. It is requested, because it may be delayed while other brokers keep copies of the writes.
+                    self.request_flush();
+                    wake_up.await;
+                }
+                Admission::NotBefore(retry_at) => {
+                    // A wake-up ends the wait early, because the rate limit may have been lifted.
+                    let _ = tokio::time::timeout_at(retry_at, wake_up).await;
+                }
             }
-
-            let retry_at = match self.try_charge(bytes) {
-                Ok(()) => return,
-                Err(retry_at) => retry_at,
-            };
-            // A wake-up ends the wait early, because the rate limit may have been lifted.
-            let _ = tokio::time::timeout_at(retry_at, wake_up).await;
         }
     }
 
@@ -291,12 +320,6 @@ impl ShardContext {
     /// Whether the undurable bytes leave room, both in this shard's window and in the broker's memory.
     fn has_room(&self) -> bool {
         self.memory.has_room(self.throttle.window(), self.throttle.memory_limit())
-    }
-
-    /// Calls [`Throttle::try_charge`] with the current rate and time.
-    fn try_charge(&self, bytes: usize) -> Result<(), Instant> {
-        let memtable_fill = self.memory.broker.memtable_bytes() as f64 / self.settings.memtable_bytes as f64;
-        self.throttle.try_charge(bytes, self.throttle.rate(memtable_fill), Instant::now())
     }
 }
 

@@ -148,13 +148,18 @@ pub(super) struct ShardWriter {
     write: JournalWrite,
     /// The group that is being collected.
     group: Group,
-    /// Whether the write that is being collected has to be withheld.
-    withholds: bool,
-    /// The time since which a write has been waiting for a flush.
-    unflushed_since: Option<Instant>,
-    /// Whether one of the unflushed writes is acknowledged only by the bucket.
-    awaits_bucket: bool,
+    /// `None` while no change waits for a flush.
+    unflushed: Option<Unflushed>,
     last_flush: Option<Instant>,
+}
+
+/// The changes since the last flush: those of the current group, and of earlier groups that were only made readable.
+#[derive(Clone, Copy)]
+struct Unflushed {
+    /// When the first of them arrived.
+    since: Instant,
+    /// Whether a caller waits until the bucket has them.
+    awaits_bucket: bool,
 }
 
 /// The commands for the journal that have no number yet.
@@ -166,6 +171,8 @@ struct JournalWrite {
     batches: Vec<AppendedBatch>,
     /// Whether one of the commands stores the list of the journal's members.
     names_members: bool,
+    /// Whether one of the commands has the route [`WriteRoute::Withheld`], which then applies to the whole write.
+    withholds: bool,
 }
 
 /// All commands since the last group.
@@ -203,9 +210,7 @@ impl ShardWriter {
             last_sequence,
             write: JournalWrite::default(),
             group: Group::default(),
-            withholds: false,
-            unflushed_since: None,
-            awaits_bucket: false,
+            unflushed: None,
             last_flush: None,
         }
     }
@@ -241,7 +246,7 @@ impl ShardWriter {
                     }
                     self.add_all(&mut received);
                 }
-                // The next iteration computes the flush time again.
+                // Another task has begun to wait for the bucket. The next iteration computes the flush time again.
                 () = self.shard.flush_requested.notified() => {}
             }
         }
@@ -249,18 +254,19 @@ impl ShardWriter {
 
     /// Queues the checkpoint of a restore point behind all writes so far, and accepts no commands until the hold is released.
     async fn hold(&mut self, HoldRequest { mut checkpoint, pause }: HoldRequest) {
-        if self.unflushed_since.is_some() {
+        if self.unflushed.is_some() {
             self.flush();
         }
         checkpoint.last_object = self.last_object;
-        _ = self.groups.send(EndedGroup { checkpoint: Some(checkpoint), ..EndedGroup::default() });
+        let checkpoint_without_changes = EndedGroup { checkpoint: Some(checkpoint), ..EndedGroup::default() };
+        _ = self.groups.send(checkpoint_without_changes);
         pause.wait().await;
     }
 
     /// When the next flush is due, or `None` without unflushed writes. Every flush is a paid request. So it waits for `linger`, to let
     /// more writes share it, and for the flush interval since the last flush. It waits longer while the journal acknowledges all writes.
     fn flush_due(&self) -> Option<Instant> {
-        let unflushed_since = self.unflushed_since?;
+        let Unflushed { since: unflushed_since, awaits_bucket } = self.unflushed?;
         let settings = &self.shard.settings;
         // If producers wait for room, the group cannot fill up. So one that is three quarters full is flushed at once.
         let is_nearly_full = self.group.bytes >= self.full_group_bytes() / 4 * 3;
@@ -272,7 +278,8 @@ impl ShardWriter {
         if let Some(last_flush) = self.last_flush {
             due = due.max(last_flush + settings.flush_interval);
         }
-        let journal_acknowledges_all = !self.awaits_bucket && self.shard.may_flush_late();
+        // `may_flush_late` holds if the journal acknowledges writes at present, and no other task has requested a flush.
+        let journal_acknowledges_all = !awaits_bucket && self.shard.may_flush_late();
         if journal_acknowledges_all {
             due = due.max(unflushed_since + settings.journal_flush_interval);
         }
@@ -311,27 +318,15 @@ impl ShardWriter {
     fn add(&mut self, WriteCommand { ops, route, callback }: WriteCommand) {
         let is_journaled = route != WriteRoute::Bucket && self.shard.journal().is_some();
         let first_op_index = self.group.ops.len();
-        let bytes = ops.iter().map(WriteOp::len).sum::<usize>();
         if route == WriteRoute::Withheld {
-            self.withholds = true;
+            self.write.withholds = true;
         }
-        if !ops.is_empty() {
-            self.unflushed_since.get_or_insert_with(Instant::now);
-            if !is_journaled {
-                self.group.has_left_out = true;
-            }
-        }
+        self.add_changes(ops, is_journaled);
 
-        self.group.bytes += bytes;
-        self.group.ops.extend(ops);
-        if is_journaled {
-            self.write.ops.extend(first_op_index..self.group.ops.len());
-            self.write.bytes += bytes;
-        }
-
-        let has_unflushed_changes = self.unflushed_since.is_some();
-        if has_unflushed_changes && callback.waits_for_bucket(is_journaled) {
-            self.awaits_bucket = true;
+        if let Some(unflushed) = &mut self.unflushed
+            && callback.waits_for_bucket(is_journaled)
+        {
+            unflushed.awaits_bucket = true;
         }
 
         match callback {
@@ -340,6 +335,24 @@ impl ShardWriter {
             WriteCallback::MembersNamed => self.write.names_members = true,
             WriteCallback::Readable(caller) => self.group.readable.push(caller),
             WriteCallback::None => {}
+        }
+    }
+
+    fn add_changes(&mut self, ops: Vec<WriteOp>, is_journaled: bool) {
+        if ops.is_empty() {
+            return;
+        }
+        self.unflushed.get_or_insert_with(|| Unflushed { since: Instant::now(), awaits_bucket: false });
+
+        let first_op_index = self.group.ops.len();
+        let bytes = ops.iter().map(WriteOp::len).sum::<usize>();
+        self.group.bytes += bytes;
+        self.group.ops.extend(ops);
+        if is_journaled {
+            self.write.ops.extend(first_op_index..self.group.ops.len());
+            self.write.bytes += bytes;
+        } else {
+            self.group.has_left_out = true;
         }
     }
 
@@ -362,14 +375,12 @@ impl ShardWriter {
             return;
         }
 
-        let JournalWrite { ops, bytes, batches, names_members } = std::mem::take(&mut self.write);
+        let JournalWrite { ops, bytes, batches, names_members, withholds } = std::mem::take(&mut self.write);
         // The backlog is what the journal has got and the bucket still lacks, this write included.
         let backlog_bytes = self.shard.memory.add_journaled(batches.iter().map(|batch| batch.bytes).sum());
         let exceeds_limit =
             bytes > MAX_JOURNALED_BYTES || backlog_bytes > self.shard.settings.max_journal_backlog_bytes;
-        let content =
-            if exceeds_limit || self.withholds { MemberContent::Withheld } else { MemberContent::Changes(&ops) };
-        self.withholds = false;
+        let content = if exceeds_limit || withholds { MemberContent::Withheld } else { MemberContent::Changes(&ops) };
 
         // The acknowledger gets the write before the journal does. It wakes when the members answer, and must find the write then.
         if !batches.is_empty() {
@@ -383,6 +394,7 @@ impl ShardWriter {
     fn number_write(&mut self, content: MemberContent<'_>, names_members: bool) {
         self.last_sequence += 1;
         if let Some(journal) = self.shard.journal() {
+            // The journal learns of every number, but needs the content only while other brokers follow it.
             let encoded = match content {
                 MemberContent::Changes(indexes) if journal.has_followers() => {
                     let ops = indexes.iter().map(|index| &self.group.ops[*index]);
@@ -405,10 +417,10 @@ impl ShardWriter {
 
     /// Ends the group, and has it stored in the bucket together with earlier groups that were only made readable.
     fn flush(&mut self) {
+        // This marks the other tasks' requests for a flush as served.
         self.shard.flush_starts();
         self.end_group(GroupFlush::Now);
-        self.unflushed_since = None;
-        self.awaits_bucket = false;
+        self.unflushed = None;
         self.last_flush = Some(Instant::now());
     }
 
@@ -441,7 +453,7 @@ impl ShardWriter {
             last_object: self.last_object,
             callers: durable,
         };
-        let unflushed_since = self.unflushed_since.unwrap_or_else(Instant::now);
+        let unflushed_since = self.unflushed.map_or_else(Instant::now, |unflushed| unflushed.since);
         _ = self.pending.send(PendingWrite::group(self.last_sequence, unflushed_since, batches, group_end));
         self.shard.acknowledger_due.notify_one();
 

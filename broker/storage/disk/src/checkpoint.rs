@@ -10,6 +10,10 @@
 //!
 //! Each update of the `state` file goes through [`LocalPartition::update_state_locked`], and also moves the checkpoint
 //! to the *synced end*: the position up to which the segment files are synced.
+//!
+//! A [`LogPosition`] has an `offset`, the first offset (`base`) of its segment, and the byte (`position`) in that
+//! segment. Of the handle's fields, `synced` has the synced end, `view` has the segments that readers see, and `stored`
+//! remembers what was last written to the `state` and `active-index` files.
 
 use std::io;
 use std::path::Path;
@@ -78,9 +82,14 @@ impl LocalPartition {
         change(&mut state);
         self.write_indexes(state.checkpoint.offset)?;
 
-        // The file counts as not durable until the write has succeeded, so that a failed one is repeated.
         let new_bytes = state.encode();
-        let was_durable = std::mem::replace(&mut self.stored.lock().durable, false);
+        let was_durable = {
+            let mut status = self.stored.lock();
+            let was_durable = status.durable;
+            // The file counts as not durable until the write has succeeded, so that a failed one is repeated.
+            status.durable = false;
+            was_durable
+        };
         if new_bytes != old_bytes || !was_durable {
             write_checksummed(&*self.shared.fs, &self.folder().join(STATE_FILE), &new_bytes)?;
             self.sync_folder()?;
@@ -113,8 +122,8 @@ impl LocalPartition {
     /// of segment 0" becomes "offset 100, at byte 0 of segment 100". Segment 0 can then be deleted or replaced.
     fn checkpoint_mark(&self) -> io::Result<LogPosition> {
         let synced_end = *self.synced.borrow();
-        let is_in_earlier_segment = synced_end.base != synced_end.offset;
-        let moves_to_next_segment = self.has_segment_at(synced_end.offset) && is_in_earlier_segment;
+        let is_at_segment_start = synced_end.offset == synced_end.base;
+        let moves_to_next_segment = self.has_segment_at(synced_end.offset) && !is_at_segment_start;
         if !moves_to_next_segment {
             return Ok(synced_end);
         }
@@ -180,6 +189,12 @@ impl LocalPartition {
 
         // This also syncs the folder, so that the name of the last segment is durable before others are removed.
         self.update_state_locked(|state| state.log_start = log_start)?;
+        self.remove_segments_below(log_start);
+        Ok(())
+    }
+
+    /// Shows readers the new log start, and then removes the files of the closed segments that lie wholly below it.
+    fn remove_segments_below(&self, log_start: Offset) {
         let trimmed_segments: Vec<_> = {
             let mut view = self.view.write();
             debug_assert!(view.log_start < log_start, "the log start only grows");
@@ -190,7 +205,6 @@ impl LocalPartition {
         for segment in trimmed_segments {
             remove_segment(&*self.shared.fs, self.folder(), segment.base);
         }
-        Ok(())
     }
 
     /// Closes the active segment if all of its records are below `log_start`, because only closed segments are deleted.
@@ -212,7 +226,8 @@ impl LocalPartition {
 
         let synced_end = *self.synced.borrow();
         let status = *self.stored.lock();
-        let unindexed_bytes = synced_end.position - status.indexed(synced_end.base);
+        let indexed_bytes = status.indexed(synced_end.base);
+        let unindexed_bytes = synced_end.position - indexed_bytes;
         let index_is_old = unindexed_bytes > MAX_LEFT_FOR_START;
         if index_is_old {
             self.write_active_index().map_err(|error| self.change_error("writing the index", &error))?;

@@ -74,6 +74,10 @@ impl Source {
     }
 }
 
+fn has_headers(prefix: SegmentPrefix) -> bool {
+    prefix.class == RetentionClass::META
+}
+
 fn total_bytes(sources: &[Source]) -> u64 {
     sources.iter().map(|source| source.bytes).sum()
 }
@@ -128,16 +132,46 @@ enum Cleanup {
     Finished,
 }
 
-impl Merge {
-    fn of_l0_files(files: &PrefixFiles, sources: &[Source], cleanup: Option<Cleanup>) -> Self {
-        let kind = merge_kind(files.prefix, total_bytes(sources), SourceKind::L0Files);
-        Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run: None, kind, cleanup }
+/// What comes next in a prefix that needs a cleanup.
+enum CleanupStep {
+    /// A cleanup has to begin, but the runs are busy.
+    Wait,
+    MergeL0Files,
+    MergeRuns,
+}
+
+/// Chooses the next step. `progress` is `None` until the first merge of a cleanup has started.
+fn next_cleanup_step(files: &PrefixFiles, progress: Option<Cleanup>) -> CleanupStep {
+    let is_under_way = matches!(progress, Some(Cleanup::L0Merged | Cleanup::MergedUpTo(_)));
+    if is_under_way && !files.runs.is_empty() {
+        return CleanupStep::MergeRuns;
     }
 
-    fn of_runs(files: &PrefixFiles, sources: &[Source], cleanup: Option<Cleanup>) -> Self {
+    // A new cleanup begins, with the L0 files if there are any.
+    if files.l0.is_empty() {
+        CleanupStep::MergeRuns
+    } else if are_idle(&files.runs) {
+        CleanupStep::MergeL0Files
+    } else {
+        CleanupStep::Wait
+    }
+}
+
+impl Merge {
+    fn of_l0_files(files: &PrefixFiles, sources: &[Source]) -> Self {
+        let kind = merge_kind(files.prefix, total_bytes(sources), SourceKind::L0Files);
+        Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run: None, kind, cleanup: None }
+    }
+
+    fn of_runs(files: &PrefixFiles, sources: &[Source]) -> Self {
         let replaced_run = sources.last().and_then(Source::run);
         let kind = merge_kind(files.prefix, total_bytes(sources), SourceKind::Runs);
-        Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run, kind, cleanup }
+        Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run, kind, cleanup: None }
+    }
+
+    /// Makes the merge part of a cleanup, which reaches `progress` when the merge starts.
+    fn advancing_cleanup_to(self, progress: Cleanup) -> Self {
+        Self { cleanup: Some(progress), ..self }
     }
 }
 
@@ -150,7 +184,7 @@ pub(crate) enum SourceKind {
 
 /// The kind of slot that a merge of this many bytes needs.
 pub(crate) fn merge_kind(prefix: SegmentPrefix, bytes: u64, sources: SourceKind) -> MergeKind {
-    if prefix.class == RetentionClass::META || bytes <= SMALL_MERGE_BYTES {
+    if has_headers(prefix) || bytes <= SMALL_MERGE_BYTES {
         return MergeKind::Small;
     }
     match sources {
@@ -193,16 +227,12 @@ impl MergePlanner {
 
     /// The most urgent merge of each kind. They share no files.
     pub(crate) fn plan(&mut self, prefixes: &[PrefixFiles]) -> Vec<Merge> {
-        // A cleanup is forgotten when its prefix is gone or no longer needs it.
-        let previous_cleanups = std::mem::take(&mut self.cleanups);
+        self.forget_needless_cleanups(prefixes);
+
         let mut candidates = Vec::new();
         for files in prefixes {
             let merges = if self.has_many_deleted_bytes(files) {
-                let cleanup = previous_cleanups.get(&files.prefix).copied();
-                if let Some(cleanup) = cleanup {
-                    self.cleanups.insert(files.prefix, cleanup);
-                }
-                self.merges_during_cleanup(files, cleanup)
+                self.merges_during_cleanup(files)
             } else {
                 self.regular_merges(files)
             };
@@ -221,28 +251,34 @@ impl MergePlanner {
         candidates.into_iter().map(|candidate| candidate.merge).collect()
     }
 
+    /// Forgets the progress of each cleanup whose prefix is gone or no longer needs it.
+    fn forget_needless_cleanups(&mut self, prefixes: &[PrefixFiles]) {
+        let mut needed = HashMap::new();
+        for files in prefixes {
+            if let Some(&progress) = self.cleanups.get(&files.prefix)
+                && self.has_many_deleted_bytes(files)
+            {
+                needed.insert(files.prefix, progress);
+            }
+        }
+        self.cleanups = needed;
+    }
+
     /// The merges that keep the number of a prefix's files low.
     fn regular_merges(&self, files: &PrefixFiles) -> PrefixMerges {
         PrefixMerges { l0: self.l0_merge(files), runs: self.run_merge(files) }
     }
 
     /// The merges of a prefix that needs a cleanup. The cleanup's next merge takes the place of a regular one.
-    fn merges_during_cleanup(&self, files: &PrefixFiles, cleanup: Option<Cleanup>) -> PrefixMerges {
-        let is_cleaning_runs = match cleanup {
-            Some(Cleanup::L0Merged | Cleanup::MergedUpTo(_)) => !files.runs.is_empty(),
-            Some(Cleanup::Finished) | None => false,
-        };
-
-        if is_cleaning_runs || files.l0.is_empty() {
-            // It is the turn of the runs. New L0 files are merged as usual meanwhile.
-            let runs = cleanup_merge(files, cleanup).or_else(|| self.run_merge(files));
-            PrefixMerges { l0: self.l0_merge(files), runs }
-        } else if are_idle(&files.runs) {
-            // A cleanup begins, with the L0 files.
-            PrefixMerges { l0: l0_cleanup_merge(files), runs: self.run_merge(files) }
-        } else {
-            // The cleanup starts when the runs are no longer busy.
-            self.regular_merges(files)
+    fn merges_during_cleanup(&self, files: &PrefixFiles) -> PrefixMerges {
+        let progress = self.cleanups.get(&files.prefix).copied();
+        match next_cleanup_step(files, progress) {
+            CleanupStep::Wait => self.regular_merges(files),
+            CleanupStep::MergeL0Files => PrefixMerges { l0: l0_cleanup_merge(files), runs: self.run_merge(files) },
+            CleanupStep::MergeRuns => {
+                let runs = cleanup_merge(files, progress).or_else(|| self.run_merge(files));
+                PrefixMerges { l0: self.l0_merge(files), runs }
+            }
         }
     }
 
@@ -256,7 +292,7 @@ impl MergePlanner {
     /// Whether a prefix has more deleted than live bytes, and enough of them for a cleanup. Keys and other overhead at most double the
     /// stored size of a batch. So a prefix without deleted records never passes this test.
     fn has_many_deleted_bytes(&self, files: &PrefixFiles) -> bool {
-        if files.prefix.class == RetentionClass::META {
+        if has_headers(files.prefix) {
             return false;
         }
         let Some(live_bytes) = files.live_bytes else { return false };
@@ -269,6 +305,7 @@ impl MergePlanner {
     /// The next regular merge of L0 files. SlateDB allows one in a prefix at a time, and it has to include the oldest file.
     fn l0_merge(&self, files: &PrefixFiles) -> Option<Merge> {
         let min_files = if files.is_over {
+            // No more files are expected, so there is nothing to wait for.
             1
         } else if self.is_small(files, total_bytes(&files.l0)) {
             MIN_SMALL_SOURCES
@@ -279,12 +316,12 @@ impl MergePlanner {
             return None;
         }
 
-        Some(Merge::of_l0_files(files, oldest(&files.l0), None))
+        Some(Merge::of_l0_files(files, oldest(&files.l0)))
     }
 
     /// Whether a run counts as small. Runs of headers always do: headers are overwritten, so merging does not make their runs grow.
     fn is_small(&self, files: &PrefixFiles, bytes: u64) -> bool {
-        files.prefix.class == RetentionClass::META || bytes < SMALL_RUN * self.l0_bytes
+        has_headers(files.prefix) || bytes < SMALL_RUN * self.l0_bytes
     }
 
     /// The next regular merge of runs.
@@ -293,12 +330,13 @@ impl MergePlanner {
             return None;
         }
         let sources = self.small_runs(files).or_else(|| self.surplus_runs(&files.runs))?;
-        Some(Merge::of_runs(files, sources, None))
+        Some(Merge::of_runs(files, sources))
     }
 
     /// Finds enough adjacent small runs for a merge.
     fn small_runs<'a>(&self, files: &'a PrefixFiles) -> Option<&'a [Source]> {
-        let min_runs = if files.is_over && files.l0.is_empty() { 2 } else { MIN_SMALL_SOURCES };
+        let expects_more_runs = !files.is_over || !files.l0.is_empty();
+        let min_runs = if expects_more_runs { MIN_SMALL_SOURCES } else { 2 };
         let mut small_run_groups = files.runs.split(|run| !self.is_small(files, run.bytes));
         small_run_groups.find(|group| group.len() >= min_runs).map(oldest)
     }
@@ -349,7 +387,7 @@ fn l0_cleanup_merge(files: &PrefixFiles) -> Option<Merge> {
     if !are_idle(&files.l0) {
         return None;
     }
-    Some(Merge::of_l0_files(files, oldest(&files.l0), Some(Cleanup::L0Merged)))
+    Some(Merge::of_l0_files(files, oldest(&files.l0)).advancing_cleanup_to(Cleanup::L0Merged))
 }
 
 /// The merge of the oldest runs that the cleanup has not merged yet. `None` if the prefix is busy, or has no runs.
@@ -363,7 +401,7 @@ fn cleanup_merge(files: &PrefixFiles, cleanup: Option<Cleanup>) -> Option<Merge>
 
     let newest_run = sources.first()?.run()?;
     let progress = if sources.len() == remaining.len() { Cleanup::Finished } else { Cleanup::MergedUpTo(newest_run) };
-    Some(Merge::of_runs(files, sources, Some(progress)))
+    Some(Merge::of_runs(files, sources).advancing_cleanup_to(progress))
 }
 
 #[cfg(test)]

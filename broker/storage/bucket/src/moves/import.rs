@@ -36,6 +36,16 @@ struct UnfinishedFetch {
     rows: Option<ExportPage>,
 }
 
+/// The imports of one call, when they are made in memory but not yet written.
+struct StagedImports {
+    /// One result for each move.
+    results: Vec<Result<(), StoreError>>,
+    /// The rows of the successful moves, including those that an earlier call has imported.
+    rows: Vec<MovedRow>,
+    /// The changes that store the newly imported partitions.
+    ops: Vec<WriteOp>,
+}
+
 impl Shard {
     /// Imports partitions, and returns a result for each move when the bucket has them. Repeating it changes nothing. A
     /// result is `Rejected` while the source cannot be reached, or has not sealed the partition.
@@ -44,30 +54,47 @@ impl Shard {
     }
 
     async fn import_partitions(&self, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
-        let mut exports = self.fetch_missing(moves).await;
+        let exports = self.fetch_missing(moves).await;
 
-        let mut ops = Vec::new();
-        let mut imported_rows = Vec::new();
-        let mut results = Vec::with_capacity(moves.len());
-        let queued_write = {
+        let (results, rows, queued_write) = {
             let mut partitions = self.context.registry.write();
-            for (index, partition_move) in moves.iter().enumerate() {
-                let result = self.import_in_memory(&mut partitions, partition_move, exports.remove(&index), &mut ops);
-                if result.is_ok()
-                    && let Some(row) = newest_row(&partitions, partition_move)
-                {
-                    imported_rows.push(row);
-                }
-                results.push(result);
-            }
-            if !ops.is_empty() {
-                ops.push(WriteOp::Put(keys::shard(), ShardRow { next_number: partitions.next_number }.encode()));
-            }
-            self.context.send_moved_rows(ops)
+            let StagedImports { results, rows, ops } = self.stage_imports(&mut partitions, moves, exports);
+            // The write is queued under the lock, before other tasks can see the partitions.
+            let queued_write = self.context.send_moved_rows(ops);
+            (results, rows, queued_write)
         };
 
-        let write_result = self.context.confirm_moved_rows(queued_write, &imported_rows).await;
+        // This waits until the bucket has the rows, even if an earlier call has queued them.
+        let write_result = self.context.confirm_moved_rows(queued_write, &rows).await;
         results.into_iter().map(|result| result.and_then(|()| write_result.clone())).collect()
+    }
+
+    /// Imports the partitions in memory. `exports` has the fetched rows by the index of their move.
+    fn stage_imports(
+        &self,
+        partitions: &mut ShardPartitions,
+        moves: &[PartitionMove],
+        mut exports: BTreeMap<usize, Fetched>,
+    ) -> StagedImports {
+        let mut results = Vec::with_capacity(moves.len());
+        let mut rows = Vec::new();
+        let mut ops = Vec::new();
+        for (index, partition_move) in moves.iter().enumerate() {
+            let export = exports.remove(&index);
+            let result = self.import_in_memory(partitions, partition_move, export, &mut ops);
+            if result.is_ok()
+                && let Some(row) = newest_row(partitions, partition_move)
+            {
+                rows.push(row);
+            }
+            results.push(result);
+        }
+
+        let has_used_partition_numbers = !ops.is_empty();
+        if has_used_partition_numbers {
+            ops.push(WriteOp::Put(keys::shard(), ShardRow { next_number: partitions.next_number }.encode()));
+        }
+        StagedImports { results, rows, ops }
     }
 
     /// Fetches the rows of the partitions that are not imported yet, and returns them by the index of their move.
@@ -104,16 +131,17 @@ impl Shard {
                 }
             };
 
-            let answered = std::mem::take(&mut unfinished);
-            for (UnfinishedFetch { index, rows }, page) in answered.into_iter().zip(pages) {
+            let mut still_unfinished = Vec::new();
+            for (UnfinishedFetch { index, rows }, page) in unfinished.into_iter().zip(pages) {
                 let page = page
                     .map_err(|reason| rejected(format_args!("shard {source} did not export the partition: {reason}")));
                 match page.and_then(|page| add_page(rows, page)) {
                     Ok(rows) if rows.is_last => finished.push((index, Ok(rows))),
-                    Ok(rows) => unfinished.push(UnfinishedFetch { index, rows: Some(rows) }),
+                    Ok(rows) => still_unfinished.push(UnfinishedFetch { index, rows: Some(rows) }),
                     Err(error) => finished.push((index, Err(error))),
                 }
             }
+            unfinished = still_unfinished;
         }
         finished
     }
@@ -131,7 +159,7 @@ impl Shard {
         }
     }
 
-    /// Decides whether the partition still has to be imported. Fails if this shard cannot accept the move.
+    /// Returns [`Step::Write`] if the partition still has to be imported. Fails if this shard cannot accept the move.
     fn decide(&self, partitions: &ShardPartitions, partition_move: &PartitionMove) -> Result<Step, StoreError> {
         self.context.check_usable()?;
         // Moves are numbered from 1 on.
@@ -169,17 +197,15 @@ fn newest_row(partitions: &ShardPartitions, partition_move: &PartitionMove) -> O
 
 /// The request for the page that follows the `rows` fetched so far.
 fn next_request(partition_move: &PartitionMove, rows: Option<&ExportPage>) -> ExportRequest {
-    let mut segments_from = 0;
-    let mut state_from = Bytes::new();
-    if let Some(rows) = rows {
-        if let Some(segment) = rows.segments.last() {
-            segments_from = segment.row.end;
-        }
-        if let Some((key, _)) = rows.state.last() {
-            // This is the smallest key after the last one.
-            state_from = [&key[..], b"\0"].concat().into();
-        }
-    }
+    let segments_from = match rows.and_then(|rows| rows.segments.last()) {
+        Some(last_segment) => last_segment.row.end,
+        None => 0,
+    };
+    let state_from = match rows.and_then(|rows| rows.state.last()) {
+        // This is the smallest key after the last one.
+        Some((last_key, _)) => Bytes::from([&last_key[..], b"\0"].concat()),
+        None => Bytes::new(),
+    };
     ExportRequest {
         id: partition_move.id,
         number: partition_move.number,
@@ -215,6 +241,7 @@ fn add_partition(
     let ExportPage { log_start, end, mut segments, state, .. } = exported;
     let moves = RowMoves { made_by: partition_move.number, seal: None };
     let row = PartitionRow { id: partition_move.id, aside: false, log_start, moves };
+    // The batches of the exported segments stay where they are. Appends in this shard go to a new, empty segment.
     segments.push(first_own_segment(end));
     if find_damage(&row, &segments).is_some() || segments[0].start > log_start {
         return Err(rejected(format_args!(

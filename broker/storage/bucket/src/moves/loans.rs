@@ -7,6 +7,8 @@
 //! A *row* is a partition's entry in the shard's database. A sealed row is *obsolete*, and is deleted, when its loan is empty and
 //! the shard has a newer row of the same partition.
 //!
+//! The first answer also proves that the new shard has imported the partition, which the seal then records as `is_imported`.
+//!
 //! The work is done in *rounds*. Each applies the answers of earlier rounds, deletes obsolete rows, and asks for new answers.
 
 use std::collections::{BTreeMap, HashMap};
@@ -102,66 +104,84 @@ struct SealedRow {
     seal: Seal,
 }
 
+/// What a round does with one sealed row.
+enum RowAction {
+    Delete(RowMoves),
+    Ask(Seal),
+    Skip,
+}
+
 impl LoanAnswers {
     /// Runs one round at the time `now`. It goes on with the other loans after a failure, and returns the first error.
     pub(crate) async fn round(&mut self, shard: &ShardContext, now: Instant) -> Result<(), StoreError> {
         let due_answers = self.take_due(now, shard.settings.garbage_age);
-        let mut results = Vec::new();
-        for answers in due_answers.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
-            let shrinking = answers.iter().map(|answer| shard.shrink_loan(&answer.partition, answer.needed_from));
-            results.extend(join_all(shrinking).await);
-        }
+        let mut results = shard.apply_loan_answers(&due_answers).await;
 
         // Other shards are reached through the broker's store, to which this shard may not be attached.
         let Some(store) = shard.moves.store() else { return Ok(()) };
         let RoundPlan { obsolete_rows, questions } = self.plan_round(shard, &store);
         drop(store);
 
-        for rows in obsolete_rows.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
-            let deletions = rows.iter().map(|row| shard.delete_row(&row.partition, row.moves));
-            results.extend(join_all(deletions).await);
-        }
+        results.extend(shard.delete_obsolete_rows(&obsolete_rows).await);
+        results.push(self.collect_answers(shard, &questions).await);
+        results.into_iter().collect()
+    }
 
+    /// Asks all shards at once, and keeps their answers for a later round. Returns the first error.
+    async fn collect_answers(
+        &mut self,
+        shard: &ShardContext,
+        questions: &BTreeMap<u32, Vec<SealedRow>>,
+    ) -> Result<(), StoreError> {
         let mut requests = Vec::new();
-        for (current_shard, rows) in &questions {
+        for (current_shard, rows) in questions {
             for chunk in rows.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
                 requests.push(shard.ask_loans(*current_shard, chunk));
             }
         }
+
+        let mut first_error = None;
         for answers in join_all(requests).await {
             match answers {
                 Ok(answers) => self.waiting.extend(answers.into_iter().map(|answer| (answer.partition.number, answer))),
-                Err(error) => results.push(Err(error)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        results.into_iter().collect()
+        first_error.map_or(Ok(()), Err)
     }
 
     fn plan_round(&self, shard: &ShardContext, store: &BucketStore) -> RoundPlan {
         let mut questions = BTreeMap::<u32, Vec<_>>::new();
         let mut obsolete_rows = Vec::new();
         for partition in shard.sealed_rows().into_iter().filter(|partition| partition.check_undamaged().is_ok()) {
-            let (moves, is_empty) = {
-                let log = partition.log.lock();
-                (log.moves, log.log_start >= log.end())
-            };
-            let Some(seal) = moves.seal else { continue };
-            if is_obsolete(moves, is_empty, &shard.registry.read().moves_of(partition.id)) {
-                obsolete_rows.push(ObsoleteRow { partition, moves });
-                continue;
-            }
-
-            // Until the import is confirmed, even an empty loan has the partition's state to free; see `shrink_loan`.
-            let has_nothing_to_free = is_empty && seal.is_imported;
-            let has_answer = self.waiting.contains_key(&partition.number);
-            if has_nothing_to_free || has_answer {
-                continue;
-            }
-            if let Some(current_shard) = store.placement.shard_of(partition.id) {
-                questions.entry(current_shard).or_default().push(SealedRow { partition, seal });
+            match self.action_for(shard, &partition) {
+                RowAction::Delete(moves) => obsolete_rows.push(ObsoleteRow { partition, moves }),
+                RowAction::Ask(seal) => {
+                    if let Some(current_shard) = store.placement.shard_of(partition.id) {
+                        questions.entry(current_shard).or_default().push(SealedRow { partition, seal });
+                    }
+                }
+                RowAction::Skip => {}
             }
         }
         RoundPlan { obsolete_rows, questions }
+    }
+
+    fn action_for(&self, shard: &ShardContext, partition: &BucketPartition) -> RowAction {
+        let (moves, is_empty) = {
+            let log = partition.log.lock();
+            (log.moves, log.log_start >= log.end())
+        };
+        let Some(seal) = moves.seal else { return RowAction::Skip };
+        let moves_of_all_rows = shard.registry.read().moves_of(partition.id);
+        if is_obsolete(moves, is_empty, &moves_of_all_rows) {
+            return RowAction::Delete(moves);
+        }
+
+        // Until the import is confirmed, even an empty loan has the partition's state to free; see `shrink_loan`.
+        let has_nothing_to_free = is_empty && seal.is_imported;
+        let has_answer = self.waiting.contains_key(&partition.number);
+        if has_nothing_to_free || has_answer { RowAction::Skip } else { RowAction::Ask(seal) }
     }
 
     /// Removes and returns the answers that have waited for at least `age`.
@@ -178,12 +198,32 @@ impl ShardContext {
         self.registry.read().sealed.values().cloned().collect()
     }
 
+    async fn apply_loan_answers(&self, answers: &[LoanAnswer]) -> Vec<Result<(), StoreError>> {
+        let mut results = Vec::new();
+        for chunk in answers.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+            let shrinking = chunk.iter().map(|answer| self.shrink_loan(&answer.partition, answer.needed_from));
+            results.extend(join_all(shrinking).await);
+        }
+        results
+    }
+
+    async fn delete_obsolete_rows(&self, rows: &[ObsoleteRow]) -> Vec<Result<(), StoreError>> {
+        let mut results = Vec::new();
+        for chunk in rows.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+            let deletions = chunk.iter().map(|row| self.delete_row(&row.partition, row.moves));
+            results.extend(join_all(deletions).await);
+        }
+        results
+    }
+
     /// Asks a shard from which offsets on it needs the loans of these rows. Loans for which it cannot tell get no answer.
     async fn ask_loans(&self, current_shard: u32, rows: &[SealedRow]) -> Result<Vec<LoanAnswer>, StoreError> {
+        let this_shard = self.moves.number;
         let mut loans = Vec::with_capacity(rows.len());
         for SealedRow { partition, seal } in rows {
-            let home = SegmentHome { shard: self.moves.number, number: partition.number };
-            loans.push(Loan { id: partition.id, home, sealed_by: seal.number });
+            let home = SegmentHome { shard: this_shard, number: partition.number };
+            let sealing_move = seal.number;
+            loans.push(Loan { id: partition.id, home, sealed_by: sealing_move });
         }
 
         let needed_offsets = match self.call(current_shard, Request::Loans(loans)).await? {
@@ -222,9 +262,9 @@ impl ShardContext {
     async fn shrink_loan(&self, partition: &BucketPartition, needed_from: Offset) -> Result<(), StoreError> {
         let number = partition.number;
         let is_imported = partition.log.lock().moves.seal.is_some_and(|seal| seal.is_imported);
-        let state = if is_imported { Vec::new() } else { self.read_whole_state(number).await? };
+        let state_to_delete = if is_imported { Vec::new() } else { self.read_whole_state(number).await? };
 
-        let (start, removed_segments, durable_write) = {
+        let (start, freed_segment_starts, durable_write) = {
             let partitions = self.registry.read();
             let mut log = partition.log.lock();
             let start = needed_from.min(log.end()).max(log.log_start);
@@ -240,18 +280,23 @@ impl ShardContext {
                 seal.is_imported = true;
             }
             log.tail.remove_below(start);
-            let removed_segments = log.closed_below(start);
+            let freed_segment_starts = log.closed_below(start);
 
             let mut ops = vec![partition.update_op(&log)];
-            ops.extend(
-                removed_segments.iter().map(|segment_start| WriteOp::Delete(keys::segment(number, *segment_start))),
-            );
-            ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
-            (start, removed_segments, self.write_durably(ops, WriteRoute::Withheld)?)
+            for segment_start in &freed_segment_starts {
+                ops.push(WriteOp::Delete(keys::segment(number, *segment_start)));
+            }
+            for (key, _) in &state_to_delete {
+                ops.push(WriteOp::Delete(keys::state(number, key)));
+            }
+            // This only queues the write. `Withheld` sends it to the bucket without a copy on other brokers.
+            let durable_write = self.write_durably(ops, WriteRoute::Withheld)?;
+            (start, freed_segment_starts, durable_write)
         };
 
         durable_write.await?;
-        partition.finish_trim(start, &removed_segments);
+        // A crash can no longer restore the old start, so the segments are forgotten, and their batches may be deleted.
+        partition.finish_trim(start, &freed_segment_starts);
         Ok(())
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! They are FlatBuffers. Each field is a pair of its position in SlateDB's schema and its value. A comment has the field's
 //! name in that schema where the value does not tell it.
+//!
+//! A manifest describes all files in one list. Each *segment*, the keys with one prefix, refers to its files by *views*: pairs
+//! of an id of their own and the file's id.
 
 use std::collections::BTreeMap;
 
@@ -104,6 +107,7 @@ impl Manifest {
         }
     }
 
+    /// Encodes the manifest. `key_format` names the way in which keys are divided into segments.
     pub(crate) fn encode(&self, key_format: &str) -> Bytes {
         let trees = self.trees.iter().filter(|(_, tree)| !tree.is_empty());
         let segments = trees.map(|(prefix, tree)| segment(prefix, tree));
@@ -171,7 +175,12 @@ fn checkpoint(Checkpoint { id, manifest_id, created_seconds, name }: &Checkpoint
     Table(vec![(0, ulid(id.as_u128())), (1, U64(*manifest_id)), (3, created), (6, name)])
 }
 
-fn file(SsTableHandle { id, info, .. }: &SsTableHandle) -> Value {
+fn file(handle: &SsTableHandle) -> Value {
+    Table(vec![(0, ulid(handle.id.value().0)), (1, file_info(handle)), (2, U16(VERSION))])
+}
+
+/// The places of a file's parts, and its first and last key.
+fn file_info(SsTableHandle { info, .. }: &SsTableHandle) -> Value {
     // SlateDB's default is the composite format.
     let filter_format = if info.filter_format == Default::default() { COMPOSITE_FILTER } else { LEGACY_FILTER };
     let mut fields = vec![
@@ -190,41 +199,46 @@ fn file(SsTableHandle { id, info, .. }: &SsTableHandle) -> Value {
         fields.push((7, Data(key.clone())));
     }
 
-    Table(vec![(0, ulid(id.value().0)), (1, Table(fields)), (2, U16(VERSION))])
+    Table(fields)
 }
 
 fn encode(fields: Vec<(u16, Value)>) -> Bytes {
     let mut builder = FlatBufferBuilder::new();
-    let root = add(&mut builder, &Table(fields)).expect("a table has an offset");
+    let root = add_table(&mut builder, &fields);
     builder.finish_minimal(root);
     [&VERSION.to_be_bytes(), builder.finished_data()].concat().into()
 }
 
 /// Adds a value to the buffer, and returns its offset there. Returns `None` for a number, which is written with its table.
 fn add(builder: &mut FlatBufferBuilder<'_>, value: &Value) -> Option<WIPOffset<UnionWIPOffset>> {
-    Some(match value {
-        Byte(_) | U16(_) | U32(_) | U64(_) => return None,
-        Data(bytes) => builder.create_vector(bytes).as_union_value(),
-        Text(text) => builder.create_string(text).as_union_value(),
+    match value {
+        Byte(_) | U16(_) | U32(_) | U64(_) => None,
+        Data(bytes) => Some(builder.create_vector(bytes).as_union_value()),
+        Text(text) => Some(builder.create_string(text).as_union_value()),
         List(values) => {
             let offsets: Vec<_> = values.iter().filter_map(|value| add(builder, value)).collect();
-            builder.create_vector(&offsets).as_union_value()
+            Some(builder.create_vector(&offsets).as_union_value())
         }
-        Table(fields) => {
-            // FlatBuffers requires nested values to be written before their table is started.
-            let offsets: Vec<_> = fields.iter().map(|(_, value)| add(builder, value)).collect();
-            let table = builder.start_table();
-            for ((field, value), offset) in fields.iter().zip(offsets) {
-                let slot = field_index_to_field_offset(*field);
-                match *value {
-                    Byte(number) => builder.push_slot_always(slot, number),
-                    U16(number) => builder.push_slot_always(slot, number),
-                    U32(number) => builder.push_slot_always(slot, number),
-                    U64(number) => builder.push_slot_always(slot, number),
-                    Data(_) | Text(_) | Table(_) | List(_) => builder.push_slot_always(slot, offset?),
-                }
+        Table(fields) => Some(add_table(builder, fields)),
+    }
+}
+
+/// Adds a table to the buffer, and returns its offset there. It contains its numbers, and the offsets of its other values.
+fn add_table(builder: &mut FlatBufferBuilder<'_>, fields: &[(u16, Value)]) -> WIPOffset<UnionWIPOffset> {
+    // FlatBuffers requires nested values to be written before their table is started.
+    let offsets: Vec<_> = fields.iter().map(|(_, value)| add(builder, value)).collect();
+    let table = builder.start_table();
+    for ((field, value), offset) in fields.iter().zip(offsets) {
+        let slot = field_index_to_field_offset(*field);
+        match *value {
+            Byte(number) => builder.push_slot_always(slot, number),
+            U16(number) => builder.push_slot_always(slot, number),
+            U32(number) => builder.push_slot_always(slot, number),
+            U64(number) => builder.push_slot_always(slot, number),
+            Data(_) | Text(_) | Table(_) | List(_) => {
+                builder.push_slot_always(slot, offset.expect("only numbers have no offset"));
             }
-            builder.end_table(table).as_union_value()
         }
-    })
+    }
+    builder.end_table(table).as_union_value()
 }

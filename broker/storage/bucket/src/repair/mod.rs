@@ -1,7 +1,8 @@
 //! Makes a damaged shard readable again, and accepts the loss.
 //!
 //! 1. A manifest with a higher epoch fences the owner. This *lock manifest* names an unknown format of keys, so no release opens the shard.
-//! 2. An empty object at the end of the write-ahead log stops the owner's last writes.
+//! 2. An empty object at the end of the write-ahead log stops the owner's last writes. SlateDB's list of compactions is emptied,
+//!    and damaged boundaries of its garbage collector are reset.
 //! 3. The readable data of the damaged segment prefixes is written to new files, see [`rewrite`].
 //! 4. Objects that may contain lost records, and that garbage collection would now delete, are copied to `set-aside/<shard>/<epoch>/`.
 //! 5. The next manifest names the new files, and ends the repair.
@@ -56,6 +57,12 @@ pub struct RepairedShard {
     pub is_complete: bool,
 }
 
+/// A lock manifest that is stored in the bucket.
+struct LockManifest {
+    id: u64,
+    manifest: Manifest,
+}
+
 /// Repairs a shard that [`check`](super::check()) has found damaged. Returns `None` if the shard is no longer damaged.
 pub fn repair<'a>(
     bucket: &'a Bucket,
@@ -77,7 +84,9 @@ async fn repair_shard(
     }
 
     // Steps 1 and 2.
-    let (mut manifest, lock_manifest_id) = retry(|| fence(bucket, number)).await?;
+    let LockManifest { id: lock_manifest_id, mut manifest } = retry(|| fence(bucket, number)).await?;
+
+    // A partition that has moved has rows in several shards, so the scan also gets those of the others.
     let moved_rows = read_moved_rows(bucket).await?;
     let scan = retry(|| ShardScan::new(bucket, number, &moved_rows, checksums)).await?;
     let shard = &scan.shard;
@@ -146,9 +155,12 @@ async fn copy_endangered(
     orphans: BTreeSet<ObjectName>,
     folder: &Path,
 ) -> Result<(), StoreError> {
-    let mut paths: BTreeSet<_> = orphans.into_iter().map(|name| name.path(&shard.folder("records"))).collect();
+    let data_objects_folder = shard.folder("records");
+    let mut paths: BTreeSet<_> = orphans.into_iter().map(|name| name.path(&data_objects_folder)).collect();
     paths.extend(report.objects.iter().filter(|(_, fault)| **fault == Fault::Corrupt).map(|(path, _)| path.clone()));
-    let has_damaged_file = report.objects.keys().any(|path| path.prefix_matches(&shard.folder("compacted")));
+
+    let slatedb_files_folder = shard.folder("compacted");
+    let has_damaged_file = report.objects.keys().any(|path| path.prefix_matches(&slatedb_files_folder));
     if has_damaged_file && !shard.is_manifest_lost {
         // The files that the damaged one was merged from may still exist, although the manifest no longer names them.
         paths.extend(shard.other_files.iter().cloned());
@@ -158,48 +170,76 @@ async fn copy_endangered(
     stream::iter(copies).buffer_unordered(PARALLEL_COPIES).try_collect::<()>().await.map_err(unknown)
 }
 
-/// Steps 1 and 2: fences the owner. Returns the lock manifest and its id.
-async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreError> {
+/// Steps 1 and 2: fences the owner.
+async fn fence(bucket: &Bucket, number: u32) -> Result<LockManifest, StoreError> {
     let mut shard = Snapshot::read(bucket, number).await?;
-    let manifest = write_lock_manifest(bucket, &mut shard).await?;
+    let lock = write_lock_manifest(bucket, &mut shard).await?;
     // The empty object takes the number that the owner's next write would need.
     create_next(&shard, "wal", shard.last_wal, Bytes::new()).await?;
-    create_next(&shard, "compactions", shard.last_compactions, manifest.encode_compactions()).await?;
+    create_next(&shard, "compactions", shard.last_compactions, lock.manifest.encode_compactions()).await?;
+    reset_damaged_boundaries(bucket, shard).await?;
+    Ok(lock)
+}
 
-    // SlateDB stores in this folder up to which number it has deleted old objects. Damaged entries are reset to 0.
+/// Sets each damaged *boundary* to 0. A boundary is the number up to which SlateDB has deleted a folder's old objects.
+async fn reset_damaged_boundaries(bucket: &Bucket, shard: Snapshot) -> Result<(), StoreError> {
     let boundaries = shard.folder("gc");
     for path in shard.damaged.into_inner().into_keys() {
         if path.prefix_matches(&boundaries) {
             bucket.store.put(&path, "0".into()).await.map_err(unknown)?;
         }
     }
-    Ok((manifest, shard.last_manifest + 1))
+    Ok(())
 }
 
-/// Writes the lock manifest, with a higher epoch than any owner has had. Afterwards, its id is `shard.last_manifest + 1`.
-async fn write_lock_manifest(bucket: &Bucket, shard: &mut Snapshot) -> Result<Manifest, StoreError> {
-    let is_manifest_lost = shard.is_manifest_lost;
-    let manifests = shard.folder("manifest");
-    let is_epoch_lost = is_manifest_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
-    let epoch_increase = if is_epoch_lost { EPOCH_MARGIN } else { 1 };
+/// How to get above the epochs of all owners that a shard has had.
+struct EpochRaise {
+    /// The highest epoch that is recorded outside of the manifest.
+    highest_known: u64,
+    increase: u64,
+}
 
-    // The owner of shard 0 is the controller, so the names in the folder `controller` show which epochs it has had.
-    let controller_epoch = if is_epoch_lost && shard.number == 0 { last_controller_epoch(bucket).await? } else { 0 };
-    let highest_known_epoch = shard.floor.epoch.max(controller_epoch);
+impl EpochRaise {
+    async fn for_shard(bucket: &Bucket, shard: &Snapshot) -> Result<Self, StoreError> {
+        let is_epoch_lost = shard.is_manifest_lost || has_damaged_manifest(shard);
+        if !is_epoch_lost {
+            return Ok(Self { highest_known: shard.floor.epoch, increase: 1 });
+        }
+
+        // The owner of shard 0 is the controller, so the names in the folder `controller` show which epochs it has had.
+        let controller_epoch = if shard.number == 0 { last_controller_epoch(bucket).await? } else { 0 };
+        Ok(Self { highest_known: shard.floor.epoch.max(controller_epoch), increase: EPOCH_MARGIN })
+    }
+
+    fn apply(&self, manifest: &mut Manifest) {
+        manifest.writer_epoch = manifest.writer_epoch.max(self.highest_known) + self.increase;
+        manifest.compactor_epoch = manifest.writer_epoch.max(manifest.compactor_epoch + self.increase);
+    }
+}
+
+fn has_damaged_manifest(shard: &Snapshot) -> bool {
+    let manifests = shard.folder("manifest");
+    shard.damaged.lock().keys().any(|path| path.prefix_matches(&manifests))
+}
+
+/// Writes the lock manifest, with a higher epoch than any owner has had.
+async fn write_lock_manifest(bucket: &Bucket, shard: &mut Snapshot) -> Result<LockManifest, StoreError> {
+    let is_manifest_lost = shard.is_manifest_lost;
+    let epoch_raise = EpochRaise::for_shard(bucket, shard).await?;
 
     loop {
         let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
-        manifest.writer_epoch = manifest.writer_epoch.max(highest_known_epoch) + epoch_increase;
-        manifest.compactor_epoch = manifest.writer_epoch.max(manifest.compactor_epoch + epoch_increase);
+        epoch_raise.apply(&mut manifest);
         if is_manifest_lost {
             manifest.trees.clear();
         }
 
         let encoded = manifest.encode(if is_manifest_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
-        let path = shard.numbered("manifest", shard.last_manifest + 1);
+        let id = shard.last_manifest + 1;
+        let path = shard.numbered("manifest", id);
         // `create` would accept an existing object with the same bytes. Then two concurrent repairs would both succeed.
         match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {
-            Ok(_) => return Ok(manifest),
+            Ok(_) => return Ok(LockManifest { id, manifest }),
             // The owner or another repair has written a manifest meanwhile. Try again on top of it.
             Err(Error::AlreadyExists { .. }) if !is_manifest_lost => shard.read_manifest().await?,
             Err(error) => return Err(unknown(error)),

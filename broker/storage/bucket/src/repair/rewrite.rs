@@ -16,6 +16,7 @@ use bytes::Bytes;
 use lockgate_log::lost_batches::{aborted_producers, lost_batches};
 use lockgate_log::store::{Offset, StateEntry, StoreError};
 use slatedb::ValueDeletable;
+use slatedb::manifest::SsTableView;
 
 use super::super::check::cursor::{Cursor, key_range};
 use super::super::check::segments::{SegmentContent, ShardScan, batch_len};
@@ -29,8 +30,17 @@ use super::manifest::{Manifest, Tree};
 /// The end of each gap, by its partition and start.
 type GapEnds = BTreeMap<(PartitionNumber, Offset), Offset>;
 
+/// The files that were written for one prefix.
+enum NewFiles {
+    /// They have all rows of the prefix, and replace its old files as one sorted run.
+    Replacing(Vec<SsTableView>),
+    /// They have only the rows from the write-ahead log, and become the prefix's newest L0 files.
+    Additional(Vec<SsTableView>),
+}
+
 struct Rewrite<'a> {
     scan: &'a ShardScan,
+    /// Collects rows into files. Its `finish` returns the files since the previous call.
     files: FileWriter<'a>,
     /// The sizes of the segments that were written, by partition and start.
     sizes: BTreeMap<(PartitionNumber, Offset), u64>,
@@ -57,33 +67,45 @@ pub(super) async fn rewrite(
     prefixes.extend(scan.objects.keys().map(|name| name.prefix));
     prefixes.insert(SegmentPrefix::META);
 
-    // In reverse order the headers come last. They need the new sizes of the rewritten segments.
+    // In reverse order the headers (`META`) come last. They need the new sizes of the rewritten segments.
     for prefix in prefixes.into_iter().rev() {
         let tree = manifest.trees.entry(prefix.to_bytes()).or_default();
-        if prefix == SegmentPrefix::META {
-            rewrite.write_headers().await?;
-        } else if scan.shard.is_manifest_lost || damaged.contains(&prefix) {
-            rewrite.write_records(prefix).await?;
-        } else {
-            // An intact prefix keeps its files. Its rows from the write-ahead log become its newest L0 files.
-            rewrite.write_wal(prefix).await?;
-            let files = rewrite.files.finish().await?;
-            tree.l0.splice(..0, files);
-            continue;
-        }
-
-        // The new files replace all old ones, as one sorted run.
-        let files = rewrite.files.finish().await?;
-        last_run_id += 1;
-        *tree = Tree::default();
-        if !files.is_empty() {
-            tree.runs.push((last_run_id, files));
+        let is_damaged = scan.shard.is_manifest_lost || damaged.contains(&prefix);
+        match rewrite.write_prefix(prefix, is_damaged).await? {
+            NewFiles::Replacing(files) => {
+                last_run_id += 1;
+                *tree = Tree::default();
+                if !files.is_empty() {
+                    tree.runs.push((last_run_id, files));
+                }
+            }
+            NewFiles::Additional(files) => {
+                tree.l0.splice(..0, files);
+            }
         }
     }
     Ok(rewrite.orphans)
 }
 
 impl Rewrite<'_> {
+    async fn write_prefix(&mut self, prefix: SegmentPrefix, is_damaged: bool) -> Result<NewFiles, StoreError> {
+        if prefix == SegmentPrefix::META {
+            self.write_headers().await?;
+            return Ok(NewFiles::Replacing(self.files.finish().await?));
+        }
+        if is_damaged {
+            self.write_records(prefix).await?;
+            return Ok(NewFiles::Replacing(self.files.finish().await?));
+        }
+
+        self.write_wal(prefix).await?;
+        if self.scan.lacks_headers {
+            let object_rows = self.object_rows(prefix).await?;
+            self.add_orphans_without_row(prefix, &object_rows);
+        }
+        Ok(NewFiles::Additional(self.files.finish().await?))
+    }
+
     /// Writes the prefix's rows from the write-ahead log to new files.
     async fn write_wal(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
         for (key, row) in self.scan.shard.wal.range(key_range(prefix)) {
@@ -93,17 +115,12 @@ impl Rewrite<'_> {
             };
             self.files.add(op).await?;
         }
-        if self.scan.lacks_headers {
-            let object_rows = self.object_rows(prefix).await?;
-            self.add_orphans_without_row(prefix, &object_rows);
-        }
         Ok(())
     }
 
     /// Returns the rows of the prefix's data objects that exist in the bucket.
     async fn object_rows(&self, prefix: SegmentPrefix) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {
-        let first = ObjectName { prefix, id: ObjectId::from_bits(0) };
-        let keys = keys::object(first)..key_range(prefix).end;
+        let keys = keys::object(lowest_object_name(prefix))..key_range(prefix).end;
         let mut found = BTreeMap::new();
         let mut rows = Cursor::new(&self.scan.shard, prefix, keys.start.clone());
         while let Some((key, value)) = rows.next(&keys).await? {
@@ -119,7 +136,7 @@ impl Rewrite<'_> {
 
     /// Adds the prefix's data objects that are not in `object_rows` to the orphans.
     fn add_orphans_without_row(&mut self, prefix: SegmentPrefix, object_rows: &BTreeMap<ObjectName, ObjectRow>) {
-        let first = ObjectName { prefix, id: ObjectId::from_bits(0) };
+        let first = lowest_object_name(prefix);
         let names = self.scan.objects.range(first..).map(|(name, _)| *name).take_while(|name| name.prefix == prefix);
         self.orphans.extend(names.filter(|name| !object_rows.contains_key(name)));
     }
@@ -199,6 +216,7 @@ impl Rewrite<'_> {
     /// Writes all headers and the partitions' state, with the new sizes of the rewritten segments.
     async fn write_headers(&mut self) -> Result<(), StoreError> {
         let headers = &self.scan.headers;
+        // The rows that are not rebuilt below, such as those of the partitions' state, are copied unchanged.
         let mut rows = headers.others.clone();
         rows.insert(keys::shard(), ShardRow { next_number: headers.next_number }.encode());
         for (number, partition) in &headers.partitions {
@@ -220,6 +238,10 @@ impl Rewrite<'_> {
         }
         Ok(())
     }
+}
+
+fn lowest_object_name(prefix: SegmentPrefix) -> ObjectName {
+    ObjectName { prefix, id: ObjectId { epoch: 0, counter: 0 } }
 }
 
 /// Adds a batch to the runs of its data object. A run is the object's batches of one partition.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use slatedb::compactor::{
-    CompactionScheduler, CompactionSchedulerSupplier, CompactionSpec, CompactionStatus, CompactorStateView,
+    Compaction, CompactionScheduler, CompactionSchedulerSupplier, CompactionSpec, CompactionStatus, CompactorStateView,
     SizeTieredCompactionSchedulerSupplier, SourceId,
 };
 use slatedb::config::CompactorOptions;
@@ -29,10 +29,11 @@ use super::ShardRetention;
 
 impl CompactionSchedulerSupplier for ShardMerges {
     fn compaction_scheduler(&self, options: &CompactorOptions) -> Box<dyn CompactionScheduler + Send + Sync> {
+        let poll_signal = self.polls.coordinator();
         Box::new(RetentionScheduler {
             retention: self.retention.clone(),
             planner: Mutex::new(MergePlanner::new(self.l0_bytes)),
-            slots: self.broker.slots.for_shard(self.polls.coordinator()),
+            slots: self.broker.slots.for_shard(poll_signal),
             polls: self.polls.clone(),
             start_time: options.poll_interval * 2,
             size_tiered: SizeTieredCompactionSchedulerSupplier::new().compaction_scheduler(options),
@@ -53,42 +54,28 @@ struct RetentionScheduler {
 
 impl CompactionScheduler for RetentionScheduler {
     fn propose(&self, state: &CompactorStateView) -> Vec<CompactionSpec> {
-        let compactions = match state.compactions() {
+        let compactions: Vec<&Compaction> = match state.compactions() {
             Some(compactions) => compactions.recent_compactions().collect(),
             None => Vec::new(),
         };
-        let active_compactions = compactions.iter().copied().filter(|compaction| compaction.active());
-        let active_specs: Vec<_> = active_compactions.clone().map(|compaction| compaction.spec()).collect();
+        let active_compactions: Vec<_> = compactions.iter().copied().filter(|compaction| compaction.active()).collect();
+        let active_specs: Vec<_> = active_compactions.iter().map(|compaction| compaction.spec()).collect();
         let live_bytes = self.retention.live_bytes(state.manifest().writer_epoch());
         let prefixes = self.files_by_prefix(state, &active_specs, live_bytes.as_ref());
-
-        // `update` records which merges keep failing, and returns the others. A failing one does not count as running, or it
-        // would hold a slot that other shards need.
-        let healthy_compactions = self.retention.registry.failing_merges.update(active_compactions, self.start_time);
-        let running_kinds: Vec<_> =
-            healthy_compactions.iter().filter_map(|compaction| running_kind(compaction.spec(), &prefixes)).collect();
+        let running_kinds = self.review_running_merges(&active_compactions, &prefixes);
 
         // Prefixes that are about to be drained are not merged.
         let (drainable_prefixes, kept_prefixes): (Vec<_>, Vec<_>) =
             prefixes.into_iter().partition(|files| can_be_drained(files.prefix, live_bytes.as_ref()));
 
-        // The planner names at most one merge of each kind, so a granted kind stands for one merge.
         let mut planner = self.planner.lock();
-        let merges = planner.plan(&kept_prefixes);
-        let wanted_kinds: Vec<_> = merges.iter().map(|merge| merge.kind).collect();
-        let granted_kinds = self.slots.update(&running_kinds, &wanted_kinds);
+        let granted_merges = self.acquire_slots(planner.plan(&kept_prefixes), &running_kinds);
 
         // SlateDB itself resubmits the merges that the last owner has left unfinished. Its worker has to be woken for those too.
         let has_submitted = compactions.iter().any(|compaction| compaction.status() == CompactionStatus::Submitted);
-        self.polls.set_has_new_merges(has_submitted || !granted_kinds.is_empty());
+        self.polls.set_has_new_merges(has_submitted || !granted_merges.is_empty());
 
-        let granted_merges = merges.iter().filter(|merge| granted_kinds.contains(&merge.kind));
-        let mut proposed = Vec::new();
-        let unused_run_ids = first_unused_run(state, &active_specs)..;
-        for (merge, new_run) in granted_merges.zip(unused_run_ids) {
-            planner.start(merge);
-            proposed.push(merge_spec(merge, new_run));
-        }
+        let mut proposed = start_merges(&mut planner, &granted_merges, first_unused_run(state, &active_specs));
         // Drains come last, because SlateDB ignores the proposals beyond its limit.
         proposed.extend(drainable_prefixes.iter().filter_map(drain_spec));
         proposed
@@ -103,6 +90,23 @@ impl CompactionScheduler for RetentionScheduler {
 }
 
 impl RetentionScheduler {
+    /// Records which merges keep failing, and returns the kinds of the others. A failing one does not count as running, or it
+    /// would hold a slot that other shards need.
+    fn review_running_merges(&self, active_compactions: &[&Compaction], prefixes: &[PrefixFiles]) -> Vec<MergeKind> {
+        let failing_merges = &self.retention.registry.failing_merges;
+        let healthy_compactions = failing_merges.update(active_compactions.iter().copied(), self.start_time);
+        healthy_compactions.iter().filter_map(|compaction| running_kind(compaction.spec(), prefixes)).collect()
+    }
+
+    /// Reports the running merges to the broker, and asks for slots for the planned `merges`. Returns those that have got one.
+    fn acquire_slots(&self, mut merges: Vec<Merge>, running_kinds: &[MergeKind]) -> Vec<Merge> {
+        let wanted_kinds: Vec<_> = merges.iter().map(|merge| merge.kind).collect();
+        let granted_kinds = self.slots.update(running_kinds, &wanted_kinds);
+        // The planner names at most one merge of each kind, so a granted kind stands for one merge.
+        merges.retain(|merge| granted_kinds.contains(&merge.kind));
+        merges
+    }
+
     /// Describes the manifest's files for the planner. The sources of active compactions are marked as busy.
     fn files_by_prefix(
         &self,
@@ -149,6 +153,16 @@ fn first_unused_run(state: &CompactorStateView, active_specs: &[&CompactionSpec]
     let stored_ids = state.manifest().segments().iter().flat_map(|segment| segment.compacted()).map(|run| run.id);
     let reserved_ids = active_specs.iter().filter_map(|spec| spec.destination());
     stored_ids.chain(reserved_ids).max().map_or(0, |highest_id| highest_id.saturating_add(1))
+}
+
+/// Tells the planner that these merges start, and describes them for SlateDB. Each is offered a run id of its own.
+fn start_merges(planner: &mut MergePlanner, merges: &[Merge], first_new_run: u32) -> Vec<CompactionSpec> {
+    let mut specs = Vec::new();
+    for (merge, new_run) in merges.iter().zip(first_new_run..) {
+        planner.start(merge);
+        specs.push(merge_spec(merge, new_run));
+    }
+    specs
 }
 
 /// Describes a merge for SlateDB. A merge of runs replaces the oldest of them; one of L0 files creates the run `new_run`.

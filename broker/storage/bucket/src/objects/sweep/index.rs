@@ -3,6 +3,9 @@
 //! A *run* is an object's batches of one partition. Keeping all runs would need too much memory, so objects with adjacent names
 //! form a *block*, which keeps one summary for each partition. The summary tells without a request whether a run may have died.
 //!
+//! A *name* consists of a key prefix, the epoch of the shard's owner and a *counter*, and sorts in that order. The names in a
+//! block differ only in their counters.
+//!
 //! A run is *live* until all its batches are deleted, or *replaced* by log compaction. An object without a live run is *dead*.
 
 use std::collections::BTreeMap;
@@ -108,14 +111,26 @@ impl Block {
             })
     }
 
-    /// Builds the summaries from the block's objects, and adds their other bytes to `dead_bytes`.
-    fn set_live_runs(&mut self, objects: &[LiveObject]) {
-        let mut by_partition = BTreeMap::new();
-        for LiveObject { name, runs } in objects {
-            let object_bytes = self.position(*name).map_or(0, |index| u64::from(self.objects[index].bytes));
-            let live_bytes = runs.iter().map(|run| u64::from(run.bytes)).sum();
-            self.dead_bytes += object_bytes.saturating_sub(live_bytes);
+    /// Empties the summaries, and marks the block's objects as examined.
+    fn reset_summaries(&mut self) {
+        self.has_new_objects = false;
+        self.live = Vec::new();
+        self.dead_bytes = 0;
+    }
 
+    /// The bytes of an object that belong to none of its live runs.
+    fn dead_bytes_of(&self, LiveObject { name, runs }: &LiveObject) -> u64 {
+        let object_bytes = self.position(*name).map_or(0, |index| u64::from(self.objects[index].bytes));
+        let live_bytes = runs.iter().map(|run| u64::from(run.bytes)).sum();
+        object_bytes.saturating_sub(live_bytes)
+    }
+
+    /// Computes the summaries and `dead_bytes` from all objects of the block.
+    fn set_live_runs(&mut self, objects: &[LiveObject]) {
+        self.dead_bytes = objects.iter().map(|object| self.dead_bytes_of(object)).sum();
+
+        let mut by_partition = BTreeMap::new();
+        for LiveObject { runs, .. } in objects {
             for run in runs {
                 let only_this_run = LiveRuns { offsets: run.offsets(), first_end: run.last_offset };
                 let summary = by_partition.entry(run.partition).or_insert(only_this_run);
@@ -142,6 +157,24 @@ fn block_start(name: ObjectName) -> ObjectName {
     with_counter(name, name.id.counter - name.id.counter % BLOCK_LEN)
 }
 
+/// The last name of the block that begins at `start`.
+fn block_end(start: ObjectName) -> ObjectName {
+    with_counter(start, start.id.counter + (BLOCK_LEN - 1))
+}
+
+/// A block that may have a dead object.
+struct ChangedBlock {
+    /// Its position among all blocks.
+    position: usize,
+    start: ObjectName,
+}
+
+impl ChangedBlock {
+    fn can_share_scan_with(&self, next: &Self) -> bool {
+        self.position + 1 == next.position && self.start.prefix == next.start.prefix
+    }
+}
+
 impl ObjectIndex {
     /// Adds an object, unless the index has it already.
     pub(super) fn insert(&mut self, name: ObjectName, bytes: u32) {
@@ -164,30 +197,26 @@ impl ObjectIndex {
 
     /// Finds the blocks that may have a dead object, and returns them as ranges of names, one for each scan. A range has up to
     /// [`MAX_SCANNED_BLOCKS`] adjacent blocks with the same prefix.
+    ///
+    /// `is_deleted` tells whether a partition's batch with this last offset is deleted.
     pub(super) fn changed(
         &self,
         replaced: &OffsetRanges,
         is_deleted: impl Fn(PartitionNumber, Offset) -> bool,
     ) -> Vec<RangeInclusive<ObjectName>> {
-        let mut ranges: Vec<RangeInclusive<ObjectName>> = Vec::new();
-        // The number of blocks that the last range can still take. An unchanged block ends it.
-        let mut room_in_last_range = 0;
-        for (&start, block) in &self.blocks {
-            if !block.has_changed(replaced, &is_deleted) {
-                room_in_last_range = 0;
-                continue;
+        let mut changed_blocks = Vec::new();
+        for (position, (&start, block)) in self.blocks.iter().enumerate() {
+            if block.has_changed(replaced, &is_deleted) {
+                changed_blocks.push(ChangedBlock { position, start });
             }
+        }
 
-            let end = with_counter(start, start.id.counter + (BLOCK_LEN - 1));
-            match ranges.last_mut() {
-                Some(range) if room_in_last_range > 0 && range.start().prefix == start.prefix => {
-                    *range = *range.start()..=end;
-                    room_in_last_range -= 1;
-                }
-                _ => {
-                    ranges.push(start..=end);
-                    room_in_last_range = MAX_SCANNED_BLOCKS - 1;
-                }
+        let mut ranges = Vec::new();
+        for adjacent_blocks in changed_blocks.chunk_by(ChangedBlock::can_share_scan_with) {
+            for blocks in adjacent_blocks.chunks(MAX_SCANNED_BLOCKS) {
+                let first = &blocks[0];
+                let last = &blocks[blocks.len() - 1];
+                ranges.push(first.start..=block_end(last.start));
             }
         }
         ranges
@@ -204,9 +233,7 @@ impl ObjectIndex {
     /// Rebuilds the summaries of a range of whole blocks. `objects` has all their objects with the live runs, sorted by name.
     pub(super) fn set_live_runs(&mut self, blocks: &RangeInclusive<ObjectName>, objects: Vec<LiveObject>) {
         for (_, block) in self.blocks.range_mut(blocks.clone()) {
-            block.has_new_objects = false;
-            block.live = Vec::new();
-            block.dead_bytes = 0;
+            block.reset_summaries();
         }
 
         for block_objects in objects.chunk_by(|one, other| block_start(one.name) == block_start(other.name)) {

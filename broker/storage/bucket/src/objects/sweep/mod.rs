@@ -132,6 +132,23 @@ struct Findings {
     row_changes: Vec<(ObjectName, Option<ObjectRow>)>,
 }
 
+impl Findings {
+    /// Judges an object by `row`, which is its `stored_row` without the replaced batches.
+    fn add(&mut self, shard: &impl SweptShard, name: ObjectName, stored_row: &ObjectRow, row: ObjectRow) {
+        let live_runs: Vec<_> = row.runs.iter().copied().filter(|run| is_live(shard, run)).collect();
+        if live_runs.is_empty() {
+            self.row_changes.push((name, None));
+            self.dead_objects.push(name);
+            return;
+        }
+
+        if row != *stored_row {
+            self.row_changes.push((name, Some(row)));
+        }
+        self.live_objects.push(LiveObject { name, runs: live_runs });
+    }
+}
+
 struct Sweeper {
     garbage_age: Duration,
     /// The shard may have data objects, so a listing may find some.
@@ -189,36 +206,36 @@ impl Sweeper {
         let deletions = stream::iter(deletable).map(|name| async move { (name, shard.delete(name).await) });
         let mut deletions = deletions.buffered(CONCURRENT_DELETIONS);
 
-        let mut outcome = Ok(());
+        let mut first_error = None;
         let mut failures_in_a_row = 0;
-        while failures_in_a_row < MAX_FAILED_DELETIONS
-            && let Some((name, result)) = deletions.next().await
-        {
-            if result.is_ok() {
-                self.dead.remove(&name);
-                failures_in_a_row = 0;
-            } else {
-                failures_in_a_row += 1;
+        while let Some((name, result)) = deletions.next().await {
+            match result {
+                Ok(()) => {
+                    self.dead.remove(&name);
+                    failures_in_a_row = 0;
+                }
+                Err(error) => {
+                    first_error.get_or_insert(error);
+                    failures_in_a_row += 1;
+                }
             }
-            outcome = outcome.and(result);
+            if failures_in_a_row == MAX_FAILED_DELETIONS {
+                break;
+            }
         }
-        outcome
+        first_error.map_or(Ok(()), Err)
     }
 
     /// Steps 2 to 5 of a round. It goes on after a failed listing or block, and returns the first error.
     async fn find_dead(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
-        // Replacements are taken before uploads, so that the objects of all replaced batches are known.
-        self.replaced.extend(shard.take_replaced());
-        self.uploaded.extend(shard.take_uploaded());
-        if !self.uploaded.is_empty() {
-            self.may_have_objects = true;
-        }
+        self.take_changes(shard);
         if !self.may_have_objects {
+            // The replacements concern no object.
             self.replaced = OffsetRanges::default();
             return Ok(());
         }
 
-        let mut outcome = self.list_if_due(shard).await;
+        let listing_result = self.list_if_due(shard).await;
         if !self.replaced.is_empty() {
             // The pointers that are read below have to reflect the replacements.
             wait_for_earlier_writes(shard).await?;
@@ -228,17 +245,38 @@ impl Sweeper {
 
         // Nothing is declared dead while a partition is damaged, because its repair may need any object.
         if shard.has_damaged_partition() {
-            return outcome;
+            return listing_result;
         }
-        for names in self.index.changed(&self.replaced, |partition, offset| shard.is_deleted(partition, offset)) {
+        let examining_result = self.examine_changed_blocks(shard).await;
+
+        // After either error, the replacements are kept for the next round.
+        listing_result?;
+        examining_result?;
+        self.replaced = OffsetRanges::default();
+        Ok(())
+    }
+
+    /// Takes over the replacements and the uploads that the shard has noted since the last round.
+    fn take_changes(&mut self, shard: &impl SweptShard) {
+        // Replacements are taken before uploads, so that the objects of all replaced batches are known.
+        self.replaced.extend(shard.take_replaced());
+        self.uploaded.extend(shard.take_uploaded());
+        if !self.uploaded.is_empty() {
+            self.may_have_objects = true;
+        }
+    }
+
+    /// Steps 4 and 5 for all blocks that have new objects, or a run that may have died. Returns the first error.
+    async fn examine_changed_blocks(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
+        let name_ranges = self.index.changed(&self.replaced, |partition, offset| shard.is_deleted(partition, offset));
+        let mut first_error = None;
+        for names in name_ranges {
             // Go on after an error: a damaged row must not prevent the deletion of objects in other blocks.
-            let result = self.examine(shard, names).await;
-            outcome = outcome.and(result);
+            if let Err(error) = self.examine(shard, names).await {
+                first_error.get_or_insert(error);
+            }
         }
-        if outcome.is_ok() {
-            self.replaced = OffsetRanges::default();
-        }
-        outcome
+        first_error.map_or(Ok(()), Err)
     }
 
     /// Step 3 of a round: moves the uploaded objects up to the last durable one into the index.
@@ -306,16 +344,7 @@ impl Sweeper {
         let pointers = self.remaining_pointers(shard, names.start().prefix, &rows).await?;
         for (name, stored_row) in rows {
             let row = self.without_replaced_batches(&stored_row, name.id, &pointers);
-            let live_runs: Vec<_> = row.runs.iter().copied().filter(|run| is_live(shard, run)).collect();
-            if live_runs.is_empty() {
-                findings.row_changes.push((name, None));
-                findings.dead_objects.push(name);
-            } else {
-                if row != stored_row {
-                    findings.row_changes.push((name, Some(row)));
-                }
-                findings.live_objects.push(LiveObject { name, runs: live_runs });
-            }
+            findings.add(shard, name, &stored_row, row);
         }
         Ok(findings)
     }
