@@ -16,7 +16,7 @@ use std::borrow::Cow;
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -74,13 +74,12 @@ impl Connection {
         SshError::Disconnected(format!("the SSH connection to {} was lost{reason}{messages}", self.host))
     }
 
-    /// The text of the key that the handshake has accepted, or the reason why the key was refused. The text is empty if the
-    /// handshake failed before a key was checked.
-    fn accepted_host_key(&self) -> Result<String, SshError> {
+    /// The key that the handshake has accepted, or the reason why it was refused. `None` if no key was checked.
+    fn accepted_host_key(&self) -> Result<Option<&PublicKey>, SshError> {
         match self.host_key.get() {
-            Some(Ok(key)) => Ok(host_key_text(key)),
+            Some(Ok(key)) => Ok(Some(key)),
             Some(Err(refusal)) => Err(refusal.clone()),
-            None => Ok(String::new()),
+            None => Ok(None),
         }
     }
 
@@ -157,18 +156,17 @@ pub(crate) async fn link(
 ) -> Result<Link, SshError> {
     // Step 1: read the config and the keys.
     let address = checked_address(address, settings)?;
-    let mut config = HostConfig::read(&address, settings).await?;
-    if let Some(file) = &settings.known_hosts_file {
-        config.known_hosts_files = vec![with_home(file)];
-        config.known_hosts_command = None;
-    }
-
+    let config = read_config(&address, settings).await?;
     let host = address.to_string();
     let check = HostKeyCheck::read(&host, &config, host_key_policy(settings, &config))?;
     let is_jump_host = !jump_chain.is_empty();
     let keys = read_keys(settings, &config, is_jump_host).await?;
     let step_timeout = settings.connect_timeout.or(config.connect_timeout).unwrap_or(STEP_TIMEOUT);
-    let russh_config = Arc::new(library_config(&config, &check.before_handshake().await?));
+    let russh_config = {
+        // The known keys decide which algorithms are asked for. This adds those that `KnownHostsCommand` prints.
+        let check_with_all_keys = check.before_handshake().await?;
+        Arc::new(library_config(&config, &check_with_all_keys))
+    };
 
     // Step 2: reach the SSH port.
     let jump_host = jump_host(settings, &config, jump_chain).await?;
@@ -184,7 +182,7 @@ pub(crate) async fn link(
     let handshake_result = tokio::time::timeout(step_timeout, handshake).await;
 
     // If the host key was refused, report that rather than the handshake error that it caused.
-    let host_key = connection.accepted_host_key()?;
+    let host_key = connection.accepted_host_key()?.map(host_key_text).unwrap_or_default();
     let mut handle = match handshake_result {
         Ok(Ok(handle)) => handle,
         Ok(Err(error)) => return Err(connection.handshake_failure(error).await),
@@ -208,7 +206,7 @@ pub(crate) async fn link(
         host_name,
         host_key,
         step_timeout,
-        commands: 0.into(),
+        commands: AtomicUsize::new(0),
         _jump_host: jump_host,
     })
 }
@@ -221,6 +219,16 @@ fn checked_address(address: &SshAddress, settings: &SshSettings) -> Result<SshAd
         SshError::Settings(format!("the SSH address {:?} is invalid: {problem}", address.to_string()))
     })?;
     Ok(address)
+}
+
+/// Reads the host's config. A `known_hosts` file in the settings replaces the config's sources of known keys.
+async fn read_config(address: &SshAddress, settings: &SshSettings) -> Result<HostConfig, SshError> {
+    let mut config = HostConfig::read(address, settings).await?;
+    if let Some(file) = &settings.known_hosts_file {
+        config.known_hosts_files = vec![with_home(file)];
+        config.known_hosts_command = None;
+    }
+    Ok(config)
 }
 
 /// Reaches the host's SSH port through the jump host, or else through a proxy command, or else directly.

@@ -1,5 +1,8 @@
 //! Finds the subschemas that apply to a property or an item, and compares the reader's with the writer's.
 //!
+//! The *reader's* schema has to accept all values that the *writer's* schema allows. The writer comes as a [`Constraint`],
+//! whose `node` is its schema for the object or array.
+//!
 //! A *member* is a property of an object or an item of an array. It is not always known which patterns a property's name matches,
 //! so the writer's subschemas for a member are split into [`Case`]s. The reader has to accept the member in each case.
 //!
@@ -7,8 +10,9 @@
 //! `age` has one case: it is a string. A property of unknown name has two: it matches `^a` and is a string, or it is an
 //! integer.
 //!
-//! The checks return the problems that they find, so an empty list means "compatible". Calls of `spend` and `hold` only
-//! charge the request's budget for work and memory, and `scoped` gives the held memory back.
+//! The checks return the problems that they find, so an empty list means "compatible". [`all_of`] passes if every check does,
+//! and [`any_of`] if one does. Calls of `spend` and `hold` only charge the request's budget for work and memory, and
+//! `scoped` gives the held memory back.
 
 use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, any_of};
 use super::node::Node;
@@ -37,6 +41,16 @@ pub(super) struct Name<'a, 'm> {
     pub(super) matches: Option<&'a str>,
     /// Schemas whose patterns the name is assumed not to match.
     pub(super) misses: &'m [Node<'a>],
+}
+
+impl Name<'_, '_> {
+    fn is_assumed_to_match(self, pattern: &str) -> bool {
+        self.matches == Some(pattern)
+    }
+
+    fn is_assumed_to_miss(self, pattern: &str) -> bool {
+        self.misses.iter().any(|schema| schema.keyword("patternProperties").get(pattern).is_some())
+    }
 }
 
 impl Member<'_, '_> {
@@ -118,7 +132,8 @@ impl<'a> Comparison<'a> {
         if let Some(text) = name.text
             && let Some(declared) = schema.keyword("properties").get(text)
         {
-            certain.push(schema.with(declared));
+            let declared_subschema = schema.with(declared);
+            certain.push(declared_subschema);
         }
         let mut possible = Vec::new();
         for (pattern, subschema) in schema.entries("patternProperties") {
@@ -140,13 +155,10 @@ impl<'a> Comparison<'a> {
         let comparisons = 1 + name.misses.len();
         self.budget.spend(comparisons * (1 + pattern.len() / BYTES_PER_HASH_STEP))?;
 
-        let is_assumed_to_match = name.matches == Some(pattern);
-        if is_assumed_to_match {
+        if name.is_assumed_to_match(pattern) {
             return Ok(Match::Yes);
         }
-        let is_assumed_to_miss =
-            name.misses.iter().any(|schema| schema.keyword("patternProperties").get(pattern).is_some());
-        if is_assumed_to_miss {
+        if name.is_assumed_to_miss(pattern) {
             return Ok(Match::No);
         }
 
@@ -180,7 +192,8 @@ impl<'a> Comparison<'a> {
 
     /// Checks one case. The member satisfies all of the case's subschemas, so it is enough if one of them fits the reader.
     pub(super) fn case(&mut self, reader_schema: Node<'a>, case: &Case<'a>, path: &str) -> Checked {
-        any_of(case.schemas.iter().map(|writer_schema| self.schemas(reader_schema, *writer_schema, path)))
+        let comparisons = case.schemas.iter().map(|writer_schema| self.schemas(reader_schema, *writer_schema, path));
+        any_of(comparisons)
     }
 
     /// Runs `check` for each case in which the writer allows the member.

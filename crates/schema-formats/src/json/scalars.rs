@@ -3,6 +3,8 @@
 //! [`compare`] checks that the *reader's* schema accepts all values that the *writer's* schema allows. A reader with
 //! `"maximum": 5` is stricter than a writer with `"maximum": 10`, so it is incompatible. [`accepts`] and
 //! [`is_within_limits`] check a single value against one schema.
+//!
+//! For a keyword that a schema lacks, [`Node::get`] returns `None`, and [`Node::keyword`] returns JSON's null.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -18,7 +20,7 @@ use crate::budget::BYTES_PER_HASH_STEP;
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Types(u8);
 
-/// The names of the types, in the order of their bits.
+/// The names of the types, in the order of their bits. [`Types::FRACTION`] has no name in JSON Schema, and is shown as "number".
 const TYPE_NAMES: [&str; 7] = ["null", "boolean", "integer", "number", "string", "array", "object"];
 
 impl Types {
@@ -52,12 +54,15 @@ impl Types {
     }
 
     fn named(name: &Value) -> Self {
-        if name == "number" {
-            return Self::NUMBER;
-        }
-        match TYPE_NAMES.iter().position(|known| name == known) {
-            Some(index) => Self(1 << index),
-            None => Self::NONE,
+        match name.as_str() {
+            Some("null") => Self::NULL,
+            Some("boolean") => Self::BOOLEAN,
+            Some("integer") => Self::INTEGER,
+            Some("number") => Self::NUMBER,
+            Some("string") => Self::STRING,
+            Some("array") => Self::ARRAY,
+            Some("object") => Self::OBJECT,
+            _ => Self::NONE,
         }
     }
 
@@ -304,21 +309,20 @@ pub(super) fn accepts(schema: Node<'_>, value: &Value) -> Option<bool> {
 
 /// Whether a value satisfies the lists of values, and the limits of numbers and of lengths.
 pub(super) fn is_within_limits(schema: Node<'_>, value: &Value) -> bool {
-    let is_within = match (value, value.as_f64()) {
-        (Value::String(text), _) => {
-            let lengths = schema.number_or("minLength", 0.0)..=schema.number_or("maxLength", f64::MAX);
-            lengths.contains(&(text.chars().count() as f64))
-        }
-        (_, Some(number)) => {
-            let meets_multiple_of = number == 0.0 || is_multiple(&number.abs().into(), schema.keyword("multipleOf"));
-            meets_multiple_of && BOUNDS.into_iter().all(|side| is_within_bound(schema, side, number))
-        }
-        _ => true,
-    };
-
-    is_within
+    value.as_str().is_none_or(|text| has_allowed_length(schema, text))
+        && value.as_f64().is_none_or(|number| is_allowed_number(schema, number))
         && schema.get("const").is_none_or(|constant| is_same(constant, value))
         && schema.keyword("enum").as_array().is_none_or(|choices| choices.iter().any(|choice| is_same(choice, value)))
+}
+
+fn has_allowed_length(schema: Node<'_>, text: &str) -> bool {
+    let lengths = schema.number_or("minLength", 0.0)..=schema.number_or("maxLength", f64::MAX);
+    lengths.contains(&(text.chars().count() as f64))
+}
+
+fn is_allowed_number(schema: Node<'_>, number: f64) -> bool {
+    let meets_multiple_of = number == 0.0 || is_multiple(&number.abs().into(), schema.keyword("multipleOf"));
+    meets_multiple_of && BOUNDS.into_iter().all(|side| is_within_bound(schema, side, number))
 }
 
 fn is_within_bound(schema: Node<'_>, side: Side, number: f64) -> bool {
@@ -397,18 +401,27 @@ fn is_multiple(number: &Value, factor: &Value) -> bool {
 
     // The side with the greater exponent gets zeros appended, so that two integers can be divided.
     // For example, 1.5 (15e-1) is a multiple of 0.25 (25e-2), because 150 is a multiple of 25.
+    let zeros = exponent.abs_diff(divisor_exponent);
     if divisor_exponent >= exponent {
         // A scaled divisor that overflows is greater than `digits`, so it cannot divide them.
-        let power = 10u128.checked_pow(divisor_exponent.abs_diff(exponent));
-        let scaled_divisor = power.and_then(|power| power.checked_mul(divisor));
-        return scaled_divisor.is_some_and(|scaled_divisor| digits % scaled_divisor == 0);
+        with_zeros(divisor, zeros).is_some_and(|scaled_divisor| digits % scaled_divisor == 0)
+    } else {
+        is_divisible_with_zeros(digits, zeros, divisor)
     }
+}
 
-    // Append zeros to `digits`, and keep only the remainder. Each zero adds a factor of 2 and one of 5. The divisor fits into
-    // 64 bits, so it has fewer than 64 of either, and further zeros change nothing.
-    const MAX_USEFUL_ZEROS: i32 = 64;
+/// Appends decimal zeros. `None` if the result overflows.
+fn with_zeros(digits: u128, zeros: u32) -> Option<u128> {
+    10u128.checked_pow(zeros)?.checked_mul(digits)
+}
+
+/// Whether `digits`, with one or more `zeros` appended, is divisible by `divisor`. It keeps only remainders, to avoid overflow.
+fn is_divisible_with_zeros(digits: u128, zeros: u32, divisor: u128) -> bool {
+    // Each zero adds a factor of 2 and one of 5. The divisor fits into 64 bits, so it has fewer than 64 of either, and
+    // further zeros change nothing.
+    const MAX_USEFUL_ZEROS: u32 = 64;
     let mut remainder = digits;
-    for _ in 0..(exponent - divisor_exponent).min(MAX_USEFUL_ZEROS) {
+    for _ in 0..zeros.min(MAX_USEFUL_ZEROS) {
         remainder = remainder * 10 % divisor;
     }
     remainder == 0

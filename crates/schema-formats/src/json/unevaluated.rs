@@ -21,6 +21,9 @@
 //! allow a member in several ways, its [`Case`]s. In each case, either the member satisfies the subschema of the reader's keyword,
 //! or one of the reader's evaluators is sure to evaluate it.
 //!
+//! The writer comes as a [`Constraint`]: `node` is its schema, and `closing` the nearest closing schema for the same value.
+//! A check returns the problems that it finds, so an empty list means "compatible".
+//!
 //! Calls of `spend`, `reserve` and `hold` only charge the request's budget, and `scoped` gives held memory back. A subschema
 //! is identified by its `address` in memory.
 
@@ -29,7 +32,7 @@ use std::rc::Rc;
 
 use super::compatibility::{Checked, Comparison, Constraint, NODE_STEPS, Problems, all_of, too_deep};
 use super::documents::address;
-use super::members::{Case, Member, Name, item_keywords};
+use super::members::{Applying, Case, Member, Name, item_keywords};
 use super::node::Node;
 use crate::SchemaError;
 use crate::limits::MAX_COMPARISON_DEPTH;
@@ -75,6 +78,14 @@ pub(super) struct Evaluator<'a> {
 }
 
 impl<'a> Evaluator<'a> {
+    /// The ways in which this evaluator may evaluate a member, for which it has these `subschemas`. The cases lack their guards.
+    fn cases(&self, member: Member<'a, '_>, subschemas: Applying<'a>) -> impl Iterator<Item = Case<'a>> {
+        let always_has_subschema = subschemas.is_total();
+        let other_cases = if always_has_subschema { Vec::new() } else { self.other_cases(member) };
+        let fallback_schema = None;
+        subschemas.cases(fallback_schema).into_iter().chain(other_cases)
+    }
+
     /// The ways in which this evaluator may evaluate a member for which it has no subschema: by `contains`, by its own
     /// `unevaluated…` keyword, or through a reference with an unknown target.
     fn other_cases(&self, member: Member<'a, '_>) -> Vec<Case<'a>> {
@@ -183,12 +194,15 @@ impl<'a> Comparison<'a> {
         member: Member<'a, '_>,
         path: &str,
     ) -> Checked {
+        // The closure has to pass for each case in which the writer allows the member.
         self.each_case(writer, member, |this, case| {
             // The case may assume that the property's name matches a pattern. The reader's evaluators can rely on that, too.
             let member = match member {
                 Member::Property(name) => Member::Property(Name { matches: case.pattern, ..name }),
                 Member::Item(_) => member,
             };
+
+            // Compare the writer's subschemas in this case with the reader's.
             let problems = this.case(reader_schema, case, path)?;
             if problems.is_empty() {
                 return Ok(problems);
@@ -223,6 +237,7 @@ impl<'a> Comparison<'a> {
         let mut writer_constraints = vec![writer];
         for guard in &case.guards {
             if let Some(schema) = guard.required_schema() {
+                // These include the schema's `allOf` and the targets of its references.
                 writer_constraints.extend(self.constraints(schema, writer.closing)?);
             }
         }
@@ -273,6 +288,7 @@ impl<'a> Comparison<'a> {
         writer_guards: &[Guard<'a>],
     ) -> Result<bool, SchemaError> {
         if let Some(schema) = reader_guard.required_schema() {
+            // All values that meet the writer's constraints have to satisfy the schema.
             return self.follows(schema, writer_constraints);
         }
 
@@ -318,32 +334,29 @@ impl<'a> Comparison<'a> {
                 continue;
             }
 
-            let applying = self.applying(*node, member)?;
-            let has_subschema = applying.is_total();
+            let subschemas = self.applying(*node, member)?;
             // An evaluator without guards counts in every case.
-            if guards.is_empty() {
-                certain_schemas.extend(&applying.certain);
-                if has_subschema {
-                    is_always_evaluated = true;
-                }
+            let always_evaluates = guards.is_empty() && subschemas.is_total();
+            if always_evaluates {
+                is_always_evaluated = true;
+                certain_schemas.extend(&subschemas.certain);
             }
 
-            let other_cases = if has_subschema { Vec::new() } else { evaluator.other_cases(member) };
-            for case in applying.cases(None).into_iter().chain(other_cases) {
+            for case in evaluator.cases(member, subschemas) {
                 self.hold(1 + guards.len())?;
                 cases.push(Case { guards: guards.clone(), ..case });
             }
+        }
+
+        // Subschemas that apply in every case make the distinction of cases unnecessary.
+        if !certain_schemas.is_empty() {
+            return Ok(vec![Case { schemas: certain_schemas, ..Case::default() }]);
         }
 
         // In the last case, no evaluator evaluates the member, so the closing schema's keyword applies.
         if !is_always_evaluated {
             let unevaluated_schema = closing.child(member.unevaluated_keyword()).unwrap_or(closing.anything());
             cases.push(Case { schemas: vec![unevaluated_schema], ..Case::default() });
-        }
-
-        // Subschemas that apply in every case make the distinction of cases unnecessary.
-        if !certain_schemas.is_empty() {
-            return Ok(vec![Case { schemas: certain_schemas, ..Case::default() }]);
         }
         Ok(cases)
     }

@@ -4,6 +4,8 @@
 //!
 //! The comparison works through a queue of pairs of a reader's and a writer's message. It starts with the writer's top-level
 //! messages. Each pair adds its nested messages, and the messages in its fields.
+//!
+//! A descriptor wraps each `optional` field of proto3 in a synthetic oneof. [`declared_oneof`] ignores those.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -71,18 +73,11 @@ pub(crate) fn compare(
         }
 
         // The budget is charged per pair and not per message: one message may be paired with many that have the same short name.
-        let member_count =
-            reader_message.fields().len() + writer_message.fields().len() + writer_message.child_messages().len();
-        budget.spend(member_count * steps_per_member)?;
+        budget.spend(member_count(&reader_message, &writer_message) * steps_per_member)?;
         problems.extend(compare_messages(&reader_message, &writer_message));
 
         let pending_before = pending.len();
-        for child in writer_message.child_messages() {
-            // Map entries and imported messages are compared only through the fields that use them.
-            if !child.is_map_entry() && child.parent_file() == writer.file {
-                pending.push_back(PendingPair::by_name(reader, child));
-            }
-        }
+        queue_nested_messages(reader, writer, &writer_message, &mut pending);
         queue_field_messages(&reader_message, &writer_message, &mut pending);
 
         // The memory is for this pair's entry in `compared_pairs`, and for the pairs that were just queued.
@@ -90,6 +85,26 @@ pub(crate) fn compare(
         budget.reserve((1 + queued_pairs) * PAIR_BYTES + name_bytes)?;
     }
     Ok(problems)
+}
+
+/// The number of fields and nested messages that the comparison of a pair looks at.
+fn member_count(reader: &MessageDescriptor, writer: &MessageDescriptor) -> usize {
+    reader.fields().len() + writer.fields().len() + writer.child_messages().len()
+}
+
+/// Queues the messages that are declared inside `writer_message`.
+fn queue_nested_messages(
+    reader: &ProtobufSchema,
+    writer: &ProtobufSchema,
+    writer_message: &MessageDescriptor,
+    pending: &mut VecDeque<PendingPair>,
+) {
+    for child in writer_message.child_messages() {
+        // Map entries and imported messages are compared only through the fields that use them.
+        if !child.is_map_entry() && child.parent_file() == writer.file {
+            pending.push_back(PendingPair::by_name(reader, child));
+        }
+    }
 }
 
 /// Queues the messages in the fields that both sides have. Imported messages are compared only this way, and not by their full

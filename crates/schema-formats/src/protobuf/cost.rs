@@ -8,6 +8,8 @@
 //! - It collects all errors, instead of stopping at the first.
 //! - It searches ranges, enum values and extensions linearly.
 //!
+//! Options are measured in `option_tokens`: the number of words, literals and symbols in all options of the file.
+//!
 //! The constants are allowances, not exact counts. The tests compare the estimated memory with the real allocations.
 //!
 //! [`Sizes::charge`] is the entry point. It walks the file to fill a [`Count`], and then charges five estimates: the steps
@@ -270,6 +272,13 @@ impl<'a> Count<'a> {
 
         let oneof_fields = message.field.iter().filter(|field| field.oneof_index.is_some() && !field.proto3_optional());
         self.sizes.most_oneof_fields = self.sizes.most_oneof_fields.max(oneof_fields.count());
+
+        self.reservations(scope, message)?;
+        self.members(scope, &message.nested_type, &message.enum_type, &message.extension)
+    }
+
+    /// Counts a message's ranges and reserved names, and the errors for fields whose numbers are reserved.
+    fn reservations(&mut self, scope: Scope, message: &DescriptorProto) -> Result<(), SchemaError> {
         let range_count = message.reserved_range.len() + message.extension_range.len();
         self.sizes.most_ranges = self.sizes.most_ranges.max(range_count);
         self.small_parts(scope, range_count + message.reserved_name.len());
@@ -282,8 +291,7 @@ impl<'a> Count<'a> {
                 message.reserved_range.iter().filter(|range| (range.start..range.end).contains(&field.number));
             self.errors += violated_ranges.count();
         }
-
-        self.members(scope, &message.nested_type, &message.enum_type, &message.extension)
+        Ok(())
     }
 
     fn field(&mut self, scope: Scope, field: &FieldDescriptorProto) {

@@ -85,7 +85,7 @@ impl<'a> Lexer<'a> {
     /// Consumes the current token and returns its spelling. The next token becomes the current one.
     pub(super) fn advance(&mut self) -> Result<&'a str, SchemaError> {
         let spelling = self.spelling();
-        self.skip_space()?;
+        self.start = self.skip_space(self.end)?;
 
         let rest = &self.text.as_bytes()[self.start..];
         let (token, length) = match rest {
@@ -108,21 +108,21 @@ impl<'a> Lexer<'a> {
         Ok(spelling)
     }
 
-    /// Moves `start` past the current token, and past the whitespace and comments after it.
-    fn skip_space(&mut self) -> Result<(), SchemaError> {
-        let mut rest = &self.text[self.end..];
+    /// Skips the whitespace and comments that begin at the offset `from`, and returns the offset after them.
+    fn skip_space(&self, from: usize) -> Result<usize, SchemaError> {
+        let mut rest = &self.text[from..];
         loop {
             rest = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0b', '\x0c']);
-            self.start = self.text.len() - rest.len();
+            let offset = self.text.len() - rest.len();
             if rest.starts_with("//") || (self.in_text_format && rest.starts_with('#')) {
                 rest = rest.split_once('\n').map_or("", |(_, after)| after);
             } else if let Some(comment) = rest.strip_prefix("/*") {
-                let (_, after) = comment.split_once("*/").ok_or_else(|| self.error("the comment has no end"))?;
+                let (_, after) =
+                    comment.split_once("*/").ok_or_else(|| self.error_at(offset, "the comment has no end"))?;
                 rest = after;
             } else {
-                // `end` still belongs to the previous token.
-                let skipped_bytes = self.start - self.end;
-                return self.budget.spend(skipped_bytes / SKIPPED_BYTES_PER_STEP);
+                self.budget.spend((offset - from) / SKIPPED_BYTES_PER_STEP)?;
+                return Ok(offset);
             }
         }
     }

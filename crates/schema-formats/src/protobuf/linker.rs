@@ -67,21 +67,49 @@ pub(super) fn link(
         .map(|reference| (reference.name.as_str(), reference.text.trim_start_matches(BYTE_ORDER_MARK)));
     let texts = reference_texts.chain([(MAIN_FILE, text)]).collect();
 
-    let mut defect = None;
+    // Faulty custom options are tolerated silently. But if the file needs a repair, the reason becomes its defect.
+    let mut reason_for_repair = None;
     loop {
         // Each attempt has a new linker, because a pool that has refused a file is not usable any more.
         let mut linker = Linker::new(&texts, budget);
-        let error = match budget.attempt(|| linker.link_main(fidelity)) {
-            Ok(file) => return Ok(LinkedFile { defect: file.defect.or(defect), ..file }),
-            Err(error @ SchemaError::Invalid(_)) => error,
-            Err(budget_error) => return Err(budget_error),
+        // The budget gives back the memory of a failed attempt.
+        let Failure { error, next_attempt } = match budget.attempt(|| linker.link_main(fidelity)) {
+            Ok(file) => return Ok(LinkedFile { defect: file.defect.or(reason_for_repair), ..file }),
+            Err(failure) => failure,
         };
 
-        let Some(lower_fidelity) = linker.next_attempt else { return Err(error) };
-        fidelity = lower_fidelity;
-        // Faulty custom options are tolerated silently. If the file needs a repair, the error becomes its defect.
-        defect = if fidelity == Fidelity::Repaired { Some(error) } else { None };
+        let is_file_at_fault = matches!(error, SchemaError::Invalid(_));
+        fidelity = match next_attempt {
+            Some(lower_fidelity) if is_file_at_fault => lower_fidelity,
+            _ => return Err(error),
+        };
+        if fidelity == Fidelity::Repaired {
+            reason_for_repair = Some(error);
+        }
     }
+}
+
+/// Why an attempt to link has failed.
+struct Failure {
+    error: SchemaError,
+    /// The fidelity to try next. `None` if a lower fidelity would not help.
+    next_attempt: Option<Fidelity>,
+}
+
+impl Failure {
+    fn fatal(error: SchemaError) -> Self {
+        Self { error, next_attempt: None }
+    }
+}
+
+/// The fidelity to try if the pool refuses the main file at the `current` one. `None` if there is nothing more to leave out.
+fn fallback_fidelity(current: Fidelity, source: &SourceFile, may_have_custom_options: bool) -> Option<Fidelity> {
+    if may_have_custom_options {
+        return Some(Fidelity::WithoutCustomOptions);
+    }
+    // Only a text can be repaired, not a serialized descriptor.
+    let can_be_repaired = source.serialized.is_none() && current != Fidelity::Repaired;
+    if can_be_repaired { Some(Fidelity::Repaired) } else { None }
 }
 
 /// The files that become visible by importing a file.
@@ -104,8 +132,6 @@ struct Linker<'a> {
     exports: HashMap<String, Exports>,
     /// The error for the first import that was not found. The schema is usable if it needs nothing from that file.
     missing_import: Option<SchemaError>,
-    /// The fidelity to try next if this attempt fails. `None` if a lower fidelity would not help.
-    next_attempt: Option<Fidelity>,
 }
 
 impl<'a> Linker<'a> {
@@ -117,15 +143,14 @@ impl<'a> Linker<'a> {
             sizes: Sizes::default(),
             exports: HashMap::new(),
             missing_import: None,
-            next_attempt: None,
         }
     }
 
-    /// Adds the main file and its imports to the pool. Sets `next_attempt` before each step that may work with a lower fidelity.
-    fn link_main(&mut self, fidelity: Fidelity) -> Result<LinkedFile, SchemaError> {
-        let mut source = SourceFile::parse(MAIN_FILE, self.texts[MAIN_FILE], self.budget)?;
+    /// Adds the main file and its imports to the pool.
+    fn link_main(&mut self, fidelity: Fidelity) -> Result<LinkedFile, Failure> {
+        let mut source = SourceFile::parse(MAIN_FILE, self.texts[MAIN_FILE], self.budget).map_err(Failure::fatal)?;
         let header = Header::of(&source.descriptor);
-        self.load_imports(&mut source)?;
+        self.load_imports(&mut source).map_err(Failure::fatal)?;
 
         let own_extensions = declared_extensions(&mut source.descriptor);
         let declares_map_entries = adaptation::any_message(&source.descriptor.message_type, |message| {
@@ -144,18 +169,10 @@ impl<'a> Linker<'a> {
         let is_complete = kept_all_options && fidelity != Fidelity::Repaired;
 
         let may_have_custom_options = !extension_names.is_empty();
-        // Only a text can be repaired, not a serialized descriptor.
-        let can_be_repaired = source.serialized.is_none() && fidelity != Fidelity::Repaired;
-        self.next_attempt = if may_have_custom_options {
-            Some(Fidelity::WithoutCustomOptions)
-        } else if can_be_repaired {
-            Some(Fidelity::Repaired)
-        } else {
-            None
-        };
-
+        let next_attempt = fallback_fidelity(fidelity, &source, may_have_custom_options);
         let defect = source.defect.take();
-        self.add(source, fidelity)?;
+        self.add(source, fidelity).map_err(|error| Failure { error, next_attempt })?;
+
         let file = self.pool.get_file_by_name(MAIN_FILE).expect("the file was added just now");
         let longest_name = self.sizes.longest_name;
         Ok(LinkedFile { file, header, is_complete, lacks_meta_import, declares_map_entries, defect, longest_name })
@@ -173,7 +190,7 @@ impl<'a> Linker<'a> {
         &mut self,
         source: &mut SourceFile,
         own_extensions: &[FieldDescriptorProto],
-    ) -> Result<bool, SchemaError> {
+    ) -> Result<bool, Failure> {
         if !source.uses_meta {
             return Ok(false);
         }
@@ -188,14 +205,13 @@ impl<'a> Linker<'a> {
             Some(extension) => extension.parent_file().name().to_owned(),
             None => META_FILE.to_owned(),
         };
-
-        // Loading the meta file fails if a reference defines the same names. The next attempt then drops the meta options.
-        self.next_attempt = Some(Fidelity::WithoutCustomOptions);
         if source.descriptor.dependency.contains(&name) {
             return Ok(false);
         }
 
-        let exists = self.load(&name)?;
+        // Loading the meta file fails if a reference defines the same names. The next attempt then drops the meta options.
+        let next_attempt = Some(Fidelity::WithoutCustomOptions);
+        let exists = self.load(&name).map_err(|error| Failure { error, next_attempt })?;
         if exists {
             source.descriptor.dependency.push(name);
         }

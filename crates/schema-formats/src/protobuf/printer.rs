@@ -101,13 +101,7 @@ impl Printer<'_> {
         }
     }
 
-    /// `header` has the imports as they were declared. In `file`, the linker has rewritten them.
-    fn file(&mut self, file: &FileDescriptor, header: &FileDescriptorProto) {
-        self.line(format!("syntax = \"proto{}\";", if self.syntax == Syntax::Proto3 { 3 } else { 2 }));
-        if !file.package_name().is_empty() {
-            self.line(format!("package {};", file.package_name()));
-        }
-
+    fn imports(&mut self, header: &FileDescriptorProto) {
         let public_indexes: HashSet<_> = header.public_dependency.iter().collect();
         let mut imports: Vec<_> = header.dependency.iter().zip(0..).collect();
         imports.sort();
@@ -115,11 +109,22 @@ impl Printer<'_> {
             let modifier = if public_indexes.contains(&index) { "public " } else { "" };
             self.line(format!("import {modifier}{};", quoted(name)));
         }
+    }
+
+    /// `header` has the imports as they were declared. In `file`, the linker has rewritten them.
+    fn file(&mut self, file: &FileDescriptor, header: &FileDescriptorProto) {
+        self.line(format!("syntax = \"proto{}\";", if self.syntax == Syntax::Proto3 { 3 } else { 2 }));
+        if !file.package_name().is_empty() {
+            self.line(format!("package {};", file.package_name()));
+        }
+
+        self.imports(header);
         self.options(&file.options());
 
         // The message of a group is printed with its extension field, so it is skipped here.
-        let groups = group_names(file.extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind()));
-        for message in file.messages().filter(|message| !groups.contains(message.full_name())) {
+        let extension_groups =
+            group_names(file.extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind()));
+        for message in file.messages().filter(|message| !extension_groups.contains(message.full_name())) {
             self.message(&message);
         }
         for enumeration in file.enums() {
@@ -189,10 +194,7 @@ impl Printer<'_> {
     /// Prints the nested messages in their order. If one of `fields` defines the message, that field is printed in its place, so that
     /// all messages keep their indexes.
     fn nested_messages(&mut self, message: &MessageDescriptor, fields: &[FieldDescriptor]) {
-        let field_groups = message.fields().filter(FieldDescriptor::is_group).map(|field| field.kind());
-        let extension_groups =
-            message.child_extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind());
-        let groups = group_names(field_groups.chain(extension_groups));
+        let declared_groups = groups_declared_in(message);
         let fields_by_type: HashMap<_, _> = fields
             .iter()
             .filter(|field| defines_message(field))
@@ -200,11 +202,15 @@ impl Printer<'_> {
             .collect();
 
         for child in message.child_messages() {
-            match fields_by_type.get(&format!(".{}", child.full_name())) {
-                Some(field) => self.own_field(field),
-                // A group in a oneof or in an extension is printed there.
-                None if groups.contains(child.full_name()) => {}
-                None => self.message(&child),
+            let child_type = format!(".{}", child.full_name());
+            if let Some(defining_field) = fields_by_type.get(&child_type) {
+                self.own_field(defining_field);
+                continue;
+            }
+
+            // Any other group is in a oneof or in an extension, and is printed there.
+            if !declared_groups.contains(child.full_name()) {
+                self.message(&child);
             }
         }
     }
@@ -322,6 +328,13 @@ fn field_options(field: &FieldDescriptorProto, kind: &Kind, options: &DynamicMes
 fn method_type(message: &MessageDescriptor, is_stream: bool) -> String {
     let modifier = if is_stream { "stream " } else { "" };
     format!("({modifier}.{})", message.full_name())
+}
+
+/// The full names of the groups among a message's fields and nested extensions.
+fn groups_declared_in(message: &MessageDescriptor) -> HashSet<String> {
+    let field_groups = message.fields().filter(FieldDescriptor::is_group).map(|field| field.kind());
+    let extension_groups = message.child_extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind());
+    group_names(field_groups.chain(extension_groups))
 }
 
 fn group_names(kinds: impl Iterator<Item = Kind>) -> HashSet<String> {

@@ -77,6 +77,17 @@ enum Rule {
     Any,
 }
 
+impl Rule {
+    /// Whether the rule accepts this key without an entry in `known_hosts`.
+    fn allows_unlisted(&self, key: &PublicKey) -> bool {
+        match self {
+            Self::Known => false,
+            Self::KnownOr(allowed_key) | Self::Exactly(allowed_key) => allowed_key.key_data() == key.key_data(),
+            Self::Any => true,
+        }
+    }
+}
+
 /// An entry of `known_hosts`, with its source.
 #[derive(Clone)]
 struct FileKey {
@@ -107,11 +118,12 @@ fn place(source: &Source, line: usize) -> String {
 
 impl HostKeyCheck {
     pub(crate) fn read(host: &str, config: &HostConfig, policy: &HostKeyPolicy) -> Result<Self, SshError> {
-        let (name, name_without_port) = match &config.host_key_alias {
-            Some(alias) => (alias.to_lowercase(), None),
-            None if config.port == 22 => (listed_name(&config.host_name, config.port), None),
-            None => (listed_name(&config.host_name, config.port), Some(config.host_name.to_lowercase())),
+        let name = match &config.host_key_alias {
+            Some(alias) => alias.to_lowercase(),
+            None => listed_name(&config.host_name, config.port),
         };
+        let name_has_port = config.host_key_alias.is_none() && config.port != 22;
+        let name_without_port = if name_has_port { Some(config.host_name.to_lowercase()) } else { None };
 
         let mut check = Self {
             host: host.to_owned(),
@@ -173,6 +185,7 @@ impl HostKeyCheck {
         let lines = command.lines(&self.name, key).await.map_err(problem)?;
         check.add(&lines, &Source::KnownHostsCommand);
 
+        // If nothing is known for `[host]:port`, ask again for the bare host.
         if let Some(name) = &self.name_without_port
             && check.known.is_empty()
         {
@@ -233,12 +246,16 @@ impl HostKeyCheck {
     /// Steps 2 to 6 of the module's description.
     fn check(&self, presented: &PublicKeyOrCertificate) -> Result<PublicKey, SshError> {
         let key = presented.public_key();
-        match &self.rule {
-            Rule::Exactly(expected) if expected.key_data() == key.key_data() => return Ok(key),
-            Rule::Exactly(expected) => return Err(self.differs_from(expected, &key)),
-            Rule::Any | Rule::Known | Rule::KnownOr(_) => {}
+
+        // Step 2: the settings require one exact key.
+        if let Rule::Exactly(expected) = &self.rule {
+            if expected.key_data() != key.key_data() {
+                return Err(self.differs_from(expected, &key));
+            }
+            return Ok(key);
         }
 
+        // Step 3: the key, or the authority of its certificate, is revoked.
         let authority = presented.certificate().map(Certificate::signature_key);
         for entry in self.listed(KeyRole::Revoked) {
             let revoked_key = entry.known.key.key_data();
@@ -247,18 +264,20 @@ impl HostKeyCheck {
             }
         }
 
-        match &self.rule {
-            Rule::Any => return Ok(key),
-            Rule::KnownOr(allowed_key) if allowed_key.key_data() == key.key_data() => return Ok(key),
-            Rule::Known | Rule::KnownOr(_) | Rule::Exactly(_) => {}
+        // Step 4: the settings allow the key.
+        if self.rule.allows_unlisted(&key) {
+            return Ok(key);
         }
 
+        // Step 5: a known authority has signed the certificate.
         if let Some(certificate) = presented.certificate()
             && self.listed(KeyRole::Authority).any(|entry| Some(entry.known.key.key_data()) == authority)
         {
             self.check_certificate(certificate)?;
             return Ok(key);
         }
+
+        // Step 6: the key itself has to be known.
         self.check_listed(key)
     }
 
@@ -296,11 +315,12 @@ impl HostKeyCheck {
             principals.is_empty() || principals.iter().any(|name| known_hosts::matches(name, &self.principal));
         // OpenSSH refuses signatures with SHA-1, too.
         let uses_sha1 = certificate.signature().algorithm() == Algorithm::Rsa { hash: None };
+        // Validating at the start of its validity tells a bad signature from an expired certificate.
+        let has_bad_signature = || certificate.validate_at(certificate.valid_after(), &trusted_authorities).is_err();
 
         let reason = if !certificate.cert_type().is_host() {
             "it is for users, not for hosts".to_owned()
-        } else if uses_sha1 || certificate.validate_at(certificate.valid_after(), &trusted_authorities).is_err() {
-            // Validating at the start of its validity tells a bad signature from an expired certificate.
+        } else if uses_sha1 || has_bad_signature() {
             "its signature is invalid".to_owned()
         } else if certificate.validate(&trusted_authorities).is_err() {
             "it has expired or is not valid yet; check the clocks of both machines".to_owned()

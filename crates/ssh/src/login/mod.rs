@@ -1,4 +1,8 @@
-//! Logs in with keys. The key that the settings name is tried first, then those of the agent, then the files in `~/.ssh`.
+//! Logs in with keys. Servers allow few attempts, so the order matters:
+//!
+//! 1. The key that the settings name, `Keys::set`.
+//! 2. The keys of the SSH agent.
+//! 3. The user's own key files from `~/.ssh`, `Keys::own`.
 
 mod keys;
 
@@ -51,9 +55,17 @@ struct ConnectedAgent {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Attempt {
     Accepted,
+    /// Not logged in, but the next key may be tried: the server has refused this one, or it was not offered at all.
     Refused,
     /// The server has ended the connection, as it does after several refused keys.
     Disconnected,
+}
+
+impl Attempt {
+    /// Whether no further key is to be tried.
+    fn ends_login(self) -> bool {
+        matches!(self, Self::Accepted | Self::Disconnected)
+    }
 }
 
 impl<'a, H: Handler> Login<'a, H> {
@@ -75,35 +87,46 @@ impl<'a, H: Handler> Login<'a, H> {
     pub(crate) async fn run(&mut self, keys: &Keys) -> Attempt {
         // Like OpenSSH, first try without a key: the answer lists the methods, and some servers know the user by other means.
         let answer = self.handle.authenticate_none(self.user).await;
-        let mut state = self.outcome(answer);
-        if state == Attempt::Refused && !self.methods.contains(&MethodKind::PublicKey) {
-            return state;
+        let keyless_attempt = self.outcome(answer);
+        let accepts_keys = self.methods.contains(&MethodKind::PublicKey);
+        if keyless_attempt.ends_login() || !accepts_keys {
+            return keyless_attempt;
         }
 
-        // The key from the settings comes first, since servers allow few attempts.
-        if let Some(file) = &keys.set
-            && state == Attempt::Refused
-        {
-            state = self.try_file(file, keys).await;
-        }
-        if state == Attempt::Refused {
-            state = self.try_agent(keys).await;
-        }
-        for file in &keys.own {
-            // A file without a private key only selects one of the agent's keys, which have been tried above.
-            let is_public_only = matches!(file.key, Err(KeyProblem::PublicKey | KeyProblem::Missing));
-            if state == Attempt::Refused && !is_public_only {
-                state = self.try_file(file, keys).await;
+        if let Some(settings_key) = &keys.set {
+            let attempt = self.try_file(settings_key, keys).await;
+            if attempt.ends_login() {
+                return attempt;
             }
         }
 
-        if state == Attempt::Refused {
-            let unused = keys.certificates.iter().filter(|file| !self.tried_certificates.contains(&file.certificate));
-            let advice = "has no usable private key in a file or in the SSH agent";
-            self.unusable.extend(unused.map(|file| format!("{} {advice}", file.description())));
-            self.unusable.extend_from_slice(&keys.unusable);
+        let attempt = self.try_agent(keys).await;
+        if attempt.ends_login() {
+            return attempt;
         }
-        state
+
+        for file in &keys.own {
+            // A file without a private key only selects one of the agent's keys, which have been tried above.
+            let is_public_only = matches!(file.key, Err(KeyProblem::PublicKey | KeyProblem::Missing));
+            if is_public_only {
+                continue;
+            }
+            let attempt = self.try_file(file, keys).await;
+            if attempt.ends_login() {
+                return attempt;
+            }
+        }
+
+        self.note_untried(keys);
+        Attempt::Refused
+    }
+
+    /// Records, for the explanation, the certificates without a key and whatever was already unusable when `keys` was read.
+    fn note_untried(&mut self, keys: &Keys) {
+        let unused = keys.certificates.iter().filter(|file| !self.tried_certificates.contains(&file.certificate));
+        let advice = "has no usable private key in a file or in the SSH agent";
+        self.unusable.extend(unused.map(|file| format!("{} {advice}", file.description())));
+        self.unusable.extend_from_slice(&keys.unusable);
     }
 
     /// Interprets the server's answer to an attempt, and stores which methods it still accepts.
@@ -134,9 +157,9 @@ impl<'a, H: Handler> Login<'a, H> {
         while let Some(certificate) = self.next_certificate(key.public_key(), keys) {
             let key = PrivateKeyWithHashAlg::new(key.clone(), hash);
             let result = self.handle.authenticate_openssh_cert(self.user, key, certificate).await;
-            let state = self.outcome(result);
-            if state != Attempt::Refused {
-                return state;
+            let attempt = self.outcome(result);
+            if attempt.ends_login() {
+                return attempt;
             }
         }
 
@@ -178,9 +201,9 @@ impl<'a, H: Handler> Login<'a, H> {
         };
 
         for identity in in_order(identities, keys) {
-            let state = self.try_agent_key(AgentKey { agent: &mut agent, identity: &identity }, keys).await;
-            if state != Attempt::Refused {
-                return state;
+            let attempt = self.try_agent_key(AgentKey { agent: &mut agent, identity: &identity }, keys).await;
+            if attempt.ends_login() {
+                return attempt;
             }
         }
         Attempt::Refused
@@ -196,9 +219,9 @@ impl<'a, H: Handler> Login<'a, H> {
         let hash = self.rsa_hash(&key.algorithm()).await;
         while let Some(certificate) = self.next_certificate(&key, keys) {
             let result = self.handle.authenticate_certificate_with(self.user, certificate, hash, &mut signer).await;
-            let state = self.agent_outcome(result, comment);
-            if state != Attempt::Refused {
-                return state;
+            let attempt = self.agent_outcome(result, comment);
+            if attempt.ends_login() {
+                return attempt;
             }
         }
 
@@ -252,9 +275,12 @@ impl<'a, H: Handler> Login<'a, H> {
     /// The hash for RSA signatures. For the first RSA key, it chooses one that the server supports.
     async fn rsa_hash(&mut self, algorithm: &Algorithm) -> Option<HashAlg> {
         if matches!(algorithm, Algorithm::Rsa { .. }) && self.rsa_hash.is_none() {
-            let supported = self.handle.best_supported_rsa_hash().await.ok().flatten().flatten();
-            // If the server names no hash or only the broken SHA-1, try SHA-256.
-            self.rsa_hash = Some(supported.unwrap_or(HashAlg::Sha256));
+            let hash = match self.handle.best_supported_rsa_hash().await {
+                Ok(Some(Some(supported_hash))) => supported_hash,
+                // If the server names no hash or only the broken SHA-1, try SHA-256.
+                _ => HashAlg::Sha256,
+            };
+            self.rsa_hash = Some(hash);
         }
         self.rsa_hash
     }
@@ -304,10 +330,12 @@ impl<'a, H: Handler> Login<'a, H> {
 
 /// Sorts the agent's keys so that those that the config names come first, since servers allow few attempts.
 fn in_order(mut identities: Vec<AgentIdentity>, keys: &Keys) -> Vec<AgentIdentity> {
+    // A key's rank is the position of its file among the configured ones.
+    let rank = |identity: &AgentIdentity| keys.place(&identity.public_key());
     if keys.only_listed {
-        identities.retain(|identity| keys.place(&identity.public_key()).is_some());
+        identities.retain(|identity| rank(identity).is_some());
     }
     // Keys without a rank go last.
-    identities.sort_by_key(|identity| keys.place(&identity.public_key()).unwrap_or(usize::MAX));
+    identities.sort_by_key(|identity| rank(identity).unwrap_or(usize::MAX));
     identities
 }

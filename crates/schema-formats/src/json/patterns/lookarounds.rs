@@ -48,7 +48,7 @@ fn split_lookaheads(pattern: &str) -> Option<Vec<Part>> {
     let mut parts = Vec::new();
     while rest.starts_with("(?=") || rest.starts_with("(?!") {
         // The first `)` that leaves no group open closes this lookahead.
-        let (end, _) = outside_groups(rest).find(|(_, byte)| *byte == b')')?;
+        let end = outside_groups(rest).find(|element| element.symbol == b')')?.symbol_offset;
         // Both kinds of opening have the same length.
         let content = &rest["(?=".len()..end];
         parts.push(Part { text: format!("^(?:{content})"), must_match: rest.starts_with("(?=") });
@@ -65,7 +65,7 @@ fn split_lookaheads(pattern: &str) -> Option<Vec<Part>> {
 }
 
 fn has_top_level_alternative(pattern: &str) -> bool {
-    outside_groups(pattern).any(|(_, byte)| byte == b'|')
+    outside_groups(pattern).any(|element| element.symbol == b'|')
 }
 
 /// Splits a pattern at the lookarounds that are in no group, and returns the kind and the text of each piece. `None` if there is no
@@ -74,19 +74,17 @@ pub(super) fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
     let mut pieces = Vec::new();
     // Where the text after the last lookaround begins.
     let mut plain_start = 0;
-    // Where the current element begins: a character, an escape, a class or a group.
-    let mut element_start = 0;
-    for (offset, byte) in outside_groups(pattern) {
-        match byte {
+    for element in outside_groups(pattern) {
+        match element.symbol {
             // Alternatives reach across pieces.
             b'|' => return None,
             b')' => {
-                // The iterator has skipped the inside of the group. For `a(?!b)c`, this is `(?!b`.
-                let group = pattern.get(element_start..offset)?;
+                // For `a(?!b)c`, this is `(?!b`.
+                let group = pattern.get(element.start..element.symbol_offset)?;
                 if let Some(lookaround) = as_lookaround(group) {
-                    pieces.push((Piece::Plain, &pattern[plain_start..element_start]));
+                    pieces.push((Piece::Plain, &pattern[plain_start..element.start]));
                     pieces.push(lookaround);
-                    plain_start = offset + 1;
+                    plain_start = element.symbol_offset + 1;
                 } else if sets_flags(group) {
                     // Flags reach across pieces too.
                     return None;
@@ -94,8 +92,6 @@ pub(super) fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
             }
             _ => {}
         }
-        // An escape also includes the byte after its backslash.
-        element_start = if byte == b'\\' { offset + 2 } else { offset + 1 };
     }
 
     if pieces.is_empty() {
@@ -120,39 +116,42 @@ fn sets_flags(group: &str) -> bool {
     group.starts_with("(?") && !group.contains([':', '<'])
 }
 
-fn outside_groups(pattern: &str) -> TopLevelBytes<'_> {
-    TopLevelBytes { bytes: pattern.bytes().enumerate(), open_groups: 0, in_class: false }
+/// The elements at the top level of a pattern. Those of `a(b|c)\d` are `a`, `(b|c)` and `\d`.
+fn outside_groups(pattern: &str) -> impl Iterator<Item = Element> {
+    let mut bytes = pattern.bytes().enumerate();
+    std::iter::from_fn(move || take_element(&mut bytes))
 }
 
-/// Iterates over the offsets and bytes at the top level of a pattern. It yields only the closing bracket of a group or class, and
-/// only the backslash of an escape. So for `a(b|c)\d`, it yields `a`, `)` and `\`.
-struct TopLevelBytes<'a> {
-    bytes: Enumerate<Bytes<'a>>,
-    open_groups: i32,
-    in_class: bool,
+/// A single byte, an escape, a class or a group.
+struct Element {
+    start: usize,
+    /// The byte that shows the element's kind: the closing bracket of a group or class, the backslash of an escape, or else
+    /// the single byte.
+    symbol: u8,
+    symbol_offset: usize,
 }
 
-impl Iterator for TopLevelBytes<'_> {
-    type Item = (usize, u8);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let (offset, byte) = self.bytes.next()?;
-            match byte {
-                b'\\' => {
-                    // Skip the escaped byte.
-                    self.bytes.next();
-                }
-                b'[' => self.in_class = true,
-                b']' => self.in_class = false,
-                b'(' if !self.in_class => self.open_groups += 1,
-                b')' if !self.in_class => self.open_groups -= 1,
-                _ => {}
+/// Takes the next element from `bytes`. `None` if the pattern ends before an element is complete.
+fn take_element(bytes: &mut Enumerate<Bytes<'_>>) -> Option<Element> {
+    let (start, _) = bytes.clone().next()?;
+    let mut open_groups = 0i32;
+    let mut in_class = false;
+    loop {
+        let (offset, byte) = bytes.next()?;
+        match byte {
+            b'\\' => {
+                // Skip the escaped byte.
+                bytes.next();
             }
+            b'[' => in_class = true,
+            b']' => in_class = false,
+            b'(' if !in_class => open_groups += 1,
+            b')' if !in_class => open_groups -= 1,
+            _ => {}
+        }
 
-            if self.open_groups == 0 && !self.in_class {
-                return Some((offset, byte));
-            }
+        if open_groups == 0 && !in_class {
+            return Some(Element { start, symbol: byte, symbol_offset: offset });
         }
     }
 }

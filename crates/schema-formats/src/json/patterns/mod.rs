@@ -12,7 +12,7 @@
 //! Questions about all names are answered by a search: begin in the `start` states, try every byte with `next`, and ask
 //! `accepts` in each new set of states. All work is charged to the request's [`Budget`], in *steps*.
 //!
-//! If neither works, or if an automaton runs out of memory, the answer is [`Match::Maybe`].
+//! If a pattern can be split in neither way, or if an automaton runs out of memory, the answer is [`Match::Maybe`].
 
 mod lookarounds;
 
@@ -94,6 +94,32 @@ struct Position {
     partial_character: Vec<u8>,
 }
 
+/// What a search remembers of a [`Candidate`] or a [`Position`]. Of several with the same key, it continues only the first.
+#[derive(PartialEq, Eq, Hash)]
+struct SearchKey {
+    states: Vec<LazyStateID>,
+    length: usize,
+}
+
+impl SearchKey {
+    /// Texts that reach the same states are interchangeable once they have `min_bytes`.
+    fn of_candidate(states: &[LazyStateID], text_bytes: usize, min_bytes: usize) -> Self {
+        Self { states: states.to_vec(), length: text_bytes.min(min_bytes) }
+    }
+
+    /// Positions count as the same if they have the same states, and equally many bytes of a partial character.
+    fn of_position(position: &Position) -> Self {
+        Self { states: position.states.clone(), length: position.partial_character.len() }
+    }
+}
+
+/// The offsets in a name at which the matches of a piece start and end.
+#[derive(Default)]
+struct MatchOffsets {
+    starts: BTreeSet<usize>,
+    ends: BTreeSet<usize>,
+}
+
 struct Automaton {
     dfa: DFA,
     cache: Cache,
@@ -154,15 +180,11 @@ impl<'a> Patterns<'a> {
 
             // A lookbehind ends at a reached offset, so it may start anywhere.
             let starts_anywhere = matches!(piece, Piece::Behind { .. });
-            let mut starts = BTreeSet::new();
-            let mut ends = BTreeSet::new();
-            for start in char_boundaries(name).filter(|start| starts_anywhere || reached_offsets.contains(start)) {
-                let Some(match_ends) = self.ends(automaton, name.as_bytes(), start) else { return Ok(Match::Maybe) };
-                if !match_ends.is_empty() {
-                    starts.insert(start);
-                }
-                ends.extend(match_ends);
-            }
+            let possible_starts =
+                char_boundaries(name).filter(|start| starts_anywhere || reached_offsets.contains(start));
+            let Some(MatchOffsets { starts, ends }) = self.match_offsets(automaton, name, possible_starts) else {
+                return Ok(Match::Maybe);
+            };
 
             match piece {
                 Piece::Plain => reached_offsets = ends,
@@ -173,6 +195,24 @@ impl<'a> Patterns<'a> {
             }
         }
         Ok(if reached_offsets.is_empty() { Match::No } else { Match::Yes })
+    }
+
+    /// Runs a piece's automaton from each of the `possible_starts`. `None` if it runs out of memory.
+    fn match_offsets(
+        &mut self,
+        automaton: AutomatonId,
+        name: &str,
+        possible_starts: impl Iterator<Item = usize>,
+    ) -> Option<MatchOffsets> {
+        let mut offsets = MatchOffsets::default();
+        for start in possible_starts {
+            let ends = self.ends(automaton, name.as_bytes(), start)?;
+            if !ends.is_empty() {
+                offsets.starts.insert(start);
+                offsets.ends.extend(ends);
+            }
+        }
+        Some(offsets)
     }
 
     /// The end offsets of all matches that begin at `offset`. `None` if the automaton runs out of memory.
@@ -211,9 +251,11 @@ impl<'a> Patterns<'a> {
 
         let mut seen = HashSet::new();
         let mut pending = VecDeque::from([Candidate { text: Vec::new(), states: start }]);
-        while let Some(Candidate { text, states }) = pending.pop_front()
-            && seen.len() <= MAX_SEARCHED_STATES
-        {
+        while let Some(Candidate { text, states }) = pending.pop_front() {
+            if seen.len() > MAX_SEARCHED_STATES {
+                return Ok(None);
+            }
+
             // The work is one transition for each candidate byte, and copying the text.
             self.budget.spend(self.steps(&parts) * bytes.len() + text.len() / COPIED_BYTES_PER_STEP)?;
             if text.len() >= min_bytes
@@ -225,9 +267,7 @@ impl<'a> Patterns<'a> {
 
             for byte in &bytes {
                 let Some(next) = self.next(&parts, &states, *byte) else { return Ok(None) };
-                // Texts that reach the same states are interchangeable once they are long enough.
-                let capped_length = min_bytes.min(text.len() + 1);
-                let is_new = seen.insert((next.clone(), capped_length));
+                let is_new = seen.insert(SearchKey::of_candidate(&next, text.len() + 1, min_bytes));
                 if is_new {
                     pending.push_back(Candidate { text: with_byte(&text, *byte), states: next });
                 }
@@ -262,16 +302,10 @@ impl<'a> Patterns<'a> {
             None => vec![vec![Match::Maybe; patterns.len()]],
         };
 
-        // `Maybe` counts both ways: a copy of the combination gets `Yes`, and the original counts as `No` below.
         for index in 0..patterns.len() {
             let steps_per_copy = 4 + patterns.len();
             self.budget.spend(combinations.len() * steps_per_copy)?;
-            let mut copies: Vec<_> =
-                combinations.iter().filter(|results| results[index] == Match::Maybe).cloned().collect();
-            for copy in &mut copies {
-                copy[index] = Match::Yes;
-            }
-            combinations.extend(copies);
+            resolve_both_ways(&mut combinations, index);
         }
         Ok(combinations.into_iter().map(to_flags).collect())
     }
@@ -285,9 +319,9 @@ impl<'a> Patterns<'a> {
         let mut combinations = BTreeSet::new();
         let Some(start) = self.start(&parts) else { return Ok(None) };
 
-        // Two positions count as the same if they have the same states, and equally many bytes of a partial character.
-        let mut seen = HashSet::from([(start.clone(), 0)]);
-        let mut pending = vec![Position { states: start, partial_character: Vec::new() }];
+        let first_position = Position { states: start, partial_character: Vec::new() };
+        let mut seen = HashSet::from([SearchKey::of_position(&first_position)]);
+        let mut pending = vec![first_position];
         while let Some(Position { states, partial_character }) = pending.pop() {
             // The work is one result for each pattern, and one transition for each candidate byte at half the full rate.
             self.budget.spend(parts_by_pattern.len() + self.steps(&parts) * bytes.len() / 2)?;
@@ -303,9 +337,10 @@ impl<'a> Patterns<'a> {
                 if seen.len() > MAX_SEARCHED_STATES {
                     return Ok(None);
                 }
-                let is_new = seen.insert((next.clone(), character.len()));
+                let position = Position { states: next, partial_character: character };
+                let is_new = seen.insert(SearchKey::of_position(&position));
                 if is_new {
-                    pending.push(Position { states: next, partial_character: character });
+                    pending.push(position);
                 }
             }
         }
@@ -359,10 +394,7 @@ impl<'a> Patterns<'a> {
 
             for byte in &bytes {
                 let Some(next) = self.next(parts, &states, *byte) else { return Ok(true) };
-                // An automaton in its dead state can never match, so no longer name needs to be tried.
-                let has_failed =
-                    parts.iter().zip(&next).any(|(part, state)| state.is_dead() && self.automata[*part].must_match);
-                if has_failed {
+                if self.is_dead_end(parts, &next) {
                     continue;
                 }
                 let is_new = seen.insert(next.clone());
@@ -372,6 +404,11 @@ impl<'a> Patterns<'a> {
             }
         }
         Ok(false)
+    }
+
+    /// Whether an automaton that has to match is in its dead state, from which no further bytes lead to a match.
+    fn is_dead_end(&self, parts: &[AutomatonId], states: &[LazyStateID]) -> bool {
+        parts.iter().zip(states).any(|(part, state)| state.is_dead() && self.automata[*part].must_match)
     }
 
     /// The work of feeding one byte to all these automata.
@@ -518,6 +555,21 @@ fn char_boundaries(text: &str) -> impl Iterator<Item = usize> {
 /// A copy of `bytes` with one more byte at the end.
 fn with_byte(bytes: &[u8], byte: u8) -> Vec<u8> {
     [bytes, &[byte]].concat()
+}
+
+/// Replaces each `Maybe` for the pattern at `index` by `No`, and appends a copy of its combination with `Yes`.
+fn resolve_both_ways(combinations: &mut Vec<Combination>, index: usize) {
+    let mut copies = Vec::new();
+    for combination in combinations.iter_mut() {
+        if combination[index] == Match::Maybe {
+            combination[index] = Match::No;
+
+            let mut copy = combination.clone();
+            copy[index] = Match::Yes;
+            copies.push(copy);
+        }
+    }
+    combinations.extend(copies);
 }
 
 fn to_flags(combination: Combination) -> Vec<bool> {

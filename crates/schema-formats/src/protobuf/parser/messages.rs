@@ -6,6 +6,7 @@
 //! The basic steps are in the parent module:
 //!
 //! - `take` consumes a given token if it comes next, and `expect` fails if it does not.
+//! - `declared_name` skips a keyword such as `message`, and returns the name after it.
 //! - `block` parses `{ … }`, and calls its closure for each statement.
 //! - `tolerate` records a fault that `protoc` would refuse, and goes on.
 //! - `append` parses a definition and adds it to a list. Meanwhile it extends `self.path` by one *step*: the list's tag and
@@ -105,8 +106,10 @@ impl Parser<'_> {
             "option" => message.options.get_or_insert_default().uninterpreted_option.push(self.option_statement()?),
             "reserved" => {
                 let ranges = self.reserved(&mut message.reserved_name, MIN_FIELD_NUMBER, MAX_MESSAGE_SET_NUMBER)?;
-                for NumberRange { first, last } in ranges {
-                    message.reserved_range.push(ReservedRange { start: Some(first), end: Some(last + 1) });
+                for range in ranges {
+                    message
+                        .reserved_range
+                        .push(ReservedRange { start: Some(range.first), end: Some(exclusive_end(&range)) });
                 }
             }
             "extensions" => self.extension_ranges(&mut message.extension_range)?,
@@ -131,10 +134,14 @@ impl Parser<'_> {
         let option_bytes = self.lexer.start - start;
 
         // Each range gets a copy of the options, and is charged for it.
-        for NumberRange { first, last } in ranges {
+        for range in ranges {
             self.lexer.charge(option_tokens, option_bytes)?;
             self.option_tokens += option_tokens + option_bytes / COPIED_BYTES_PER_TOKEN;
-            list.push(ExtensionRange { start: Some(first), end: Some(last + 1), options: options.clone() });
+            list.push(ExtensionRange {
+                start: Some(range.first),
+                end: Some(exclusive_end(&range)),
+                options: options.clone(),
+            });
         }
         self.expect(";")
     }
@@ -212,19 +219,16 @@ impl Parser<'_> {
     /// Parses a plain field, a map or a group. For the last two, it also adds a message to `messages`.
     fn field(&mut self, place: Place, messages: Tagged<'_, DescriptorProto>) -> Parsed<FieldDescriptorProto> {
         let start = self.lexer.start;
-        let mut label = self.label()?;
+        let written_label = self.label()?;
         let (mut field, kind) = self.field_type_and_kind()?;
 
-        if let Some(reason) = self.misplaced(place, label, &kind) {
+        if let Some(reason) = self.misplaced(place, written_label, &kind) {
             return Err(self.lexer.error_at(start, reason));
         }
-        if matches!(place, Place::Oneof) && label.is_some() {
-            self.tolerate(start, "a field in a oneof cannot be optional, required or repeated");
-            // Only `repeated` is kept, because it changes how records are read.
-            if label != Some(Label::Repeated) {
-                label = None;
-            }
-        }
+        let label = match written_label {
+            Some(label) if place == Place::Oneof => self.tolerate_label_in_oneof(label, start),
+            _ => written_label,
+        };
 
         let name = self.word()?;
         self.expect("=")?;
@@ -258,6 +262,13 @@ impl Parser<'_> {
         Ok(field)
     }
 
+    /// Records that the oneof's field at `start` has a label. Returns the label that the field keeps.
+    fn tolerate_label_in_oneof(&mut self, label: Label, start: usize) -> Option<Label> {
+        self.tolerate(start, "a field in a oneof cannot be optional, required or repeated");
+        // Only `repeated` is kept, because it changes how records are read.
+        if label == Label::Repeated { Some(label) } else { None }
+    }
+
     /// Parses the part between a field's label and its name: `group`, `map<K, V>` or a type. The caller completes the field.
     fn field_type_and_kind(&mut self) -> Parsed<(FieldDescriptorProto, FieldKind)> {
         if self.take("group")? {
@@ -283,20 +294,25 @@ impl Parser<'_> {
         field.type_name = Some(name.to_owned());
         field.set_type(Type::Group);
 
-        // The current path ends at the field. The group's message is beside the field and not inside it, so that last step is
-        // removed from the path while the body is parsed.
-        let field_step = self.path.split_off(self.path.len() - PATH_STEP_LENGTH);
+        // The group's message is beside the field and not inside it, so the path leaves the field while the body is parsed.
+        let scope_length = self.scope_path().len();
+        let field_step = self.path.split_off(scope_length);
         self.append(messages.tag, messages.list, |parser| parser.message_body(field.type_name.clone()))?;
         self.path.extend(field_step);
         Ok(())
     }
 
+    /// The path of the message or file that declares the current field.
+    fn scope_path(&self) -> &[i32] {
+        &self.path[..self.path.len() - PATH_STEP_LENGTH]
+    }
+
     /// Adds a map's entry to `messages`, as [`Self::append`] does for parsed definitions. The entry has no text of its own. So if the
     /// parser is locating an error in the entry, it reports `start`, where the map field begins.
     fn append_map_entry(&mut self, entry: DescriptorProto, start: usize, messages: Tagged<'_, DescriptorProto>) {
-        let parent_path = &self.path[..self.path.len() - PATH_STEP_LENGTH];
         let entry_step = [messages.tag, messages.list.len() as i32];
-        let is_on_sought_path = self.sought.strip_prefix(parent_path).is_some_and(|rest| rest.starts_with(&entry_step));
+        let sought_in_scope = self.sought.strip_prefix(self.scope_path());
+        let is_on_sought_path = sought_in_scope.is_some_and(|path| path.starts_with(&entry_step));
         if is_on_sought_path {
             self.found = Some(start);
         }
@@ -372,6 +388,11 @@ impl Parser<'_> {
 
         Ok(vec![entry_field(key, "key", 1), entry_field(value, "value", 2)])
     }
+}
+
+/// The end of a range in a message's descriptor.
+fn exclusive_end(range: &NumberRange) -> i32 {
+    range.last + 1
 }
 
 /// Cuts the reserved and extension ranges off after [`MAX_FIELD_NUMBER`]. The end of a range is exclusive.

@@ -1,4 +1,7 @@
 //! Parses options into their uninterpreted form: a name and a literal value. The descriptor pool looks up their definitions later.
+//!
+//! The basic steps are in the parent module: `take` consumes a given token if it comes next, and `expect` fails if it does
+//! not. `tolerate` records a fault that `protoc` would refuse, and goes on.
 
 use std::fmt::Write;
 
@@ -134,9 +137,8 @@ impl Parser<'_> {
         let spelling = self.lexer.spelling();
         match integer_of(spelling) {
             Some(integer) if !is_negative => value.positive_int_value = Some(integer),
-            Some(integer) if integer <= i64::MIN.unsigned_abs() => {
-                // The magnitude of `i64::MIN` does not fit `i64`. The cast makes it `i64::MIN`, and the wrapping negation keeps that.
-                value.negative_int_value = Some((integer as i64).wrapping_neg())
+            Some(magnitude) if magnitude <= i64::MIN.unsigned_abs() => {
+                value.negative_int_value = 0i64.checked_sub_unsigned(magnitude)
             }
             // A float, or an integer that does not fit 64 bits.
             _ => {
@@ -155,30 +157,14 @@ impl Parser<'_> {
     /// joined by spaces. The nesting is limited here, because the descriptor pool parses that text later without a limit.
     fn text_format(&mut self, open: &str, close: &str) -> Parsed<String> {
         let mut text = String::new();
-        // The inner `open` brackets that are not closed yet. A `close` ends the value only if there is none.
-        let mut unclosed_count = 0;
-        // The nesting of inner brackets of all kinds.
-        let mut depth = 0usize;
+        let mut brackets = InnerBrackets { open, close, unclosed_count: 0, depth: 0 };
         self.lexer.in_text_format = true;
         self.expect(open)?;
 
-        loop {
+        while !brackets.ends_value(self.lexer.spelling()) {
             let spelling = self.lexer.spelling();
-            if spelling == close && unclosed_count == 0 {
-                break;
-            }
-
-            if spelling == open {
-                unclosed_count += 1;
-            } else if spelling == close {
-                unclosed_count -= 1;
-            }
-            match spelling {
-                "{" | "<" | "[" => depth += 1,
-                "}" | ">" | "]" => depth = depth.saturating_sub(1),
-                _ => {}
-            }
-            self.check_depth(depth)?;
+            brackets.track(spelling);
+            self.check_depth(brackets.depth)?;
 
             match &self.lexer.token {
                 Token::End => return Err(self.unexpected(&format!("'{close}'"))),
@@ -193,6 +179,37 @@ impl Parser<'_> {
         // Remove the space after the last token.
         text.pop();
         Ok(text)
+    }
+}
+
+/// Tracks the brackets inside a value that is enclosed by `open` and `close`.
+struct InnerBrackets<'a> {
+    open: &'a str,
+    close: &'a str,
+    /// The inner `open` brackets that are not closed yet. They decide where the value ends.
+    unclosed_count: usize,
+    /// The nesting of inner brackets of all kinds, which need not be balanced. It serves only for the limit of depth.
+    depth: usize,
+}
+
+impl InnerBrackets<'_> {
+    fn ends_value(&self, token: &str) -> bool {
+        token == self.close && self.unclosed_count == 0
+    }
+
+    /// Takes note of a token that does not end the value.
+    fn track(&mut self, token: &str) {
+        if token == self.open {
+            self.unclosed_count += 1;
+        } else if token == self.close {
+            self.unclosed_count -= 1;
+        }
+
+        match token {
+            "{" | "<" | "[" => self.depth += 1,
+            "}" | ">" | "]" => self.depth = self.depth.saturating_sub(1),
+            _ => {}
+        }
     }
 }
 
