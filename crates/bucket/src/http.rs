@@ -135,12 +135,8 @@ struct StoreHttpService {
     client: Client,
     /// The client for requests that are marked with [`BackgroundRequest`].
     background: Client,
-    /// The client for early retries. It opens a new connection for every request, since pooled ones may lead to the
-    /// server that has not responded. `None` for the metadata service, whose requests are not retried early.
-    unpooled: Option<Client>,
-    /// The moving average of the response time of small requests. It extends their timeouts, so that a slow store gets
-    /// no needless retries.
-    usual_ms: AtomicU64,
+    /// `None` for the metadata service, whose requests are not retried early.
+    early_retrier: Option<EarlyRetrier>,
 }
 
 impl StoreHttpService {
@@ -152,26 +148,38 @@ impl StoreHttpService {
         Ok(Self {
             client: build_client(builder(), roots)?,
             background,
-            unpooled: Some(unpooled),
-            usual_ms: AtomicU64::new(0),
+            early_retrier: Some(EarlyRetrier { unpooled, usual_ms: AtomicU64::new(0) }),
         })
     }
 
     fn for_metadata() -> Result<Self> {
         let client = metadata_client()?;
-        Ok(Self { background: client.clone(), client, unpooled: None, usual_ms: AtomicU64::new(0) })
+        Ok(Self { background: client.clone(), client, early_retrier: None })
     }
 
     fn pooled(&self, request: &HttpRequest) -> &Client {
         if request.extensions().get::<BackgroundRequest>().is_some() { &self.background } else { &self.client }
     }
+}
 
-    /// Sends a small request, and retries it on a new connection if the response is late.
+/// Decides when the response to a small request is late, and repeats the request then.
+#[derive(Debug)]
+struct EarlyRetrier {
+    /// The client for the retries. It opens a new connection for every request, since pooled ones may lead to the
+    /// server that has not responded.
+    unpooled: Client,
+    /// The moving average of the response time of small requests. It extends their timeouts, so that a slow store gets
+    /// no needless retries.
+    usual_ms: AtomicU64,
+}
+
+impl EarlyRetrier {
+    /// Sends a small request through `pooled`, and retries it on a new connection if the response is late.
     ///
     /// The first attempt of a conditional write may have succeeded, in which case the store refuses the retry. The same happens with
     /// object_store's own retries, so callers read the object after a failed condition.
-    async fn send_small(&self, unpooled: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let mut client = self.pooled(&request);
+    async fn send_small(&self, pooled: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let mut client = pooled;
         for base_timeout in FIRST_ATTEMPT_TIMEOUTS {
             let usual_time = Duration::from_millis(self.usual_ms.load(Ordering::Relaxed));
             let wait = base_timeout + 2 * usual_time;
@@ -185,7 +193,7 @@ impl StoreHttpService {
                 patience = ?wait,
                 "no response from the store: request repeated on a new connection"
             );
-            client = unpooled;
+            client = &self.unpooled;
         }
         self.send_timed(client, request).await
     }
@@ -206,18 +214,21 @@ impl StoreHttpService {
 #[async_trait::async_trait]
 impl HttpService for StoreHttpService {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        // If the request stands for a copy within Google's or Azure's store, it gets the headers that name the source.
         add_source(&mut request)?;
         let is_deletion = is_delete_objects(&request);
 
-        let response = match &self.unpooled {
-            Some(unpooled) if may_retry_early(&request) => self.send_small(unpooled, request).await?,
-            _ => send(self.pooled(&request), request).await?,
+        let pooled = self.pooled(&request);
+        let response = match &self.early_retrier {
+            Some(retrier) if may_retry_early(&request) => retrier.send_small(pooled, request).await?,
+            _ => send(pooled, request).await?,
         };
 
         if response.status() == StatusCode::TOO_MANY_REQUESTS {
             sleep(TOO_MANY_REQUESTS_PAUSE).await;
         }
         if is_deletion && response.status().is_success() {
+            // Some S3 stores list an error for an object that was already missing. Such errors are removed.
             return normalize_response(response).await;
         }
         Ok(response)
@@ -237,8 +248,11 @@ async fn send(client: &Client, request: HttpRequest) -> Result<HttpResponse, Htt
     let (parts, body) = request.into_parts();
     let url = Url::parse(&parts.uri.to_string()).map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
     let mut request = Request::new(parts.method, url);
-    let copy_timeout = is_copy(&parts.headers).then_some(COPY_TIMEOUT);
-    *request.timeout_mut() = copy_timeout;
+    let mut body_timeout = BODY_TIMEOUT;
+    if is_copy(&parts.headers) {
+        *request.timeout_mut() = Some(COPY_TIMEOUT);
+        body_timeout = COPY_TIMEOUT;
+    }
     *request.headers_mut() = parts.headers;
     *request.body_mut() = Some(match body.as_bytes() {
         Some(bytes) => Body::from(bytes.clone()),
@@ -248,7 +262,7 @@ async fn send(client: &Client, request: HttpRequest) -> Result<HttpResponse, Htt
     let response = client.execute(request).await.map_err(http_error)?;
     let response: hyper::Response<Body> = response.into();
     let (parts, body) = response.into_parts();
-    let body = TimedBody { body, timeout: copy_timeout.unwrap_or(BODY_TIMEOUT), silence: None };
+    let body = TimedBody { body, timeout: body_timeout, silence: None };
     Ok(HttpResponse::from_parts(parts, HttpResponseBody::new(body)))
 }
 

@@ -23,6 +23,7 @@ const DEFAULT_REGION: &str = "us-east-1";
 const DIRECTORY_BUCKET_SUFFIX: &str = "--x-s3";
 const REGION_LOOKUP_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Builds the store. Where possible, it is one that saves CPU time by not signing the payloads of writes.
 pub(super) fn open(
     builder: AmazonS3Builder,
     prefix: &Path,
@@ -82,6 +83,32 @@ pub(super) async fn configure(
     user: StoreUser,
     identity: Option<&AwsIdentity>,
 ) -> Result<AmazonS3Builder, OpenError> {
+    let builder = base_builder(bucket, endpoint, variables);
+
+    let environment_region = builder.get_config_value(&AmazonS3ConfigKey::Region);
+    let is_amazon = custom_endpoint(&builder).is_none();
+    let region = match region {
+        Some(region) => region.to_owned(),
+        None if is_amazon => bucket_region(bucket, environment_region).await?,
+        None => environment_region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+    };
+    let builder = builder.with_region(region);
+
+    if let Some(identity) = identity {
+        let credentials = terraform::aws::credentials(&builder, identity, variables).await?;
+        return Ok(builder.with_credentials(credentials));
+    }
+
+    // The standard credentials are reloaded when their files change. New ones first have to pass `check` on a test store.
+    let check = RightsCheck::new(user, prefix);
+    let prefix = prefix.clone();
+    let store_variables = variables.clone();
+    let open_test_store = move |builder| open(builder, &prefix, &store_variables);
+    Ok(with_current_credentials(builder, variables, check, open_test_store).await?)
+}
+
+/// A builder for the bucket with the settings of the `AWS_…` variables, and with `endpoint` if that is given.
+fn base_builder(bucket: &str, endpoint: Option<&str>, variables: &Variables) -> AmazonS3Builder {
     let mut builder = AmazonS3Builder::new();
     for (key, value) in variables.options("AWS_") {
         builder = builder.with_config(key, value);
@@ -94,33 +121,11 @@ pub(super) async fn configure(
     if let Some(endpoint) = endpoint {
         builder = builder.with_endpoint(endpoint).with_allow_http(is_http(endpoint));
     }
-
-    let environment_region = builder.get_config_value(&AmazonS3ConfigKey::Region);
-    let is_amazon = custom_endpoint(&builder).is_none();
-    let region = match region {
-        Some(region) => region.to_owned(),
-        None if is_amazon => bucket_region(bucket, environment_region).await?,
-        None => environment_region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
-    };
-    let builder = builder.with_region(region);
-
-    Ok(match identity {
-        None => {
-            let check = RightsCheck::new(user, prefix);
-            let prefix = prefix.clone();
-            let store_variables = variables.clone();
-            let open_store = move |builder| open(builder, &prefix, &store_variables);
-            with_current_credentials(builder, variables, check, open_store).await?
-        }
-        Some(identity) => {
-            let credentials = terraform::aws::credentials(&builder, identity, variables).await?;
-            builder.with_credentials(credentials)
-        }
-    })
+    builder
 }
 
 /// Asks S3 for the bucket's region, which may differ from the environment's. If S3 cannot be reached or reports no
-/// region, the environment's is assumed.
+/// region, the environment's is assumed. The error is [`OpenError::Missing`] whenever a later attempt may succeed.
 async fn bucket_region(bucket: &str, environment_region: Option<String>) -> Result<String, OpenError> {
     const HINT: &str = "set it in the URL with ?region=…";
     if bucket.ends_with(DIRECTORY_BUCKET_SUFFIX) {

@@ -9,6 +9,8 @@
 //! 1. The first write gets "400 Bad Request" as `UnsignedWithChecksum`, and succeeds as `Unsigned`.
 //! 2. That *confirms* the mode. Later writes begin with `Unsigned`, and a "400 Bad Request" is passed to their caller.
 //! 3. A new bucket policy denies an unsigned write. It is repeated as `Signed`, with which all later writes begin.
+//!
+//! A multipart upload is not repeated in another mode. Its mode is found beforehand, with small test uploads.
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,6 +34,16 @@ enum PayloadMode {
     UnsignedWithChecksum,
     Unsigned,
     Signed,
+}
+
+impl PayloadMode {
+    fn following(self) -> Option<Self> {
+        match self {
+            Self::UnsignedWithChecksum => Some(Self::Unsigned),
+            Self::Unsigned => Some(Self::Signed),
+            Self::Signed => None,
+        }
+    }
 }
 
 /// All modes, so that `MODES[mode as usize] == mode`.
@@ -126,17 +138,14 @@ impl UnsignedPayloadStore {
     /// Once a write has worked, only "permission denied" changes the mode: a new bucket policy may demand signed payloads.
     /// "Bad request" no longer does, because it is also the answer to a payload that was damaged on its way.
     fn next_mode(&self, failed_mode: PayloadMode, error: &Error) -> Option<PayloadMode> {
-        let following_mode = match failed_mode {
-            PayloadMode::UnsignedWithChecksum => PayloadMode::Unsigned,
-            PayloadMode::Unsigned => PayloadMode::Signed,
-            PayloadMode::Signed => return None,
-        };
-
-        if self.is_confirmed.load(Ordering::Acquire) {
-            matches!(error, Error::PermissionDenied { .. }).then_some(PayloadMode::Signed)
-        } else {
-            is_refusal(error).then_some(following_mode)
+        if failed_mode == PayloadMode::Signed {
+            return None;
         }
+        if self.is_confirmed.load(Ordering::Acquire) {
+            let is_denied = matches!(error, Error::PermissionDenied { .. });
+            return is_denied.then_some(PayloadMode::Signed);
+        }
+        if is_refusal(error) { failed_mode.following() } else { None }
     }
 
     /// Notes that a write has worked in `mode`, so that later writes skip the modes before it.
@@ -155,6 +164,7 @@ impl UnsignedPayloadStore {
         let nanos = chrono::Utc::now().timestamp_nanos_opt().unwrap_or_default();
         let location = self.probes.clone().join(format!("multipart-{}-{nanos}", std::process::id()));
 
+        // The modes before this one were refused for plain writes, and need no test.
         let plain_write_mode = self.mode.get();
         for mode in [PayloadMode::UnsignedWithChecksum, PayloadMode::Unsigned] {
             let is_refused_already = mode < plain_write_mode;
@@ -228,10 +238,10 @@ impl ObjectStore for UnsignedPayloadStore {
                     self.confirm(mode);
                     return Ok(result);
                 }
-                Err(error) => match self.next_mode(mode, &error) {
-                    Some(next_mode) => mode = next_mode,
-                    None => return Err(error),
-                },
+                Err(error) => {
+                    let Some(next_mode) = self.next_mode(mode, &error) else { return Err(error) };
+                    mode = next_mode;
+                }
             }
         }
     }

@@ -212,9 +212,11 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
         _ => return None,
     };
 
-    let LiteralStar::Name { meant, .. } = LiteralStar::in_name(resource_name, acl.pattern_type)? else { return None };
+    let star = LiteralStar::in_name(resource_name, acl.pattern_type)?;
+    let LiteralStar::Name { meant: suggestion, .. } = star else { return None };
     let explanation = format!("the * in {resource_name:?} is not a wildcard");
-    let Some((name, pattern_type)) = meant else {
+    // There is no suggestion for a name with a star before its end.
+    let Some((name, pattern_type)) = suggestion else {
         return Some(format!("{explanation}; ACLs match exact names or, with --prefixed, prefixes."));
     };
 
@@ -234,8 +236,9 @@ async fn create(admin: &Admin, acls: Vec<Acl>, output: Output) -> CliResult {
     let results = admin.create_acls(&acls).await?;
     let mut created = Vec::new();
     for (acl, result) in acls.into_iter().zip(results) {
-        let outcome = failures.collect(&format!("ACL {}", describe(&acl)), result);
-        if outcome.is_some() {
+        // `collect` keeps an error for the end, and returns `None` for it.
+        let is_created = failures.collect(&format!("ACL {}", describe(&acl)), result).is_some();
+        if is_created {
             created.push(acl);
         }
     }

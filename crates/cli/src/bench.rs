@@ -139,6 +139,7 @@ async fn produce(args: &ProduceBenchArgs, connection: &ConnectionArgs, output: O
 
     let write_error = |error| CliError::from(admin.krafka_error(&format!("writing to {}", args.topic), &error));
     let record_bytes = u64::from(args.record_size);
+    // A refused record is reported before any error in sending or closing.
     let Acknowledgements { records, latencies } = match ack_result {
         Ok(acknowledgements) => acknowledgements,
         Err(error) => return Err(explain_refusal(&admin, &args.topic, "a record", record_bytes, &error).await),
@@ -171,14 +172,10 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, in_flight: mpsc::Sen
     tokio::pin!(interrupt);
     let start = Instant::now();
     for index in 0..args.count {
-        if let Some(rate) = args.throughput {
-            // Keep to the rate: each record has its own time on an even schedule.
-            let send_at = start + Duration::from_secs_f64(index as f64 / rate as f64);
-            if send_at > Instant::now() {
-                tokio::select! {
-                    () = tokio::time::sleep_until(send_at.into()) => {}
-                    _ = &mut interrupt => return Ok(()),
-                }
+        if let Some(send_at) = throttled_until(start, index, args.throughput) {
+            tokio::select! {
+                () = tokio::time::sleep_until(send_at.into()) => {}
+                _ = &mut interrupt => return Ok(()),
             }
         }
 
@@ -206,6 +203,13 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, in_flight: mpsc::Sen
     Ok(())
 }
 
+/// Until when the record `index` has to wait on an even schedule, or `None` if it may be sent now.
+fn throttled_until(start: Instant, index: u64, records_per_second: Option<u64>) -> Option<Instant> {
+    let rate = records_per_second?;
+    let send_at = start + Duration::from_secs_f64(index as f64 / rate as f64);
+    (send_at > Instant::now()).then_some(send_at)
+}
+
 /// Waits for acknowledgements in the order of sending. Batches of a partition are acknowledged in order, so the
 /// latencies are accurate as long as all partitions are equally fast.
 async fn acknowledge(mut in_flight: mpsc::Receiver<InFlight>, progress: &Progress) -> krafka::Result<Acknowledgements> {
@@ -220,6 +224,37 @@ async fn acknowledge(mut in_flight: mpsc::Receiver<InFlight>, progress: &Progres
         }
     }
     Ok(Acknowledgements { records, latencies })
+}
+
+/// What the consumer has read so far, and when.
+struct ReadTotals {
+    records: u64,
+    bytes: u64,
+    started_at: Instant,
+    last_batch_at: Instant,
+}
+
+impl ReadTotals {
+    fn start() -> Self {
+        let now = Instant::now();
+        Self { records: 0, bytes: 0, started_at: now, last_batch_at: now }
+    }
+
+    fn add_batch(&mut self, batch: &[ConsumerRecord]) {
+        self.last_batch_at = Instant::now();
+        self.records += batch.len() as u64;
+        self.bytes += batch.iter().map(key_and_value_bytes).sum::<u64>();
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.last_batch_at.elapsed() >= STALLED
+    }
+
+    /// The time after the last batch does not count.
+    fn result(&self) -> BenchResult {
+        let latency = None;
+        BenchResult::new(self.records, self.bytes, self.last_batch_at - self.started_at, latency)
+    }
 }
 
 async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: Output) -> CliResult<BenchResult> {
@@ -239,35 +274,33 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     let consumer = start_consumer(&admin, &args.topic, &partitions, &start_offsets).await?;
 
     let progress = Progress::records(wanted_records, output.is_json());
-    let start = Instant::now();
-    let mut records = 0;
-    let mut bytes = 0;
-    let mut last_batch_at = start;
+    let mut totals = ReadTotals::start();
     let interrupt = tokio::signal::ctrl_c();
     tokio::pin!(interrupt);
 
-    // `wanted_records` assumes a record at every offset. Compaction and transactions leave fewer, so the loop also ends
-    // at the end offsets.
-    while records < wanted_records && last_batch_at.elapsed() < STALLED && !at_end(&consumer, &end_offsets).await {
+    while totals.records < wanted_records && !totals.is_stalled() {
+        // `wanted_records` assumes a record at every offset, but compaction and transactions leave fewer.
+        if at_end(&consumer, &end_offsets).await {
+            break;
+        }
+
         let batch = tokio::select! {
             batch = consumer.poll(POLL_TIMEOUT) => batch.map_err(|error| read_error(&admin, &args.topic, &error))?,
             _ = &mut interrupt => break,
         };
         if batch.is_empty() {
+            // Fails if the topic was deleted or may no longer be read, which a poll does not report.
             read_check.check_after_empty_poll(&admin).await?;
             continue;
         }
 
-        last_batch_at = Instant::now();
-        records += batch.len() as u64;
-        bytes += batch.iter().map(key_and_value_bytes).sum::<u64>();
+        totals.add_batch(&batch);
         progress.advance(batch.len() as u64);
     }
 
-    let elapsed = last_batch_at - start;
     progress.finish();
     consumer.close().await.map_err(|error| read_error(&admin, &args.topic, &error))?;
-    Ok(BenchResult::new(records, bytes, elapsed, None))
+    Ok(totals.result())
 }
 
 /// The number of offsets between start and end, summed over all partitions.

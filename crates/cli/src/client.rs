@@ -124,8 +124,8 @@ pub(super) async fn note_rebalances(admin: &Admin, group: &str) {
     let response = admin.clients(&ClientsRequest::Rebalances { group: group.to_owned() }).await.unwrap_or_default();
 
     // The list begins with the newest rebalance. So if the n-th one is recent, at least n are.
-    let is_unsettled =
-        response.rebalances.get(UNSETTLED_REBALANCES - 1).is_some_and(|cause| cause.seconds_ago < UNSETTLED_SECONDS);
+    let nth_newest = response.rebalances.get(UNSETTLED_REBALANCES - 1);
+    let is_unsettled = nth_newest.is_some_and(|cause| cause.seconds_ago < UNSETTLED_SECONDS);
     if is_unsettled {
         for cause in response.rebalances {
             eprintln!("Group {group:?} rebalanced {}", cause.text());
@@ -187,22 +187,29 @@ fn subtract_counts(clients: &mut [ClientStatus], earlier: &[ClientStatus]) {
     }
 }
 
-/// Filters, sorts and prints the clients.
-fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, counts: Counts, output: Output) -> CliResult {
+/// Filters, merges and sorts the clients as the flags say.
+fn select_rows(mut clients: Vec<ClientStatus>, args: &ListArgs) -> Vec<ClientStatus> {
     clients.retain(|client| args.filter.matches(client));
     if args.merge_ids {
+        // `merge` adds up clients with equal names, so all get the same id first.
         for client in &mut clients {
             client.name.client_id = "*".to_owned();
         }
         ClientStatus::merge(&mut clients);
     }
     ClientStatus::sort(&mut clients, &args.sort);
+    clients
+}
+
+fn print(clients: Vec<ClientStatus>, args: &ListArgs, counts: Counts, output: Output) -> CliResult {
+    let mut clients = select_rows(clients, args);
 
     let mut title = String::new();
     if let Counts::Interval(interval) = counts {
         convert_to_rates(&mut clients, interval);
         title = format!("Rates per second, {} clients\n", clients.len());
-        if stdout().is_terminal() && !output.is_json() {
+        let redraws_screen = stdout().is_terminal() && !output.is_json();
+        if redraws_screen {
             title.insert_str(0, CLEAR_SCREEN);
             clients.truncate(WATCHED_ROWS);
         }

@@ -67,18 +67,7 @@ pub(super) async fn run(args: ClientConfigArgs, connection: &ConnectionArgs, out
         None => look_up_mechanism(&profile, &args).await,
     };
 
-    let ca_file = match args.ca_file {
-        Some(file) => Some(file),
-        None if args.format == Format::Librdkafka => Some(DEFAULT_CA_FILE.into()),
-        None => None,
-    };
-    let trust = match (profile.ca_pem(), ca_file) {
-        (Some(pem), Some(file)) => ClientTrust::File(write_ca(&file, pem)?),
-        (Some(pem), None) => ClientTrust::Pem(pem.to_owned()),
-        (None, _) if profile.has_tls() => ClientTrust::System,
-        (None, _) => ClientTrust::Plaintext,
-    };
-
+    let trust = prepare_trust(&profile, args.ca_file, args.format)?;
     let config = ClientConfig { servers: profile.servers().to_vec(), trust, mechanism, user: args.user, password };
     let format = match args.format {
         Format::Java => ClientFormat::Java,
@@ -94,6 +83,18 @@ pub(super) async fn run(args: ClientConfigArgs, connection: &ConnectionArgs, out
     Ok(())
 }
 
+/// Decides how the application verifies the brokers, and writes the CA file if the config is to name one.
+fn prepare_trust(profile: &Profile, ca_file: Option<PathBuf>, format: Format) -> CliResult<ClientTrust> {
+    let Some(pem) = profile.ca_pem() else {
+        return Ok(if profile.has_tls() { ClientTrust::System } else { ClientTrust::Plaintext });
+    };
+    Ok(match (ca_file, format) {
+        (Some(file), _) => ClientTrust::File(write_ca(&file, pem)?),
+        (None, Format::Librdkafka) => ClientTrust::File(write_ca(Path::new(DEFAULT_CA_FILE), pem)?),
+        (None, Format::Java) => ClientTrust::Pem(pem.to_owned()),
+    })
+}
+
 /// Warns about TLS settings of this command's own connection that the printed config does not get.
 fn warn_of_own_tls_settings(settings: &Settings) {
     let Some(tls) = &settings.tls else { return };
@@ -107,53 +108,61 @@ fn warn_of_own_tls_settings(settings: &Settings) {
     }
 }
 
-/// Resolves the connection settings. If that fails, it tries a profile without a login, from only the CA and the
-/// addresses in `public/` under the cluster's URL: developers may read those, but not the administrator's password.
-/// If they cannot be read either, the first error is returned.
+/// Resolves the connection settings, or else falls back to the [`public_profile`].
 async fn profile_of(settings: Settings) -> CliResult<Profile> {
     let profile_error = match Profile::from_settings(settings.clone()).await {
         Ok(profile) => return Ok(profile),
         Err(error) => error,
     };
-    let Some(url) = &settings.cluster else { return Err(profile_error.into()) };
+    match public_profile(settings).await? {
+        Some(profile) => Ok(profile),
+        None => Err(profile_error.into()),
+    }
+}
+
+/// A profile without a login, from only the CA and the addresses in `public/` under the cluster's URL: developers may
+/// read those, but not the administrator's password. `None` without a URL, or if they cannot be read.
+async fn public_profile(settings: Settings) -> CliResult<Option<Profile>> {
+    let Some(url) = &settings.cluster else { return Ok(None) };
     let url = url.parse().map_err(Error::from)?;
 
     let Ok((ca_pem, servers)) = tokio::try_join!(discovery::authorities(&url), discovery::bootstrap_servers(&url))
     else {
-        return Err(profile_error.into());
+        return Ok(None);
     };
     let tls = Some(TlsSettings { ca_pem: Some(ca_pem), ..settings.tls.unwrap_or_default() });
     let bootstrap_servers = settings.bootstrap_servers.or(Some(servers));
-    Ok(Profile::from_settings(Settings { bootstrap_servers, tls, ssh: settings.ssh, ..Settings::default() }).await?)
+    let public_settings = Settings { bootstrap_servers, tls, ssh: settings.ssh, ..Settings::default() };
+    Ok(Some(Profile::from_settings(public_settings).await?))
 }
 
 /// Finds the strongest mechanism with which the user can log in. If the first attempt fails for another reason than
 /// authentication, its mechanism is returned unchecked, with a warning.
 async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secret) -> CliResult<SaslMechanism> {
-    let mut first_refusal = None;
-    for mechanism in mechanisms_to_try(profile, args) {
-        let login = SaslSettings {
-            mechanism: Some(LoginMechanism::Password(mechanism)),
-            username: Some(args.user.clone()),
-            password: Some(password.clone()),
-            ..SaslSettings::default()
-        };
-        match Admin::connect(profile.with_user(&login)?).await {
-            Ok(_) => return Ok(mechanism),
-            Err(error @ Error::Authentication { .. }) => {
-                if first_refusal.is_none() {
-                    first_refusal = Some(error);
-                }
-            }
-            Err(error) if first_refusal.is_none() => {
-                eprintln!("lockgate: warning: the password is not checked. {error}");
-                return Ok(mechanism);
-            }
-            // An earlier login was refused. That refusal is reported unless a later mechanism works.
-            Err(_) => {}
+    let mechanisms = mechanisms_to_try(profile, args);
+    let (&strongest, weaker_mechanisms) = mechanisms.split_first().expect("one mechanism was tried");
+    let login_with = |mechanism| SaslSettings {
+        mechanism: Some(LoginMechanism::Password(mechanism)),
+        username: Some(args.user.clone()),
+        password: Some(password.clone()),
+        ..SaslSettings::default()
+    };
+
+    let first_refusal = match Admin::connect(profile.with_user(&login_with(strongest))?).await {
+        Ok(_) => return Ok(strongest),
+        Err(error @ Error::Authentication { .. }) => error,
+        Err(error) => {
+            eprintln!("lockgate: warning: the password is not checked. {error}");
+            return Ok(strongest);
+        }
+    };
+
+    for &mechanism in weaker_mechanisms {
+        if Admin::connect(profile.with_user(&login_with(mechanism))?).await.is_ok() {
+            return Ok(mechanism);
         }
     }
-    Err(first_refusal.expect("one mechanism was tried").into())
+    Err(first_refusal.into())
 }
 
 /// The mechanism of `--mechanism`, or else all that are safe on this connection, the strongest one first.

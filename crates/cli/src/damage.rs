@@ -139,31 +139,41 @@ async fn run(
         return bucket.run(&url, task).await;
     }
 
-    let Ok(connect_result) = tokio::time::timeout(CONNECT_TIMEOUT, connection.admin()).await else {
-        return run_without_broker("No broker answers.", url.as_deref(), task, bucket).await;
-    };
-    let admin = match connect_result {
-        Ok(admin) => admin,
-        Err(CliError::Client(error)) if error.is_transient() => {
-            return run_without_broker(&error.to_string(), url.as_deref(), task, bucket).await;
-        }
-        Err(error) => return Err(error),
-    };
-
-    // With the fingerprint, the broker can check that the URL names its own bucket and not a copy.
-    let fingerprint = match &url {
-        Some(url) => Some(bucket.fingerprint(url).await?),
-        None => None,
-    };
-    match run_on_broker(&admin, task, fingerprint).await? {
+    match try_broker(connection, url.as_deref(), task, bucket).await? {
         BrokerOutcome::Done(report) => Ok(report),
         BrokerOutcome::CannotRun { reason } => run_without_broker(&reason, url.as_deref(), task, bucket).await,
     }
 }
 
+/// Connects to a broker, and has it run the task if it can.
+async fn try_broker(
+    connection: &ConnectionArgs,
+    url: Option<&str>,
+    task: DamageTask,
+    bucket: &dyn BucketAccess,
+) -> CliResult<BrokerOutcome> {
+    let Ok(connect_result) = tokio::time::timeout(CONNECT_TIMEOUT, connection.admin()).await else {
+        return Ok(BrokerOutcome::CannotRun { reason: "No broker answers.".to_owned() });
+    };
+    let admin = match connect_result {
+        Ok(admin) => admin,
+        Err(CliError::Client(error)) if error.is_transient() => {
+            return Ok(BrokerOutcome::CannotRun { reason: error.to_string() });
+        }
+        Err(error) => return Err(error),
+    };
+
+    // With the fingerprint, the broker can check that the URL names its own bucket and not a copy.
+    let fingerprint = match url {
+        Some(url) => Some(bucket.fingerprint(url).await?),
+        None => None,
+    };
+    run_on_broker(&admin, task, fingerprint).await
+}
+
 enum BrokerOutcome {
     Done(DamageReport),
-    /// The broker uses another bucket, or does not support the request.
+    /// No broker can be reached, or the broker uses another bucket or does not support the request.
     CannotRun {
         reason: String,
     },
@@ -187,7 +197,7 @@ async fn run_on_broker(
 
     loop {
         match response {
-            Ok(DamageProgress::Running) => response = admin.check_or_repair(&poll_request).await,
+            Ok(DamageProgress::Running) => {}
             Ok(DamageProgress::Done(report)) => return Ok(BrokerOutcome::Done(report)),
             Ok(DamageProgress::OtherBucket) => {
                 let reason = "The brokers use another bucket, so this is a copy.";
@@ -200,6 +210,8 @@ async fn run_on_broker(
             }
             Err(error) => return Err(error.into()),
         }
+        // No pause is needed: the broker waits some seconds for the task's end before it responds.
+        response = admin.check_or_repair(&poll_request).await;
     }
 }
 

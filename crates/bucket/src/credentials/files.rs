@@ -128,12 +128,20 @@ pub(crate) async fn with_current_credentials<B: StoreBuilder>(
     let current_provider = Arc::new(CurrentProvider(RwLock::new(first_provider)));
 
     let reloader = Reloader { builder, variables: variables.clone(), check, open: Box::new(open), files };
-    tokio::spawn(essential("credentials", reloader.run(Arc::downgrade(&current_provider))));
+    let reload_task = reloader.run(Arc::downgrade(&current_provider));
+    // `essential` reports a panic of the task.
+    tokio::spawn(essential("credentials", reload_task));
     Ok(builder_with_credentials.with_provider(current_provider))
 }
 
 /// Delegates to a provider that the [`Reloader`] can replace.
 struct CurrentProvider<C>(RwLock<Provider<C>>);
+
+impl<C> CurrentProvider<C> {
+    async fn replace(&self, provider: Provider<C>) {
+        *self.0.write().await = provider;
+    }
+}
 
 impl<C> fmt::Debug for CurrentProvider<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -151,6 +159,33 @@ impl<C: Send + Sync + 'static> CredentialProvider for CurrentProvider<C> {
     }
 }
 
+/// New credentials that have passed their test, and the files that they were read from.
+struct Reloaded<C> {
+    provider: Provider<C>,
+    files: CredentialFiles,
+}
+
+/// The reloads that have failed since the last successful one.
+#[derive(Default)]
+struct FailedReloads {
+    backoff: ReloadBackoff,
+    last_reason: Option<String>,
+}
+
+impl FailedReloads {
+    fn warn_unless_repeated(&mut self, paths: &[PathBuf], reason: String) {
+        if self.last_reason.as_ref() != Some(&reason) {
+            tracing::warn!(files = ?paths, reason, "bucket credentials not reloaded: the previous ones stay in use");
+        }
+        self.last_reason = Some(reason);
+    }
+
+    fn reset(&mut self) {
+        self.backoff.reset();
+        self.last_reason = None;
+    }
+}
+
 struct Reloader<B> {
     /// The store's settings as they were before the search for credentials.
     builder: B,
@@ -164,9 +199,7 @@ struct Reloader<B> {
 impl<B: StoreBuilder> Reloader<B> {
     /// Polls the files until the store, which owns the provider, is dropped.
     async fn run(mut self, weak_provider: Weak<CurrentProvider<B::Credential>>) {
-        let mut backoff = ReloadBackoff::default();
-        // A failure that repeats is logged only once.
-        let mut last_reason = String::new();
+        let mut failures = FailedReloads::default();
 
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -176,30 +209,22 @@ impl<B: StoreBuilder> Reloader<B> {
             }
 
             match self.reload(current_provider.clone()).await {
-                Ok(new_provider) => {
-                    *current_provider.0.write().await = new_provider;
+                Ok(Reloaded { provider, files }) => {
+                    self.files = files;
+                    current_provider.replace(provider).await;
                     tracing::info!(files = ?self.files.paths, "bucket credentials reloaded");
-                    backoff.reset();
-                    last_reason.clear();
+                    failures.reset();
                 }
                 Err(error) => {
-                    let reason = error.to_string();
-                    if reason != last_reason {
-                        tracing::warn!(
-                            files = ?self.files.paths,
-                            reason,
-                            "bucket credentials not reloaded: the previous ones stay in use"
-                        );
-                    }
-                    last_reason = reason;
-                    sleep(backoff.next_delay()).await;
+                    failures.warn_unless_repeated(&self.files.paths, error.to_string());
+                    sleep(failures.backoff.next_delay()).await;
                 }
             }
         }
     }
 
-    /// Reads the credentials again, and returns their provider if they pass the [`RightsCheck`].
-    async fn reload(&mut self, old_provider: Provider<B::Credential>) -> Result<Provider<B::Credential>> {
+    /// Reads the credentials again, and returns them if they pass the [`RightsCheck`].
+    async fn reload(&self, old_provider: Provider<B::Credential>) -> Result<Reloaded<B::Credential>> {
         let mut files = CredentialFiles::default();
         let builder = self.builder.clone().find_credentials(&self.variables, &mut files).await?;
         // Other paths mean that the search has ended at another source, such as the machine's identity.
@@ -210,10 +235,10 @@ impl<B: StoreBuilder> Reloader<B> {
         // Test the new credentials against the store: a file may be half written, and a new key may not be valid yet.
         let new_provider = builder.clone().build_provider()?;
         let new_store = (self.open)(builder.clone().with_provider(new_provider.clone()))?;
+        // The check demands some rights only if the old credentials have them.
         let old_store = (self.open)(builder.with_provider(old_provider))?;
         self.check.run(&*new_store, &*old_store).await?;
 
-        self.files = files;
-        Ok(new_provider)
+        Ok(Reloaded { provider: new_provider, files })
     }
 }

@@ -34,20 +34,27 @@ pub(crate) async fn with_credentials(
     if is_complete(&builder) {
         return Ok(builder);
     }
-
-    let mut search = CredentialSearch::default();
-    match application_credentials_path(variables) {
-        Some(path) => {
-            *files = CredentialFiles::of([&path]);
-            return with_credentials_file(builder, &path, variables).await;
-        }
-        None => search.skip("application-default credentials", "there are none"),
+    if let Some(path) = application_credentials_path(variables) {
+        *files = CredentialFiles::of([&path]);
+        return with_credentials_file(builder, &path, variables).await;
     }
+    with_machine_identity(builder, variables).await
+}
 
-    let host =
+/// The last resort: the credentials that the machine's metadata service hands out.
+async fn with_machine_identity(
+    builder: GoogleCloudStorageBuilder,
+    variables: &Variables,
+) -> Result<GoogleCloudStorageBuilder> {
+    // If this fails too, the error lists the places that were tried.
+    let mut tried_places = CredentialSearch::default();
+    tried_places.skip("application-default credentials", "there are none");
+
+    let metadata_host =
         ["GCE_METADATA_HOST", "GCE_METADATA_ROOT", "GCE_METADATA_IP"].iter().find_map(|name| variables.get(name));
+    // The store is built only to get its credential provider, which `instance_identity` tries out.
     let store = builder.clone().build().map_err(setup_error)?;
-    let provider = metadata::instance_identity(host, store.credentials(), search, ADVICE).await?;
+    let provider = metadata::instance_identity(metadata_host, store.credentials(), tried_places, ADVICE).await?;
     Ok(builder.with_credentials(provider))
 }
 
@@ -58,6 +65,7 @@ fn account_file_path(variables: &Variables) -> Option<&str> {
     for (key, value) in variables.options("GOOGLE_") {
         match key {
             GoogleConfigKey::ServiceAccount => path = Some(value),
+            // The key itself overrides an earlier path.
             GoogleConfigKey::ServiceAccountKey => path = None,
             _ => {}
         }

@@ -104,13 +104,9 @@ impl ClusterUrl {
         }
 
         let standard_error = match standard_result {
-            Ok(bucket) => match bucket.text(name).await {
-                Err(ReadError::Denied(reason) | ReadError::Failed(reason)) => {
-                    // The error is transient, because a new permission takes a while to apply.
-                    self.transient_error(format!("the standard credentials cannot read {name}: {reason}"))
-                }
-                // These results all show that the standard credentials have access.
-                Ok(_) | Err(ReadError::Missing | ReadError::Unusable(_)) => return Ok(bucket),
+            Ok(bucket) => match self.check_standard_access(&bucket, name).await {
+                Ok(()) => return Ok(bucket),
+                Err(error) => error,
             },
             // The bucket is missing or unreachable, so other credentials would not help.
             Err(error) if error.transient => return Err(error),
@@ -119,6 +115,18 @@ impl ClusterUrl {
 
         let terraform_result = self.open_with(variables, CredentialChain::Terraform).await;
         terraform_result.map_err(|terraform_error| error_of_both_chains(standard_error, terraform_error))
+    }
+
+    /// Tests the standard credentials, with which `bucket` was opened, by reading the object `name`.
+    async fn check_standard_access(&self, bucket: &Bucket, name: &str) -> Result<(), UrlError> {
+        match bucket.text(name).await {
+            // A missing object or unusable content is not the fault of the credentials.
+            Ok(_) | Err(ReadError::Missing | ReadError::Unusable(_)) => Ok(()),
+            Err(ReadError::Denied(reason) | ReadError::Failed(reason)) => {
+                // The error is transient, because a new permission takes a while to apply.
+                Err(self.transient_error(format!("the standard credentials cannot read {name}: {reason}")))
+            }
+        }
     }
 
     fn has_terraform_credentials(&self, variables: &Variables) -> bool {
@@ -241,9 +249,12 @@ impl ClusterUrl {
         endpoint: Option<&str>,
     ) -> Option<StoreCopier> {
         let variables = self.own_variables(&Variables::of_process()).ok()?;
-        let builder = s3::configure(target_bucket, region, endpoint, &self.prefix, &variables, StoreUser::Client, None)
-            .await
-            .ok()?;
+        // Copies are made with the standard credentials.
+        let identity = None;
+        let builder =
+            s3::configure(target_bucket, region, endpoint, &self.prefix, &variables, StoreUser::Client, identity)
+                .await
+                .ok()?;
         let store = s3::open_copier(builder, source_bucket)?;
         Some(StoreCopier { store, source: None })
     }
@@ -270,7 +281,7 @@ fn error_of_both_chains(standard_error: UrlError, terraform_error: UrlError) -> 
         return terraform_error;
     }
     let reason = format!("{}. Before that: {}", terraform_error.reason, standard_error.reason);
-    UrlError { reason, ..standard_error }
+    UrlError { url: standard_error.url, reason, transient: standard_error.transient }
 }
 
 fn create_private_folder(path: &std::path::Path) -> io::Result<()> {

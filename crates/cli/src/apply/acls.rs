@@ -53,9 +53,7 @@ impl Entry {
     }
 }
 
-/// Why Lockgate would refuse the ACL, or `None` if it is valid. This repeats the broker's checks, because CreateAcls has
-/// no way to only validate.
-fn refusal(acl: &Acl) -> Option<String> {
+fn has_operation_of_its_resource(acl: &Acl) -> bool {
     use AclOperation::*;
     let operations: &[_] = match acl.resource_type {
         AclResourceType::Topic => &[Read, Write, Create, Delete, Alter, DescribeConfigs, AlterConfigs],
@@ -66,8 +64,14 @@ fn refusal(acl: &Acl) -> Option<String> {
         AclResourceType::DelegationToken | AclResourceType::User => AclOperation::ALL,
     };
 
-    let is_valid_operation = matches!(acl.operation, All | Describe) || operations.contains(&acl.operation);
-    let reason = if !is_valid_operation {
+    let applies_to_every_resource = matches!(acl.operation, All | Describe);
+    applies_to_every_resource || operations.contains(&acl.operation)
+}
+
+/// Why Lockgate would refuse the ACL, or `None` if it is valid. This repeats the broker's checks, because CreateAcls has
+/// no way to only validate.
+fn refusal(acl: &Acl) -> Option<String> {
+    let reason = if !has_operation_of_its_resource(acl) {
         "the resource has no such operation"
     } else if acl.host != "*" && acl.host.parse::<std::net::IpAddr>().is_err() {
         "the host is neither an IP address nor *"
@@ -95,16 +99,16 @@ fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
 
 /// Works out the changes, checks them all, and then makes them unless this is a dry run.
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
-    let mut wanted_states = wanted_states(list)?;
+    let wanted_states = wanted_states(list)?;
     let existing_acls = BTreeSet::from_iter(admin.list_acls(&AclFilter::default()).await?);
     let caller_principals = if args.remove_unlisted.is_some() { own_principals(admin).await? } else { Vec::new() };
 
-    let mut report = Report::default();
-    let to_delete = acls_to_delete(&existing_acls, &wanted_states, &caller_principals, args, &mut report);
+    let Deletions { to_delete, spared } = plan_deletions(&existing_acls, &wanted_states, &caller_principals, args);
 
-    wanted_states.retain(|_, state| *state == State::Present);
-    warn(wanted_states.keys().flat_map(LiteralStar::in_acl).map(|star| star.to_string()).collect());
-    let to_create: Vec<Acl> = wanted_states.into_keys().filter(|acl| !existing_acls.contains(acl)).collect();
+    let wanted_acls: Vec<Acl> =
+        wanted_states.into_iter().filter(|(_, state)| *state == State::Present).map(|(acl, _)| acl).collect();
+    warn_about_literal_stars(&wanted_acls);
+    let to_create: Vec<Acl> = wanted_acls.into_iter().filter(|acl| !existing_acls.contains(acl)).collect();
 
     // Only Lockgate is known to refuse these ACLs, so other brokers get to decide for themselves.
     let refusals: Vec<_> = to_create.iter().filter_map(refusal).collect();
@@ -115,15 +119,28 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
     let changed_acls = to_create.iter().chain(to_delete.iter().copied()).collect();
     check_rights(admin, changed_acls).await?;
 
-    report.before.extend(to_delete.iter().map(|acl| (name(acl), ObjectState::Present)));
-    report.after.extend(to_create.iter().map(|acl| (name(acl), ObjectState::Present)));
-    if args.dry_run {
-        return Ok(report);
+    // In the report, a deleted ACL is present only before, and a created one only after.
+    let report = Report {
+        before: to_delete.iter().map(|acl| (name(acl), ObjectState::Present)).collect(),
+        after: to_create.iter().map(|acl| (name(acl), ObjectState::Present)).collect(),
+        spared,
+    };
+    if !args.dry_run {
+        send_changes(admin, &to_create, to_delete).await?;
     }
+    Ok(report)
+}
 
+/// Warns about each star that looks like a wildcard, but that Kafka takes literally.
+fn warn_about_literal_stars(acls: &[Acl]) {
+    warn(acls.iter().flat_map(LiteralStar::in_acl).map(|star| star.to_string()).collect());
+}
+
+/// Stops after the first request in which any ACL fails, with the errors of all ACLs that failed in it.
+async fn send_changes(admin: &Admin, to_create: &[Acl], to_delete: Vec<&Acl>) -> CliResult {
     // Create first, so that an old right is deleted only after its replacements exist.
     if !to_create.is_empty() {
-        let results = admin.create_acls(&to_create).await?;
+        let results = admin.create_acls(to_create).await?;
         ItemErrors::all(to_create.iter().map(name).zip(results).collect())?;
     }
     if !to_delete.is_empty() {
@@ -131,32 +148,38 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
         let results = admin.delete_acls(&filters).await?;
         ItemErrors::all(to_delete.into_iter().map(name).zip(results).collect())?;
     }
-    Ok(report)
+    Ok(())
 }
 
-/// Selects the existing ACLs that are to be deleted, and adds the spared ones to the report.
-fn acls_to_delete<'a>(
+struct Deletions<'a> {
+    to_delete: Vec<&'a Acl>,
+    /// The [`name`] of each spared ACL, with the reason.
+    spared: BTreeMap<String, &'static str>,
+}
+
+/// Decides which of the existing ACLs are to be deleted, and which are spared.
+fn plan_deletions<'a>(
     existing_acls: &'a BTreeSet<Acl>,
     wanted_states: &BTreeMap<Acl, State>,
     caller_principals: &[String],
     args: &ApplyArgs,
-    report: &mut Report,
-) -> Vec<&'a Acl> {
+) -> Deletions<'a> {
     let mut to_delete = Vec::new();
+    let mut spared = BTreeMap::new();
     for acl in existing_acls {
         match wanted_states.get(acl) {
             Some(State::Present) => {}
             Some(State::Absent) => to_delete.push(acl),
             None if is_covered_by_remove_unlisted(acl, args) => match reason_to_spare(acl, caller_principals) {
                 Some(reason) => {
-                    report.spared.insert(name(acl), reason);
+                    spared.insert(name(acl), reason);
                 }
                 None => to_delete.push(acl),
             },
             None => warn_if_operation_all_is_absent(acl, wanted_states),
         }
     }
-    to_delete
+    Deletions { to_delete, spared }
 }
 
 /// Whether the ACL's resource has the prefix of `--remove-unlisted`. ACLs on the cluster itself are never covered.

@@ -166,6 +166,7 @@ pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMa
         Ok(_) => true,
         Err(error) => !error.is_not_found(),
     });
+    // `ItemErrors::all` unwraps the result of each topic, or fails with the errors of all that have one.
     let topics = ItemErrors::all(descriptions)?;
 
     let resources: Vec<_> = topics.keys().cloned().map(ConfigResource::Topic).collect();
@@ -272,38 +273,49 @@ impl Plan {
 
         let ConfigDiff { changes, old_values, new_values } = diff_configs(entry, topic);
         let wanted_partitions = entry.partitions.unwrap_or(topic.partitions);
-        if changes.is_empty() && wanted_partitions == topic.partitions {
+        let alters_configs = !changes.is_empty();
+        let alters_partitions = wanted_partitions != topic.partitions;
+        if !alters_configs && !alters_partitions {
             return;
         }
 
-        let mut before = TopicState { config: None, partitions: Some(topic.partitions) };
-        let mut after = TopicState { config: None, partitions: Some(wanted_partitions) };
-        if !changes.is_empty() {
-            before.config = Some(old_values);
-            after.config = Some(new_values);
-        }
+        let before = TopicState { config: alters_configs.then_some(old_values), partitions: Some(topic.partitions) };
+        let after = TopicState { config: alters_configs.then_some(new_values), partitions: Some(wanted_partitions) };
         self.report.before.insert(name.clone(), ObjectState::Topic(before));
         self.report.after.insert(name.clone(), ObjectState::Topic(after));
 
-        if wanted_partitions < topic.partitions {
-            self.refusals.push(format!(
-                "Topic {name} has {} partitions, which cannot be reduced to {wanted_partitions}.",
-                topic.partitions
-            ));
+        if alters_partitions {
+            self.alter_partitions(admin, name, topic.partitions, wanted_partitions, &changes).await;
         }
-        if wanted_partitions > topic.partitions {
-            warn_if_some(admin.moved_keys_warning(name, &changes).await);
-            self.grown.push(NewPartitions { topic: name.clone(), total: wanted_partitions });
-        }
-        if !changes.is_empty() {
+        if alters_configs {
             self.alter_configs(admin, entry, changes).await;
         }
+    }
+
+    /// Plans more partitions for a topic, or refuses fewer.
+    async fn alter_partitions(
+        &mut self,
+        admin: &Admin,
+        name: &str,
+        current: i32,
+        wanted: i32,
+        config_changes: &[(String, ConfigChange)],
+    ) {
+        if wanted < current {
+            self.refusals.push(format!("Topic {name} has {current} partitions, which cannot be reduced to {wanted}."));
+            return;
+        }
+
+        // With more partitions, new records of a key may go to another partition than its old ones.
+        warn_if_some(admin.moved_keys_warning(name, config_changes).await);
+        self.grown.push(NewPartitions { topic: name.to_owned(), total: wanted });
     }
 
     /// Plans the changes of a topic's configs, and warns about their effects.
     async fn alter_configs(&mut self, admin: &Admin, entry: &Entry, changes: Vec<(String, ConfigChange)>) {
         let name = &entry.name;
         let alteration = Alteration { resource: ConfigResource::Topic(name.clone()), changes };
+        // Only a query: how the new configs, such as a shorter retention, would lose records.
         let losses = admin.record_losses(&alteration).await;
         if entry.deletion_protection && reset_loses_records(&alteration, &losses) {
             self.refusals.push(format!(

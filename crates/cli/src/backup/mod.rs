@@ -289,6 +289,7 @@ fn damaged_restore_error(report: &RestoreReport, to: &str, dry_run: bool) -> Cli
         lines.push("The first broker creates a new CA, which all clients have to get.".to_owned());
     }
 
+    // `check` is the result of checking the restored cluster for damage.
     if let Some(check) = &report.check {
         let repair = format!("lockgate cluster repair --cluster {} --direct --checksums", shell_quoted(to));
         for shard in &check.damaged {
@@ -333,14 +334,19 @@ async fn with_notices<T>(transfer: &Transfer, work: impl Future<Output = T>) -> 
     }
 }
 
+/// The total size is not known until the objects have been listed.
+fn is_listing(progress: &TransferProgress) -> bool {
+    progress.total_bytes == 0
+}
+
+/// Never returns: it runs until [`with_notices`] drops it.
 async fn print_notices(transfer: &Transfer) -> ! {
     let mut transfer_started_at = Instant::now();
     loop {
         tokio::time::sleep(NOTICE_INTERVAL).await;
         let progress = *transfer.progress.borrow();
-        // The total is 0 while the objects are being listed. Restart the clock, so that the listing does not distort the
-        // estimate of the time left.
-        if progress.total_bytes == 0 {
+        if is_listing(&progress) {
+            // Restart the clock, so that the listing does not distort the estimate of the time left.
             transfer_started_at = Instant::now();
         }
         eprintln!("{}", notice(progress, transfer_started_at.elapsed()));
@@ -352,7 +358,7 @@ fn notice(progress: TransferProgress, elapsed: Duration) -> String {
     if waits_for_lock {
         return "Waiting for the lock of another command. That of a killed one expires by itself.".to_owned();
     }
-    if total_bytes == 0 {
+    if is_listing(&progress) {
         return "Listing the objects.".to_owned();
     }
 

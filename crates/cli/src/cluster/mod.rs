@@ -182,7 +182,8 @@ async fn print_status(args: StatusArgs, connection: &ConnectionArgs, output: Out
     let status = if target.version.is_some() || target.revision.is_some() {
         rollout::wait(connection, &target, timeout).await?
     } else if args.wait_balanced {
-        wait_for_status(connection, timeout, |status| target.missing(status)).await?
+        let reason_to_wait = |status: &ClusterStatus| target.missing(status);
+        wait_for_status(connection, timeout, reason_to_wait).await?
     } else {
         connection.admin().await?.cluster_status().await?
     };
@@ -196,7 +197,7 @@ pub(super) async fn wait_for_status(
     reason_to_wait: impl Fn(&ClusterStatus) -> Option<String>,
 ) -> CliResult<ClusterStatus> {
     let started_at = Instant::now();
-    let mut admin = None;
+    let mut poller = StatusPoller { connection, admin: None };
     let mut has_printed_notice = false;
     let mut start_failures = StartFailureReporter {
         reader: StartFailureReader::new(&connection.resolved()?),
@@ -205,37 +206,36 @@ pub(super) async fn wait_for_status(
     };
 
     loop {
-        let status_result = fetch_status(connection, &mut admin).await;
-        let is_reachable = status_result.is_ok();
-        let reason = match status_result {
-            Ok(status) => match reason_to_wait(&status) {
-                None => return Ok(status),
+        let outcome = poller.poll().await?;
+        let is_reachable = matches!(outcome, PollOutcome::Status(_));
+        let reason = match outcome {
+            PollOutcome::Status(status) => match reason_to_wait(&status) {
+                None => return Ok(*status),
                 Some(reason) => reason,
             },
-            Err(CliError::Client(error)) if error.is_transient() => {
-                // The addresses may be outdated. Drop the client, so that the next attempt reads them again.
-                admin = None;
-                if !has_printed_notice && started_at.elapsed() >= NOTICE_DELAY {
-                    has_printed_notice = true;
-                    eprintln!("Waiting for the cluster, up to {} s: {error}", timeout.as_secs());
-                }
-                error.to_string()
-            }
-            Err(error) => return Err(error),
+            PollOutcome::Unreachable { reason } => reason,
         };
 
+        if !is_reachable && !has_printed_notice && started_at.elapsed() >= NOTICE_DELAY {
+            has_printed_notice = true;
+            eprintln!("Waiting for the cluster, up to {} s: {reason}", timeout.as_secs());
+        }
         start_failures.print_newest_if_due(started_at + timeout, is_reachable).await;
 
         if started_at.elapsed() + POLL_INTERVAL > timeout {
-            // Keep this format: `lockgate fleet` takes the reason from after the colon.
-            let mut message = format!("Timed out after {} s: {reason}", timeout.as_secs());
-            if let Some(failure) = start_failures.last_message {
-                message += &format!("\n{failure}");
-            }
-            return Err(CliError::Text(message));
+            return Err(timeout_error(timeout, &reason, start_failures.last_message));
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+fn timeout_error(timeout: Duration, reason: &str, start_failure: Option<String>) -> CliError {
+    // Keep this format: `lockgate fleet` takes the reason from after the colon.
+    let mut message = format!("Timed out after {} s: {reason}", timeout.as_secs());
+    if let Some(failure) = start_failure {
+        message += &format!("\n{failure}");
+    }
+    CliError::Text(message)
 }
 
 /// Tells a waiting user about brokers that failed to start, since that may explain the wait. Brokers leave these failures
@@ -255,8 +255,8 @@ impl StartFailureReporter {
         }
         self.next_read_at = Instant::now() + FAILURE_INTERVAL;
 
-        let failures = timeout_at(deadline, self.reader.read()).await.unwrap_or_default();
-        let Some(newest) = failures.first() else { return };
+        let newest_first = timeout_at(deadline, self.reader.read()).await.unwrap_or_default();
+        let Some(newest) = newest_first.first() else { return };
         let is_old = newest.time_ms <= SystemClock.now_ms() - RECENT_FAILURE_MS;
         if is_cluster_reachable && is_old {
             return;
@@ -270,11 +270,37 @@ impl StartFailureReporter {
     }
 }
 
-/// Asks for the status, and first creates the client if `admin` has none.
-async fn fetch_status(connection: &ConnectionArgs, admin: &mut Option<Admin>) -> CliResult<ClusterStatus> {
-    let admin = match admin {
-        Some(admin) => admin,
-        None => admin.insert(connection.admin_unconnected().await?),
-    };
-    Ok(admin.cluster_status().await?)
+/// Asks for the status of a cluster that may be out of reach for a while.
+struct StatusPoller<'a> {
+    connection: &'a ConnectionArgs,
+    /// `None` if the next poll has to create a client.
+    admin: Option<Admin>,
+}
+
+enum PollOutcome {
+    Status(Box<ClusterStatus>),
+    Unreachable { reason: String },
+}
+
+impl StatusPoller<'_> {
+    /// Fails only with errors that are not transient.
+    async fn poll(&mut self) -> CliResult<PollOutcome> {
+        match self.fetch_status().await {
+            Ok(status) => Ok(PollOutcome::Status(Box::new(status))),
+            Err(CliError::Client(error)) if error.is_transient() => {
+                // The addresses may be outdated. Drop the client, so that the next attempt reads them again.
+                self.admin = None;
+                Ok(PollOutcome::Unreachable { reason: error.to_string() })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn fetch_status(&mut self) -> CliResult<ClusterStatus> {
+        let admin = match &mut self.admin {
+            Some(admin) => admin,
+            None => self.admin.insert(self.connection.admin_unconnected().await?),
+        };
+        Ok(admin.cluster_status().await?)
+    }
 }

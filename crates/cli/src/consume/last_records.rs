@@ -9,7 +9,7 @@
 //! 1. The first window is 974..1000. It has only 4 records, so 6 are missing.
 //! 2. The second window is four times as long, 870..974. It has 50 records, and reading starts at its sixth last one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -51,7 +51,20 @@ impl LogReader {
         self.pause_at(&start_offsets).await?;
         while !searches.is_empty() {
             self.read_windows(&mut searches).await?;
-            searches = advance_searches(searches, &mut start_offsets);
+
+            let mut unfinished_searches = BTreeMap::new();
+            for (partition, mut search) in searches {
+                match search.finish_window() {
+                    WindowOutcome::StartAt(offset) => {
+                        start_offsets.insert(partition, offset);
+                    }
+                    WindowOutcome::TooFewRecords => {
+                        search.move_window_back();
+                        unfinished_searches.insert(partition, search);
+                    }
+                }
+            }
+            searches = unfinished_searches;
         }
         Ok(start_offsets)
     }
@@ -63,8 +76,8 @@ impl LogReader {
         // Seeking also resumes these partitions.
         self.seek(&window_starts).await?;
 
-        let mut unread_windows = window_starts;
-        while !unread_windows.is_empty() {
+        let mut partitions_to_read: BTreeSet<TopicPartition> = window_starts.into_keys().collect();
+        while !partitions_to_read.is_empty() {
             for record in self.poll(POLL_TIMEOUT).await? {
                 if let Some(search) = searches.get_mut(&partition_of(&record)) {
                     search.add(record.offset);
@@ -73,9 +86,9 @@ impl LogReader {
 
             for (partition, search) in searches.iter() {
                 let window_end = search.window.end;
-                if unread_windows.contains_key(partition) && self.has_reached(partition, window_end).await {
+                if partitions_to_read.contains(partition) && self.has_reached(partition, window_end).await {
                     self.pause_at(&Offsets::from([(partition.clone(), window_end)])).await?;
-                    unread_windows.remove(partition);
+                    partitions_to_read.remove(partition);
                 }
             }
         }
@@ -89,22 +102,12 @@ impl LogReader {
     }
 }
 
-/// Evaluates the windows that were just read. Writes the results of the searches that are over to `start_offsets`.
-/// Returns the other searches, each with its next window.
-fn advance_searches(
-    searches: BTreeMap<TopicPartition, Search>,
-    start_offsets: &mut Offsets,
-) -> BTreeMap<TopicPartition, Search> {
-    let mut unfinished_searches = BTreeMap::new();
-    for (partition, mut search) in searches {
-        let search_result = search.finish_window();
-        if let Some(start_offset) = search_result {
-            start_offsets.insert(partition, start_offset);
-        } else {
-            unfinished_searches.insert(partition, search);
-        }
-    }
-    unfinished_searches
+/// What a search knows after it has read a window.
+enum WindowOutcome {
+    /// The search is over: the wanted records begin at this offset.
+    StartAt(i64),
+    /// The search has to go on before this window.
+    TooFewRecords,
 }
 
 /// Goes back through one partition in windows that grow.
@@ -140,20 +143,21 @@ impl Search {
         self.found.push_back(offset);
     }
 
-    /// Returns the offset to start reading at, if the search is over. Otherwise moves the window back and returns `None`.
-    fn finish_window(&mut self) -> Option<i64> {
+    /// Deducts the records of the window, which has been read completely, from the missing ones.
+    fn finish_window(&mut self) -> WindowOutcome {
         self.missing -= self.found.len();
-        if self.missing == 0 {
-            // The oldest remembered record is the first of the wanted ones.
-            return self.found.front().copied();
-        }
-        if self.window.start == self.first {
-            // The whole log has fewer records than wanted.
-            return Some(self.first);
+        if self.missing == 0
+            && let Some(&oldest_wanted) = self.found.front()
+        {
+            return WindowOutcome::StartAt(oldest_wanted);
         }
 
-        self.move_window_back();
-        None
+        let log_start = self.first;
+        if self.window.start == log_start {
+            // The whole log has fewer records than wanted.
+            return WindowOutcome::StartAt(log_start);
+        }
+        WindowOutcome::TooFewRecords
     }
 
     /// Replaces the window by a longer one that ends where the current one starts.
@@ -188,8 +192,9 @@ mod tests {
                 for offset in records.iter().filter(|offset| **offset >= from) {
                     search.add(*offset);
                 }
-                if let Some(start) = search.finish_window() {
-                    break start;
+                match search.finish_window() {
+                    WindowOutcome::StartAt(start) => break start,
+                    WindowOutcome::TooFewRecords => search.move_window_back(),
                 }
             };
             let expected = records.len().checked_sub(count as usize).map_or(first, |index| records[index]);

@@ -10,6 +10,8 @@
 //!
 //! The lower end counts. If a partition ended at 500 when the command started, and its first record after the period has
 //! offset 420, reading stops at 420. Without either flag, reading never finishes.
+//!
+//! Only `period_ends` also holds records back. Records beyond `first_ends` are printed if a poll returns them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -116,7 +118,7 @@ impl LogReader {
 
     async fn starts_of_last_records(&mut self, count: i64) -> CliResult<Offsets> {
         let log_starts = self.offsets(OffsetSpec::Earliest).await?;
-        let ends = self.offsets(self.end).await?;
+        let ends = self.present_ends().await?;
         self.find_last_records(count, &log_starts, ends).await
     }
 
@@ -138,6 +140,11 @@ impl LogReader {
     /// Asks the brokers for this kind of offset in all of the reader's partitions.
     async fn offsets(&self, spec: OffsetSpec) -> CliResult<Offsets> {
         offsets(&self.admin, &self.partitions, spec).await
+    }
+
+    /// Asks the brokers where the partitions end now, for the reader's isolation level.
+    async fn present_ends(&self) -> CliResult<Offsets> {
+        self.offsets(self.end).await
     }
 
     /// Continues at these offsets, also in paused partitions.
@@ -180,7 +187,7 @@ impl LogReader {
             let first_after_period = self.offsets(OffsetSpec::AtTime(until)).await?;
             keep_lower(&mut self.period_ends, &first_after_period);
 
-            let present_ends = self.offsets(self.end).await?;
+            let present_ends = self.present_ends().await?;
             keep_lower(&mut self.period_ends, &present_ends);
         }
         Ok(())
@@ -189,25 +196,36 @@ impl LogReader {
     /// Ends and pauses each partition at the first of these records that is after the period, if there is one.
     async fn end_partitions_past_period(&mut self, records: &[ConsumerRecord]) -> CliResult {
         let period = self.period;
-        let new_ends = first_offsets(records.iter().filter(|record| period.has_ended(record.timestamp)));
+        let records_after_period = records.iter().filter(|record| period.has_ended(record.timestamp));
+        let new_ends = first_offsets(records_after_period);
         keep_lower(&mut self.period_ends, &new_ends);
         self.pause_at(&new_ends).await
     }
 
     /// Whether `--exit-at-end` or `--until` ends the command now.
     async fn is_at_end(&self) -> bool {
-        if self.period.until.is_none() {
-            return match &self.first_ends {
-                Some(ends) => at_end(&self.consumer, ends).await,
-                None => false,
-            };
+        if self.period.until.is_some() {
+            let Some(ends) = self.lowest_ends() else { return false };
+            at_end(&self.consumer, &ends).await
+        } else if let Some(ends) = &self.first_ends {
+            at_end(&self.consumer, ends).await
+        } else {
+            false
         }
+    }
 
-        // With `--until`, a partition may have no end yet. Reading goes on until each has one, and has reached it.
+    /// The lower of each partition's ends in `first_ends` and `period_ends`. `None` while a partition has neither.
+    fn lowest_ends(&self) -> Option<Offsets> {
         let mut ends = self.first_ends.clone().unwrap_or_default();
         keep_lower(&mut ends, &self.period_ends);
         let are_all_ends_known = ends.len() == self.partitions.len();
-        are_all_ends_known && at_end(&self.consumer, &ends).await
+        are_all_ends_known.then_some(ends)
+    }
+
+    fn is_in_period(&self, record: &ConsumerRecord) -> bool {
+        // Timestamps need not ascend, so a record after the start offset may still be from before the period.
+        let is_too_early = !self.period.has_begun(record.timestamp);
+        !is_too_early && is_before_end(record, &self.period_ends)
     }
 
     /// The next records. May be empty.
@@ -248,9 +266,7 @@ impl RecordSource for LogReader {
 
         let mut records = self.poll(POLL_TIMEOUT).await?;
         self.end_partitions_past_period(&records).await?;
-
-        // Timestamps need not ascend, so a record after the start offset may still be from before the period.
-        records.retain(|record| self.period.has_begun(record.timestamp) && is_before_end(record, &self.period_ends));
+        records.retain(|record| self.is_in_period(record));
         Ok(Some(records))
     }
 

@@ -26,6 +26,7 @@ const MAX_POLL_RECORDS: u16 = 500;
 /// Kafka stores a start offset only with the first acknowledgement. So a partition without a start offset counts as read
 /// to its end if no record has come for this long.
 const IDLE_WITHOUT_START: Duration = Duration::from_secs(10);
+const END_CHECK_INTERVAL: Duration = POLL_TIMEOUT;
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -43,6 +44,7 @@ pub(super) struct ShareReader {
     consumer: ShareConsumer,
     /// Creates the admin client for [`follow_leaders`], which shares its cache of partition leaders with `consumer`.
     kafka: Kafka,
+    /// Finds out whether polls are empty because a topic was deleted or may no longer be read.
     read_check: ReadCheck,
     group: String,
     acknowledgement: Acknowledgement,
@@ -105,12 +107,8 @@ impl ShareReader {
         close_result.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
     }
 
-    async fn acknowledge(&self, records: &[ConsumerRecord]) -> CliResult {
-        if records.is_empty() {
-            return Ok(());
-        }
-
-        // Mark each record in the consumer. The commit below sends the acknowledgements.
+    /// Notes the acknowledgement of each record in the consumer, whose next commit sends them. Returns the errors.
+    fn mark_acknowledged(&self, records: &[ConsumerRecord]) -> Vec<KrafkaError> {
         let mut errors = Vec::new();
         for record in records {
             let result = match self.acknowledgement {
@@ -122,7 +120,15 @@ impl ShareReader {
                 errors.push(error);
             }
         }
+        errors
+    }
 
+    async fn acknowledge(&self, records: &[ConsumerRecord]) -> CliResult {
+        if records.is_empty() {
+            return Ok(());
+        }
+
+        let mut errors = self.mark_acknowledged(records);
         let to_client_error = |error: &KrafkaError| self.admin.krafka_error("acknowledging records", error);
         let commit_results = self.consumer.commit().await.map_err(|error| to_client_error(&error))?;
         errors.extend(commit_results.into_values().filter_map(Result::err));
@@ -137,6 +143,26 @@ impl ShareReader {
         Ok(())
     }
 
+    /// Returns whether `--exit-at-end` ends the command now. Asks the broker at most once per [`END_CHECK_INTERVAL`].
+    async fn check_end_if_due(&mut self) -> CliResult<bool> {
+        let Some(ends) = &self.ends else { return Ok(false) };
+        if Instant::now() < self.next_end_check {
+            return Ok(false);
+        }
+
+        self.next_end_check = Instant::now() + END_CHECK_INTERVAL;
+        self.is_at_end(ends).await
+    }
+
+    /// Polls in a task, and so with `--max-messages` on the one worker thread that also runs the consumer's own tasks.
+    /// On another thread, those could fetch again while the poll ends, and acquire more records than wanted.
+    async fn poll_on_worker(&self) -> CliResult<Vec<ConsumerRecord>> {
+        let consumer = self.consumer.clone();
+        let poll_task = tokio::spawn(async move { consumer.poll(POLL_TIMEOUT).await });
+        let poll_result = poll_task.await.expect("a poll does not panic");
+        poll_result.map_err(|error| self.admin.krafka_error("reading", &error).into())
+    }
+
     /// Asks the broker whether the whole group is done with the records before `ends`.
     async fn is_at_end(&self, ends: &Offsets) -> CliResult<bool> {
         let group_offsets = match self.admin.share_group_offsets(&self.group).await {
@@ -147,6 +173,7 @@ impl ShareReader {
 
         for (partition, &end_offset) in ends {
             let is_done = match group_offsets.get(partition) {
+                // A lag of 0 means that the group has no record left to process.
                 Some(Ok(offset)) => offset.start >= end_offset || offset.lag == Some(0),
                 // The broker cannot report this partition now. The next check asks again.
                 Some(Err(_)) => false,
@@ -163,21 +190,12 @@ impl ShareReader {
 
 impl RecordSource for ShareReader {
     async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
-        if let Some(ends) = &self.ends
-            && Instant::now() >= self.next_end_check
-        {
-            self.next_end_check = Instant::now() + POLL_TIMEOUT;
-            if self.is_at_end(ends).await? {
-                return Ok(None);
-            }
+        let is_finished = self.check_end_if_due().await?;
+        if is_finished {
+            return Ok(None);
         }
 
-        // The poll is spawned so that it runs on the same thread as krafka's tasks: see `ConsumeArgs::needs_one_thread`.
-        let consumer = self.consumer.clone();
-        let poll_task = tokio::spawn(async move { consumer.poll(POLL_TIMEOUT).await });
-        let poll_result = poll_task.await.expect("a poll does not panic");
-        let records = poll_result.map_err(|error| self.admin.krafka_error("reading", &error))?;
-
+        let records = self.poll_on_worker().await?;
         // Waiting for an assignment does not count as being idle.
         if !records.is_empty() || self.consumer.assignment().is_empty() {
             self.idle_since = Instant::now();

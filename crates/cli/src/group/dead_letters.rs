@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use krafka::consumer::{AutoOffsetReset, Consumer};
-use krafka::producer::{Acks, Producer, Record};
+use krafka::producer::{Acks, DeliveryHandle, Producer, Record};
 use krafka::{ConsumerRecord, KrafkaError};
 use lockgate_client::Admin;
 use lockgate_client::admin::{ConfigResource, Group, GroupKind, OffsetSpec, TopicPartition, WaitingLetters};
@@ -162,6 +162,7 @@ async fn configured_topic(admin: &Admin, group: &str) -> CliResult<String> {
 struct Letters<'a> {
     admin: &'a Admin,
     consumer: Consumer,
+    /// Finds out whether polls are empty because the topic was deleted or may no longer be read.
     read_check: ReadCheck,
     /// Letters with an earlier timestamp (ms) are left out.
     since: Option<i64>,
@@ -230,6 +231,12 @@ impl Counts {
     }
 }
 
+/// A letter whose record was passed to the producer.
+struct Delivery<'a> {
+    letter: &'a ConsumerRecord,
+    enqueue_result: krafka::Result<DeliveryHandle>,
+}
+
 /// Sends the records in dead letters back to their topic, and counts them.
 struct Resend<'a> {
     admin: &'a Admin,
@@ -255,7 +262,7 @@ impl Resend<'_> {
         }
     }
 
-    /// Resends these letters. It awaits all deliveries, even after a failure, so that every sent record is counted.
+    /// Resends these letters, except those that have a [`SkipReason`].
     async fn send(&mut self, letters: &[ConsumerRecord]) -> CliResult {
         let mut deliveries = Vec::new();
         for letter in letters {
@@ -263,15 +270,19 @@ impl Resend<'_> {
                 self.counts.count_skipped(reason);
             } else if let Some(producer) = &self.producer {
                 let enqueue_result = producer.enqueue(self.record_in(letter)).await;
-                deliveries.push((letter, enqueue_result));
+                deliveries.push(Delivery { letter, enqueue_result });
             } else {
                 // A dry run only counts.
                 self.counts.sent += 1;
             }
         }
+        self.await_deliveries(deliveries).await
+    }
 
+    /// Returns the first failure, but awaits all deliveries before, so that every sent record is counted.
+    async fn await_deliveries(&mut self, deliveries: Vec<Delivery<'_>>) -> CliResult {
         let mut first_failure = None;
-        for (letter, enqueue_result) in deliveries {
+        for Delivery { letter, enqueue_result } in deliveries {
             let delivery_result = match enqueue_result {
                 Ok(handle) => handle.await,
                 Err(error) => Err(error),
@@ -314,7 +325,8 @@ impl Resend<'_> {
     /// The record that a letter has a copy of. Its topic comes from `--topic` and never from a header, because anyone
     /// who may write to the dead letter topic can forge headers.
     fn record_in(&self, letter: &ConsumerRecord) -> Record {
-        let mut record = Record::new(self.args.topic.clone(), "");
+        let placeholder_value = "";
+        let mut record = Record::new(self.args.topic.clone(), placeholder_value);
         record.key = letter.key.clone();
         record.value = letter.value.clone();
         // Keep the original partition, because the record's producer may have had another partitioner.

@@ -29,10 +29,18 @@ pub(crate) fn is_configured(variables: &Variables) -> bool {
     variables.has("ARM_CLIENT_ID") || variables.has("ARM_CLIENT_ID_FILE_PATH")
 }
 
+/// Fetches a first token, and returns a provider that renews it.
 pub(crate) async fn credentials(variables: &Variables) -> Result<AzureCredentialProvider> {
-    let source = (TokenClient::new()?, variables.clone());
-    let provider = RenewingProvider::start_with(source, |(client, variables)| fetch_token(client, variables)).await;
+    let fetch_arguments = (TokenClient::new()?, variables.clone());
+    let provider =
+        RenewingProvider::start_with(fetch_arguments, |(client, variables)| fetch_token(client, variables)).await;
     Ok(provider.map_err(|error| error.context("the credentials of ARM_CLIENT_ID cannot be obtained"))?)
+}
+
+/// How the service principal proves its identity.
+enum Proof {
+    ClientSecret,
+    OidcToken,
 }
 
 async fn fetch_token(client: TokenClient, variables: Variables) -> Result<NewCredential<AzureCredential>> {
@@ -40,17 +48,22 @@ async fn fetch_token(client: TokenClient, variables: Variables) -> Result<NewCre
     let tenant = variables.get("ARM_TENANT_ID").ok_or("ARM_TENANT_ID is not set")?;
     let url = format!("{}/{tenant}/oauth2/v2.0/token", authority_host(&variables)?);
 
-    let mut fields = vec![("grant_type", "client_credentials"), ("client_id", &*client_id), ("scope", SCOPE)];
-    let (secret_field, secret) = match value_or_file(&variables, "ARM_CLIENT_SECRET")? {
-        Some(secret) => ("client_secret", secret),
-        None => {
-            fields.push(("client_assertion_type", ASSERTION_TYPE));
-            ("client_assertion", oidc_token(&client, &variables).await?)
-        }
+    let (proof, secret) = match value_or_file(&variables, "ARM_CLIENT_SECRET")? {
+        Some(secret) => (Proof::ClientSecret, secret),
+        None => (Proof::OidcToken, oidc_token(&client, &variables).await?),
     };
-    fields.push((secret_field, &secret));
 
-    let token = client.access_token(&url, &fields, &[&secret]).await?;
+    let mut fields = vec![("grant_type", "client_credentials"), ("client_id", &*client_id), ("scope", SCOPE)];
+    match proof {
+        Proof::ClientSecret => fields.push(("client_secret", secret.as_str())),
+        Proof::OidcToken => {
+            fields.push(("client_assertion_type", ASSERTION_TYPE));
+            fields.push(("client_assertion", secret.as_str()));
+        }
+    }
+
+    let secrets_to_redact = [secret.as_str()];
+    let token = client.access_token(&url, &fields, &secrets_to_redact).await?;
     Ok(token.map(AzureCredential::BearerToken))
 }
 
@@ -139,7 +152,10 @@ async fn request_oidc_token(
         .header(CONTENT_TYPE, "application/json")
         // Azure Pipelines refuses a POST without it.
         .header(CONTENT_LENGTH, 0);
-    let response: OidcResponse = client.json(&with_body(request, String::new())?, &[bearer]).await?;
+    let request = with_body(request, String::new())?;
+
+    let secrets_to_redact = [bearer];
+    let response: OidcResponse = client.json(&request, &secrets_to_redact).await?;
     Ok(response.value.expose().to_owned())
 }
 

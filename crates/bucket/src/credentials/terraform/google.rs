@@ -1,7 +1,8 @@
 //! Credentials from the variables of Terraform's provider `google`.
 //!
-//! The *source* credentials are an access token, a credentials file, or else the standard credentials. If a service
-//! account to impersonate is set, they are only used to get tokens of that account.
+//! The *source* credentials are an access token, a credentials file, or else the *standard* credentials, which are found
+//! without Terraform's variables. If a service account to impersonate is set, the source credentials are only used to
+//! get tokens of that account.
 //!
 //! A pipeline usually has a *federated* identity: it exchanges a *subject token* of another identity provider for a
 //! Google token. This module makes that exchange itself, because a pipeline's machine may lack the gcloud command.
@@ -22,9 +23,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
+use crate::credentials::files::CredentialFiles;
 use crate::credentials::renewing::{NewCredential, RenewingProvider};
 use crate::credentials::token_service::{TokenClient, checked_token, parse_json, with_body};
-use crate::credentials::{Variables, google};
+use crate::credentials::{Variables, google as standard};
 use crate::error::{Result, SetupError};
 use crate::http::StoreHttpConnector;
 use crate::setup_error;
@@ -51,9 +53,12 @@ fn credentials_variable(variables: &Variables) -> Option<(&'static str, &str)> {
 
     // The standard search also reads this variable. It counts here only for types for which that search needs gcloud.
     let path = variables.get(APPLICATION_CREDENTIALS)?;
-    let file: CredentialsType = parse_json(&text::read(Path::new(path)).ok()?).ok()?;
-    let is_federated = matches!(&*file.r#type, "external_account" | "impersonated_service_account");
-    is_federated.then_some((APPLICATION_CREDENTIALS, path))
+    let json = text::read(Path::new(path)).ok()?;
+    let file: CredentialsType = parse_json(&json).ok()?;
+    match file.r#type.as_str() {
+        "external_account" | "impersonated_service_account" => Some((APPLICATION_CREDENTIALS, path)),
+        _ => None,
+    }
 }
 
 /// Finds the credentials, and impersonates a service account if one is set. `builder` has the standard settings of the
@@ -63,17 +68,7 @@ pub(crate) async fn credentials(
     variables: &Variables,
 ) -> Result<GcpCredentialProvider> {
     let client = TokenClient::new()?;
-    let source: GcpCredentialProvider = if let Some(token) = variables.get(ACCESS_TOKEN) {
-        let bearer = checked_token(token).map_err(|error| error.context(format!("{ACCESS_TOKEN} cannot be used")))?;
-        Arc::new(StaticCredentialProvider::new(GcpCredential { bearer }))
-    } else if let Some((name, value)) = credentials_variable(variables) {
-        let source = from_variable(&client, value, variables).await;
-        source.map_err(|error| error.context(format!("the credentials of {name} cannot be obtained")))?
-    } else {
-        let builder = google::with_credentials(builder.clone(), variables, &mut Default::default()).await?;
-        let store = builder.build().map_err(setup_error)?;
-        store.credentials().clone()
-    };
+    let source = source_credentials(&client, builder, variables).await?;
 
     let Some(account) = variables.get(IMPERSONATE) else { return Ok(source) };
     let service = variables.get("GOOGLE_IAM_CREDENTIALS_CUSTOM_ENDPOINT").unwrap_or(IAM_CREDENTIALS_URL);
@@ -84,6 +79,27 @@ pub(crate) async fn credentials(
             .context(format!("the service account in {IMPERSONATE} cannot be impersonated"))
             .advise("the caller needs roles/iam.serviceAccountTokenCreator on it")
     })
+}
+
+async fn source_credentials(
+    client: &TokenClient,
+    builder: &GoogleCloudStorageBuilder,
+    variables: &Variables,
+) -> Result<GcpCredentialProvider> {
+    if let Some(token) = variables.get(ACCESS_TOKEN) {
+        let bearer = checked_token(token).map_err(|error| error.context(format!("{ACCESS_TOKEN} cannot be used")))?;
+        return Ok(Arc::new(StaticCredentialProvider::new(GcpCredential { bearer })));
+    }
+    if let Some((name, value)) = credentials_variable(variables) {
+        let provider = from_variable(client, value, variables).await;
+        return provider.map_err(|error| error.context(format!("the credentials of {name} cannot be obtained")));
+    }
+
+    // The standard search reports the files that it reads, but here they are not watched for changes.
+    let mut unwatched_files = CredentialFiles::default();
+    let builder = standard::with_credentials(builder.clone(), variables, &mut unwatched_files).await?;
+    let store = builder.build().map_err(setup_error)?;
+    Ok(store.credentials().clone())
 }
 
 /// Makes credentials from `value`, which is JSON or a path. No error shows the path, because a damaged key would also
@@ -162,7 +178,7 @@ async fn external_account(client: &TokenClient, json: &str, origin: JsonOrigin<'
 /// Leaves credentials that this module does not support to the gcloud command.
 async fn from_gcloud(origin: JsonOrigin<'_>) -> Result<GcpCredentialProvider> {
     match origin {
-        JsonOrigin::File { gcloud_variables } => google::command_credentials(gcloud_variables).await,
+        JsonOrigin::File { gcloud_variables } => standard::command_credentials(gcloud_variables).await,
         JsonOrigin::Inline => {
             Err("this type of credentials needs the gcloud command, and a path instead of JSON".into())
         }
@@ -173,7 +189,8 @@ async fn from_gcloud(origin: JsonOrigin<'_>) -> Result<GcpCredentialProvider> {
 /// provider only as a part of a store, so this builds a store that is never used.
 fn service_account(json: &str) -> Result<GcpCredentialProvider> {
     let builder = GoogleCloudStorageBuilder::new().with_bucket_name("unused").with_http_connector(StoreHttpConnector);
-    let store = builder.with_service_account_key(google::normalized_account(json)?).build().map_err(setup_error)?;
+    let validated_json = standard::normalized_account(json)?;
+    let store = builder.with_service_account_key(validated_json).build().map_err(setup_error)?;
     Ok(store.credentials().clone())
 }
 
@@ -232,8 +249,9 @@ impl SubjectTokenSource {
             request = request.header(name, value.expose());
         }
 
-        let secrets: Vec<_> = self.headers.values().map(|value| value.expose().trim_start_matches("Bearer ")).collect();
-        client.text(&with_body(request, String::new())?, &secrets).await
+        let secrets_to_redact: Vec<_> =
+            self.headers.values().map(|value| value.expose().trim_start_matches("Bearer ")).collect();
+        client.text(&with_body(request, String::new())?, &secrets_to_redact).await
     }
 
     async fn token(&self, client: &TokenClient) -> Result<String> {
@@ -260,8 +278,8 @@ enum Grant {
 
 /// Starts a provider that gets an access token with this grant, and renews it before it expires.
 async fn renewing(client: &TokenClient, grant: Grant) -> Result<GcpCredentialProvider> {
-    let source = (client.clone(), Arc::new(grant));
-    Ok(RenewingProvider::start_with(source, |(client, grant)| fetch_token(client, grant)).await?)
+    let fetch_arguments = (client.clone(), Arc::new(grant));
+    Ok(RenewingProvider::start_with(fetch_arguments, |(client, grant)| fetch_token(client, grant)).await?)
 }
 
 async fn fetch_token(client: TokenClient, grant: Arc<Grant>) -> Result<NewCredential<GcpCredential>> {
@@ -282,7 +300,8 @@ async fn refresh(client: &TokenClient, user: &AuthorizedUser) -> Result<NewCrede
         ("client_secret", secret),
         ("refresh_token", token),
     ];
-    client.access_token(user.token_uri.as_deref().unwrap_or(TOKEN_URL), &fields, &[secret, token]).await
+    let secrets_to_redact = [secret, token];
+    client.access_token(user.token_uri.as_deref().unwrap_or(TOKEN_URL), &fields, &secrets_to_redact).await
 }
 
 async fn exchange(client: &TokenClient, account: &ExternalAccount) -> Result<NewCredential<String>> {
@@ -299,7 +318,8 @@ async fn exchange(client: &TokenClient, account: &ExternalAccount) -> Result<New
     if let Some(options) = &options {
         fields.push(("options", options));
     }
-    client.access_token(&account.token_url, &fields, &[&token]).await
+    let secrets_to_redact = [token.as_str()];
+    client.access_token(&account.token_url, &fields, &secrets_to_redact).await
 }
 
 async fn impersonate(
@@ -321,7 +341,8 @@ async fn impersonate(
         .header(AUTHORIZATION, format!("Bearer {}", source.bearer))
         .header(CONTENT_TYPE, "application/json");
 
-    let generated: GeneratedToken = client.json(&with_body(request, body)?, &[&source.bearer]).await?;
+    let secrets_to_redact = [source.bearer.as_str()];
+    let generated: GeneratedToken = client.json(&with_body(request, body)?, &secrets_to_redact).await?;
     let credential = checked_token(generated.access_token.expose())?;
     Ok(NewCredential { credential, lifetime: Some(IMPERSONATION_LIFETIME) })
 }
