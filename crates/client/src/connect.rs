@@ -84,6 +84,7 @@ impl ConnectClient {
             None => None,
         };
 
+        // With an SSH host, requests leave this machine encrypted even without TLS.
         let allow_plain_http = settings.allow_plain_http || ssh.is_some();
         let urls = settings.urls.iter().map(|text| parse_url(text, allow_plain_http)).collect::<Result<Vec<_>>>()?;
         if urls.is_empty() {
@@ -108,9 +109,10 @@ impl ConnectClient {
         retry_timeout: Duration,
     ) -> Result<Option<Value>, ConnectError> {
         let deadline = Instant::now() + retry_timeout;
+        let mut workers = self.urls.iter().cycle();
         let mut attempts = 0;
         loop {
-            let url = &self.urls[attempts % self.urls.len()];
+            let url = workers.next().expect("a client has at least one URL");
             attempts += 1;
 
             let error = match self.call_worker(url, method, path, body).await {
@@ -145,26 +147,7 @@ impl ConnectClient {
             _ => AttemptError::Permanent(error.into()),
         })?;
 
-        let what = format!("sending {method} {path} to {url}");
-        match status {
-            200..=299 => Ok(Some(response)),
-            // Connect's own 404 has an `error_code` in the body. A 404 without it comes from the web server of a worker that
-            // is still starting, and is treated as transient below.
-            404 if response["error_code"] == 404 => Ok(None),
-            401 | 403 => {
-                let reason = "the login was refused; check connect.username and connect.password".to_owned();
-                Err(AttemptError::Permanent(Error::Failed { what, reason }.into()))
-            }
-            _ => {
-                let message = response["message"].as_str().unwrap_or("not a response of Kafka Connect");
-                let error = ConnectError::Status { what, status, message: message.to_owned() };
-                if is_transient(status, message) {
-                    Err(AttemptError::Transient(error))
-                } else {
-                    Err(AttemptError::Permanent(error))
-                }
-            }
-        }
+        interpret_response(format!("sending {method} {path} to {url}"), status, response)
     }
 
     /// Sends one request. Returns the HTTP status and the body, which is null if it is not JSON.
@@ -190,6 +173,29 @@ impl ConnectClient {
 
         let (status, response_body) = response?;
         Ok((status, serde_json::from_slice(&response_body).unwrap_or_default()))
+    }
+}
+
+/// The body of a successful response, or `None` if Connect has no such object. `what` names the request in errors.
+fn interpret_response(what: String, status: u16, response: Value) -> Result<Option<Value>, AttemptError> {
+    match status {
+        200..=299 => Ok(Some(response)),
+        // Connect's own 404 has an `error_code` in the body. A 404 without it comes from the web server of a worker that
+        // is still starting, and is treated as transient below.
+        404 if response["error_code"] == 404 => Ok(None),
+        401 | 403 => {
+            let reason = "the login was refused; check connect.username and connect.password".to_owned();
+            Err(AttemptError::Permanent(Error::Failed { what, reason }.into()))
+        }
+        _ => {
+            let message = response["message"].as_str().unwrap_or("not a response of Kafka Connect");
+            let error = ConnectError::Status { what, status, message: message.to_owned() };
+            if is_transient(status, message) {
+                Err(AttemptError::Transient(error))
+            } else {
+                Err(AttemptError::Permanent(error))
+            }
+        }
     }
 }
 

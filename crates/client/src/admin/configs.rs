@@ -217,6 +217,8 @@ enum Synonyms {
     Omit,
 }
 
+// Each API has the oldest and the newest version that this client speaks.
+
 /// Version 0 does not tell where a value comes from.
 const DESCRIBE: Api = Api::read("DescribeConfigs", 1, 4);
 const ALTER: Api = Api::write("IncrementalAlterConfigs", 0, 1);
@@ -251,6 +253,8 @@ impl Admin {
         resources: &[ConfigResource],
     ) -> Result<Vec<(ConfigResource, Result<Vec<ConfigEntry>>)>> {
         let mut descriptions = self.describe(resources, Synonyms::Omit).await?;
+
+        // Lockgate sends the synonym with the configured value even if the request asks for no synonyms.
         for (_resource, result) in &mut descriptions {
             let Ok(entries) = result else { continue };
             for entry in entries {

@@ -55,6 +55,12 @@ impl fmt::Display for OutOfRange {
     }
 }
 
+/// The offsets between which a group's new offset has to lie, both included.
+struct Bounds {
+    first: i64,
+    end: i64,
+}
+
 impl Admin {
     /// The committed offsets of a consumer group, or the start offsets of a share group.
     pub async fn group_offsets(&self, group: &str, kind: GroupKind) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
@@ -102,6 +108,7 @@ impl Admin {
         let topic = OffsetDeleteRequestTopic::default().with_name(topic_name(topic)).with_partitions(partitions);
         let request = OffsetDeleteRequest::default().with_group_id(group_id(group)).with_topics(vec![topic]);
 
+        // The closure finds the error code, which shows whether the request has to go on to the group's coordinator.
         let response = self.call_for_group(group, DELETE, &request, |response| Some(response.error_code)).await?;
         check_code(response.error_code, None)?;
         for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
@@ -121,55 +128,65 @@ impl Admin {
         current_offsets: &BTreeMap<TopicPartition, i64>,
         target: OffsetTarget,
     ) -> Result<BTreeMap<TopicPartition, Result<OffsetMove>>> {
-        // An offset that the user has chosen may be outside the log, so the broker is asked for both bounds.
-        // For any other target, the broker looks up the new offset itself.
-        let is_chosen_by_user = matches!(target, OffsetTarget::Offset(_) | OffsetTarget::Shift(_));
-        let log_starts = if is_chosen_by_user {
-            self.list_offsets(partitions, OffsetSpec::Earliest).await?
-        } else {
-            BTreeMap::new()
+        let bounds_by_partition = match target {
+            OffsetTarget::Earliest => self.exact_bounds(partitions, OffsetSpec::Earliest).await?,
+            OffsetTarget::Latest => self.exact_bounds(partitions, OffsetSpec::Latest).await?,
+            OffsetTarget::Time(time_ms) => self.exact_bounds(partitions, OffsetSpec::AtTime(time_ms)).await?,
+            OffsetTarget::Offset(_) | OffsetTarget::Shift(_) => self.log_bounds(partitions).await?,
         };
-
-        let spec = match target {
-            OffsetTarget::Earliest => OffsetSpec::Earliest,
-            OffsetTarget::Time(time_ms) => OffsetSpec::AtTime(time_ms),
-            OffsetTarget::Latest | OffsetTarget::Offset(_) | OffsetTarget::Shift(_) => OffsetSpec::Latest,
-        };
-        let listed_offsets = self.list_offsets(partitions, spec).await?;
 
         let mut moves = BTreeMap::new();
-        for (partition, listed_offset) in listed_offsets {
-            let log_start = match log_starts.get(&partition) {
-                Some(log_start) => log_start.clone(),
-                // The start was not looked up, so the only lower bound is that offsets are not negative.
-                None => Ok(0),
-            };
-            let current_offset = current_offsets.get(&partition).copied();
-            let offset_move = match (log_start, listed_offset) {
-                (Ok(log_start), Ok(listed_offset)) => {
-                    plan_move(&partition, current_offset, target, log_start, listed_offset)
-                }
-                (Err(error), _) | (_, Err(error)) => Err(error),
-            };
+        for (partition, bounds) in bounds_by_partition {
+            let before = current_offsets.get(&partition).copied();
+            let offset_move =
+                bounds.and_then(|Bounds { first, end }| plan_move(&partition, before, target, first, end));
             moves.insert(partition, offset_move);
         }
         Ok(moves)
     }
+
+    /// Bounds that allow only one offset in each partition: the one that the broker finds for `spec`.
+    async fn exact_bounds(
+        &self,
+        partitions: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<BTreeMap<TopicPartition, Result<Bounds>>> {
+        let mut bounds_by_partition = BTreeMap::new();
+        for (partition, offset) in self.list_offsets(partitions, spec).await? {
+            bounds_by_partition.insert(partition, offset.map(|offset| Bounds { first: offset, end: offset }));
+        }
+        Ok(bounds_by_partition)
+    }
+
+    /// The start and the end of each partition's log.
+    async fn log_bounds(&self, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, Result<Bounds>>> {
+        let mut starts = self.list_offsets(partitions, OffsetSpec::Earliest).await?;
+        let ends = self.list_offsets(partitions, OffsetSpec::Latest).await?;
+
+        let mut bounds_by_partition = BTreeMap::new();
+        for (partition, end) in ends {
+            let first = starts.remove(&partition).unwrap_or(Ok(0));
+            let bounds = match (first, end) {
+                (Ok(first), Ok(end)) => Ok(Bounds { first, end }),
+                (Err(error), _) | (_, Err(error)) => Err(error),
+            };
+            bounds_by_partition.insert(partition, bounds);
+        }
+        Ok(bounds_by_partition)
+    }
 }
 
-/// Plans the move in one partition from the group's current offset, `before`.
-///
-/// `listed_offset` is the broker's answer to ListOffsets: the end of the log for `Offset` and `Shift`, and the new offset
-/// itself for the other targets. In both cases it is the highest possible result.
+/// Plans the move in one partition from the group's current offset, `before`, to one within the [`Bounds`] `first` and `end`.
 fn plan_move(
     partition: &TopicPartition,
     before: Option<i64>,
     target: OffsetTarget,
-    log_start: i64,
-    listed_offset: i64,
+    first: i64,
+    end: i64,
 ) -> Result<OffsetMove> {
     let wanted = match (target, before) {
-        (OffsetTarget::Earliest | OffsetTarget::Latest | OffsetTarget::Time(_), _) => listed_offset,
+        // The bounds of these targets allow only one offset.
+        (OffsetTarget::Earliest | OffsetTarget::Latest | OffsetTarget::Time(_), _) => end,
         (OffsetTarget::Offset(offset), _) => offset,
         (OffsetTarget::Shift(distance), Some(before)) => before.saturating_add(distance),
         (OffsetTarget::Shift(_), None) => {
@@ -179,9 +196,8 @@ fn plan_move(
         }
     };
 
-    // The bounds come from two requests, and `clamp` panics if they are in the wrong order.
-    let end = listed_offset;
-    let first = log_start.min(end);
+    // A log's bounds come from two requests, and `clamp` panics if they are in the wrong order.
+    let first = first.min(end);
     let after = wanted.clamp(first, end);
     let out_of_range = if after == wanted { None } else { Some(OutOfRange { wanted, first, end }) };
     Ok(OffsetMove { partition: partition.clone(), before, after, out_of_range })

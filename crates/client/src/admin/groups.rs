@@ -1,7 +1,7 @@
 //! Groups of all kinds: list, describe, delete.
 //!
-//! A request about a group goes to the bootstrap server first. If that broker is not the group's coordinator, the
-//! coordinator is looked up and gets the request for that group alone.
+//! A request about a group goes to the bootstrap server first (`call`). If that broker is not the group's coordinator, the
+//! coordinator is looked up and gets the request for that group alone (`call_coordinator`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -117,6 +117,7 @@ impl Admin {
     pub async fn list_available_groups(&self) -> Result<(Vec<GroupListing>, Vec<(Option<i32>, Error)>)> {
         let mut responses = Vec::new();
         let mut errors = Vec::new();
+        // The only broker of a cluster is listed as `None`, and is asked over the bootstrap connection.
         for broker in self.all_brokers().await? {
             let broker_id = broker.as_ref().map(|broker| broker.id);
             match self.call_one_of_all(broker.as_ref(), LIST, &ListGroupsRequest::default()).await {
@@ -149,6 +150,7 @@ impl Admin {
         }
 
         // DescribeGroups finds only classic groups. Try the requests of the other protocols until one finds the group.
+        // Each returns `None` if it learns nothing, as from a broker without its protocol. The group then stays "not found".
         for (name, description) in &mut groups {
             if is_not_found(description)
                 && let Some(consumer_group) = self.describe_consumer_group(name).await
@@ -169,8 +171,7 @@ impl Admin {
         Ok(groups)
     }
 
-    /// Describes a classic group at its coordinator. `refusal` is the bootstrap server's `NotCoordinator` answer. It is the
-    /// fallback in case the coordinator's response contains no group.
+    /// Describes a classic group at its coordinator, after the bootstrap server's `refusal`.
     async fn describe_group_at_coordinator(
         &self,
         name: &str,
@@ -179,6 +180,8 @@ impl Admin {
         let request = describe_request(&[name]);
         let error_code_of = |response: &DescribeGroupsResponse| response.groups.first().map(|group| group.error_code);
         let response = self.call_coordinator(CoordinatorKey::Group(name), DESCRIBE, &request, error_code_of).await?;
+
+        // If the coordinator's response has no group, the bootstrap server's refusal stands.
         decode_group(response.groups.into_iter().next().unwrap_or(refusal))
     }
 
@@ -209,7 +212,7 @@ impl Admin {
         for result in response.results {
             let name = result.group_id.to_string();
             let outcome = if error_code(result.error_code) == ErrorCode::NotCoordinator {
-                self.delete_group_at_coordinator(&name, result.error_code).await
+                self.delete_group_at_coordinator(&name).await
             } else {
                 check_code(result.error_code, None)
             };
@@ -218,13 +221,14 @@ impl Admin {
         Ok(groups)
     }
 
-    /// Deletes a group at its coordinator. `refusal_code` is the bootstrap server's `NotCoordinator` answer. It is the
-    /// fallback in case the coordinator's response contains no result.
-    async fn delete_group_at_coordinator(&self, name: &str, refusal_code: i16) -> Result<()> {
+    async fn delete_group_at_coordinator(&self, name: &str) -> Result<()> {
         let request = delete_request(&[name]);
         let error_code_of = |response: &DeleteGroupsResponse| response.results.first().map(|result| result.error_code);
         let response = self.call_coordinator(CoordinatorKey::Group(name), DELETE, &request, error_code_of).await?;
-        check_code(error_code_of(&response).unwrap_or(refusal_code), None)
+
+        // If the coordinator's response has no result, the bootstrap server's refusal stands.
+        let code = error_code_of(&response).unwrap_or(ErrorCode::NotCoordinator.code());
+        check_code(code, None)
     }
 
     /// Sends a request about one group to a bootstrap server. If that is not the group's coordinator, the request goes to

@@ -94,7 +94,7 @@ impl Admin {
         };
         let isolation_level = if spec == OffsetSpec::LastStable { READ_COMMITTED } else { READ_UNCOMMITTED };
         let request_for = |partitions: &[TopicPartition]| self.list_request(partitions, timestamp, isolation_level);
-        let mut offsets = self.call_leaders(LIST, partitions, request_for, offsets_of).await?;
+        let mut offsets = self.call_leaders(LIST, partitions, request_for, |response| Ok(offsets_of(response))).await?;
 
         // For a time after the last record, the broker returns a negative offset. Use the end offset instead.
         if matches!(spec, OffsetSpec::AtTime(_)) {
@@ -123,15 +123,13 @@ impl Admin {
         let response = self.call(api, &request_for(partitions)).await?;
         let mut results = decode(response)?;
 
-        let mut partitions_led_elsewhere = Vec::new();
+        // A partition that the response omits counts as led by another broker.
         for partition in partitions {
-            // A partition that the response omits counts as led by another broker.
             let not_leader = BrokerError { code: ErrorCode::NotLeaderOrFollower, message: None };
-            let result = results.entry(partition.clone()).or_insert(Err(not_leader.into()));
-            if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::NotLeaderOrFollower)) {
-                partitions_led_elsewhere.push(partition.clone());
-            }
+            results.entry(partition.clone()).or_insert(Err(not_leader.into()));
         }
+        let partitions_led_elsewhere: Vec<TopicPartition> =
+            partitions.iter().filter(|partition| is_led_elsewhere(&results[*partition])).cloned().collect();
 
         for (leader, led_partitions) in self.leaders(&partitions_led_elsewhere).await? {
             let response = self.call_broker(&leader, api, &request_for(&led_partitions)).await;
@@ -192,6 +190,7 @@ impl Admin {
     pub async fn committed_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, Result<CommittedOffset>>> {
         // A request without a list of topics asks for all topics.
         let request = OffsetFetchRequest::default().with_group_id(group_id(group)).with_topics(None);
+        // The closure finds the error code, which shows whether the request has to go on to the group's coordinator.
         let response = self.call_for_group(group, FETCH, &request, |response| Some(response.error_code)).await?;
         check_code(response.error_code, None)?;
 
@@ -261,6 +260,7 @@ impl Admin {
 
         let mut lags = Vec::new();
         for (partition, committed) in committed_offsets {
+            // Without a start, no record counts as deleted. Without an end, the lag is unknown.
             let start = start_offsets.remove(&partition).and_then(Result::ok).unwrap_or(0);
             let end = end_offsets.remove(&partition).and_then(Result::ok);
             let next_to_read = committed.max(start);
@@ -271,6 +271,10 @@ impl Admin {
     }
 }
 
+fn is_led_elsewhere(result: &Result<i64>) -> bool {
+    result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::NotLeaderOrFollower))
+}
+
 /// The error code of the first partition. The response has no code for the group, and repeats the group's error in each partition.
 fn first_error_code(response: &OffsetCommitResponse) -> Option<i16> {
     let topic = response.topics.first()?;
@@ -278,7 +282,7 @@ fn first_error_code(response: &OffsetCommitResponse) -> Option<i16> {
     Some(partition.error_code)
 }
 
-fn offsets_of(response: ListOffsetsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
+fn offsets_of(response: ListOffsetsResponse) -> BTreeMap<TopicPartition, Result<i64>> {
     let mut offsets = BTreeMap::new();
     for topic in response.topics {
         for entry in topic.partitions {
@@ -286,7 +290,7 @@ fn offsets_of(response: ListOffsetsResponse) -> Result<BTreeMap<TopicPartition, 
             offsets.insert(partition, check_code(entry.error_code, None).map(|()| entry.offset));
         }
     }
-    Ok(offsets)
+    offsets
 }
 
 /// Makes a request's entry for each partition, and groups the entries by the topic's name.

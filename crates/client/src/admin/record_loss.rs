@@ -87,7 +87,16 @@ struct RecordCounts {
     expired: i64,
 }
 
-/// Converts the name of a broker config to the name of the matching topic config, which lacks the prefix.
+/// The offsets of one partition's log.
+struct LogOffsets {
+    start: i64,
+    /// Where the log will start once the records older than `retention.ms` are deleted.
+    start_after_expiry: i64,
+    end: i64,
+}
+
+/// Converts the name of a broker config to that of the matching topic config: `log.retention.ms` to `retention.ms`.
+/// The name of a topic config stays as it is.
 fn topic_key(key: &str) -> &str {
     key.trim_start_matches("log.").trim_start_matches("cleaner.")
 }
@@ -144,15 +153,17 @@ fn value_after(
     topic_change: Option<&ConfigChange>,
     default_change: Option<&ConfigChange>,
 ) -> Option<String> {
-    let has_own_value = entry.source == ConfigSource::Topic;
-    match topic_change {
-        Some(ConfigChange::Set(value)) => Some(value.clone()),
-        Some(ConfigChange::Delete) if has_own_value => inherited_value(entry, default_change),
-        None if has_own_value => entry.value.clone(),
+    if let Some(ConfigChange::Set(value)) = topic_change {
+        return Some(value.clone());
+    }
 
-        // The topic already inherits its value, so only a change of the default has an effect.
-        _ if default_change.is_some() => inherited_value(entry, default_change),
-        _ => entry.value.clone(),
+    let has_own_value = entry.source == ConfigSource::Topic;
+    let loses_own_value = has_own_value && matches!(topic_change, Some(ConfigChange::Delete));
+    let follows_changed_default = !has_own_value && default_change.is_some();
+    if loses_own_value || follows_changed_default {
+        inherited_value(entry, default_change)
+    } else {
+        entry.value.clone()
     }
 }
 
@@ -202,11 +213,21 @@ fn without_resets(changes: &Changes) -> Changes {
     changes.iter().filter(|(_, change)| *change != ConfigChange::Delete).cloned().collect()
 }
 
-/// Estimates how many records of a partition exceed `retention.bytes`, assuming that all have the same size.
-fn records_over_size(records: i64, size_bytes: i64, max_bytes: i64) -> i64 {
-    let excess_bytes = (size_bytes - max_bytes).max(0);
-    let excess_fraction = excess_bytes as f64 / size_bytes.max(1) as f64;
-    (records as f64 * excess_fraction).ceil() as i64
+/// A topic's `retention.bytes`, and the sizes that it is compared with.
+struct SizeLimit {
+    max_bytes: i64,
+    /// The bytes in each log, sorted by partition.
+    log_sizes: Vec<i64>,
+}
+
+impl SizeLimit {
+    /// Estimates how many of a log's `records` exceed the limit, assuming that all have the same size.
+    fn excess_records(&self, log_index: usize, records: i64) -> i64 {
+        let Some(&size_bytes) = self.log_sizes.get(log_index) else { return 0 };
+        let excess_bytes = (size_bytes - self.max_bytes).max(0);
+        let excess_fraction = excess_bytes as f64 / size_bytes.max(1) as f64;
+        (records as f64 * excess_fraction).ceil() as i64
+    }
 }
 
 impl RecordLoss {
@@ -324,7 +345,7 @@ impl Admin {
             ConfigResource::Topic(name) => {
                 all_changes.topics.insert(name.clone(), changes.clone());
                 // A topic that cannot be described, such as one that does not exist yet, is left out.
-                self.describe_topics(&[name]).await?.into_values().flatten().collect()
+                self.describe_topics(&[name]).await?.into_values().filter_map(Result::ok).collect()
             }
             ConfigResource::Broker(_) => {
                 // `limits_after` uses the first change of a key. Put this alteration first, so that it overrides the others.
@@ -410,43 +431,43 @@ impl Admin {
         self.list_offsets(partitions, spec).await?.into_values().collect()
     }
 
+    /// The offsets of each log, sorted by partition. Without `retention_ms`, no record expires.
+    async fn log_offsets(&self, partitions: &[TopicPartition], retention_ms: Option<i64>) -> Result<Vec<LogOffsets>> {
+        let starts = self.offsets_in_order(partitions, OffsetSpec::Earliest).await?;
+        // The time is rounded up to the end of the current second.
+        let now_ms = OffsetDateTime::now_utc().unix_timestamp() * 1000 + 999;
+        let starts_after_expiry = match retention_ms {
+            Some(retention_ms) => {
+                let oldest_kept_ms = now_ms.saturating_sub(retention_ms).max(0);
+                self.offsets_in_order(partitions, OffsetSpec::AtTime(oldest_kept_ms)).await?
+            }
+            None => starts.clone(),
+        };
+        let ends = self.offsets_in_order(partitions, OffsetSpec::Latest).await?;
+
+        let offsets = starts.into_iter().zip(starts_after_expiry).zip(ends);
+        Ok(offsets.map(|((start, start_after_expiry), end)| LogOffsets { start, start_after_expiry, end }).collect())
+    }
+
     /// Counts the records of a topic, and those of them that exceed the retention in `limits`.
     async fn count_records(&self, topic: &Topic, limits: &Limits) -> Result<RecordCounts> {
         let partitions: Vec<_> =
             topic.partitions.iter().map(|partition| TopicPartition::new(&topic.name, partition.index)).collect();
-        let max_ms = limits.get(RETENTION_MS.name).copied();
-        let max_bytes = limits.get(RETENTION_BYTES.name).copied();
+        let logs = self.log_offsets(&partitions, limits.get(RETENTION_MS.name).copied()).await?;
 
-        let start_offsets = self.offsets_in_order(&partitions, OffsetSpec::Earliest).await?;
-        // The time is rounded up to the end of the current second.
-        let now_ms = OffsetDateTime::now_utc().unix_timestamp() * 1000 + 999;
-        // The offsets at which the logs will start once the records older than `retention.ms` are deleted.
-        let starts_after_expiry = match max_ms {
-            Some(max_ms) => {
-                let oldest_kept_ms = now_ms.saturating_sub(max_ms).max(0);
-                self.offsets_in_order(&partitions, OffsetSpec::AtTime(oldest_kept_ms)).await?
+        let size_limit = match limits.get(RETENTION_BYTES.name) {
+            Some(&max_bytes) => {
+                let log_sizes = self.request_sizes(&partitions).await?.into_values().collect::<Result<Vec<i64>>>()?;
+                Some(SizeLimit { max_bytes, log_sizes })
             }
-            None => start_offsets.clone(),
+            None => None,
         };
-        let end_offsets = self.offsets_in_order(&partitions, OffsetSpec::Latest).await?;
 
-        // The sizes are needed only for `retention.bytes`.
-        let mut sizes: Vec<i64> = Vec::new();
-        if max_bytes.is_some() {
-            let by_partition = self.request_sizes(&partitions).await?;
-            sizes = by_partition.into_values().collect::<Result<Vec<_>>>()?;
-        }
-
-        // Each of the lists has one entry per partition, in the same order.
-        let partition_count = start_offsets.len().min(end_offsets.len()).min(starts_after_expiry.len());
         let mut counts = RecordCounts::default();
-        for index in 0..partition_count {
-            let records = end_offsets[index] - start_offsets[index];
-            let expired_by_time = starts_after_expiry[index] - start_offsets[index];
-            let expired_by_size = match (sizes.get(index), max_bytes) {
-                (Some(&size_bytes), Some(max_bytes)) => records_over_size(records, size_bytes, max_bytes),
-                _ => 0,
-            };
+        for (index, log) in logs.iter().enumerate() {
+            let records = log.end - log.start;
+            let expired_by_time = log.start_after_expiry - log.start;
+            let expired_by_size = size_limit.as_ref().map_or(0, |limit| limit.excess_records(index, records));
 
             counts.total += records;
             // Both limits delete the oldest records first, so the larger number includes the smaller one.

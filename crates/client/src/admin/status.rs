@@ -1,11 +1,14 @@
 //! Requests that only Lockgate has: the status of a cluster's brokers and shards, draining a broker, and other commands for the
 //! cluster.
 //!
-//! Each is sent in a tagged field of one of Kafka's requests, DescribeCluster or ElectLeaders. The tag says which request it
-//! is. The answer is always in the response's field `LOCKGATE_TAG`. Other brokers ignore unknown tags, so a response without
-//! that field means that the request is not supported.
+//! A *shard* is the unit in which brokers hand over their partitions.
 //!
-//! An `Api` here has the versions of the Kafka request that carries the field.
+//! Each request is sent in a tagged field of one of Kafka's requests, DescribeCluster or ElectLeaders. The tag says which
+//! request it is. The answer is always in the response's field `ANSWER_TAG`. Other brokers ignore unknown tags, so a response
+//! without that field means that the request is not supported.
+//!
+//! An `Api` has the words that follow "the request" in an error message, and the oldest and newest version of the Kafka request
+//! that carries the field. `Api::read` lets a request be sent again after a broken connection, and `Api::write` does not.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
@@ -19,6 +22,8 @@ use serde::de::DeserializeOwned;
 use super::client::{Admin, Api, RawResponse};
 use crate::connection::AnyRequest;
 use crate::error::{Error, Result, check_code};
+
+const ANSWER_TAG: i32 = LOCKGATE_TAG;
 
 const DESCRIBE: Api = Api::read("the cluster's status", 0, 0);
 /// It may be retried like a read, because draining twice is the same as draining once.
@@ -70,11 +75,11 @@ impl Admin {
         let request = ElectLeadersRequest::default().with_timeout_ms(0).with_unknown_tagged_field(tag, field);
         let mut response = self.call(api, &request).await?;
 
-        let answer = response.unknown_tagged_fields.remove(&LOCKGATE_TAG);
-        // In an error response, the tagged field holds the error message.
-        let message = answer.as_ref().map(|answer| String::from_utf8_lossy(answer).into_owned().into());
-        check_code(response.error_code, message)?;
-        self.require_field(api, answer).await
+        // The field holds the answer after a success, and the message after an error.
+        let response_field = response.unknown_tagged_fields.remove(&ANSWER_TAG);
+        let message_if_error = response_field.as_ref().map(|text| String::from_utf8_lossy(text).into_owned().into());
+        check_code(response.error_code, message_if_error)?;
+        self.require_field(api, response_field).await
     }
 
     /// Sends a request to one broker of a Lockgate cluster. It is wrapped in DescribeCluster, and the bootstrap server forwards it.
@@ -101,7 +106,7 @@ impl Admin {
         let request = DescribeClusterRequest::default().with_unknown_tagged_field(tag, field);
         let mut response = self.call(api, &request).await?;
         check_code(response.error_code, response.error_message)?;
-        self.require_field(api, response.unknown_tagged_fields.remove(&LOCKGATE_TAG)).await
+        self.require_field(api, response.unknown_tagged_fields.remove(&ANSWER_TAG)).await
     }
 
     /// Sends a command as JSON in DescribeCluster, and decodes the JSON of the answer.

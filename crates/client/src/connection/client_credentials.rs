@@ -65,6 +65,29 @@ fn form_encoded(text: &str) -> String {
     url::form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
+/// A TLS config that trusts the CA certificates in `ca_pem`, or else those of the system.
+fn tls_config(ca_pem: Option<&str>) -> Result<rustls::ClientConfig> {
+    let ca_pem = ca_pem.map(str::to_owned).or_else(system_authorities);
+    let ca_pem = ca_pem.ok_or_else(|| unusable_endpoint("this machine has no CA certificates; set its CA"))?;
+    let credentials = TlsCredentials { ca_pem, client: None, server_name: None };
+    credentials.client_config().map_err(|reason| Error::Settings(format!("Token endpoint: {reason}")))
+}
+
+/// An HTTP client that resolves host names only to the addresses that `filter` allows.
+fn http_client(tls: rustls::ClientConfig, filter: AddressFilter) -> Result<Client> {
+    // Proxies and redirects are off, because both could lead to an address that the filter does not see.
+    Client::builder()
+        .timeout(TIMEOUT)
+        .no_proxy()
+        .redirect(redirect::Policy::none())
+        .pool_max_idle_per_host(0)
+        .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
+        .use_preconfigured_tls(tls)
+        .dns_resolver(Arc::new(FilteringResolver(filter)))
+        .build()
+        .map_err(|error| unusable_endpoint(&error.to_string()))
+}
+
 impl ClientCredentials {
     /// Checks the settings, and sends nothing yet.
     pub fn new(
@@ -75,29 +98,13 @@ impl ClientCredentials {
     ) -> Result<Self> {
         let url = parse_url(endpoint.url, endpoint.is_allowed).map_err(|reason| unusable_endpoint(&reason))?;
 
-        let is_https = url.scheme() == "https";
-        let tls = if is_https {
-            let ca_pem = endpoint.ca_pem.map(str::to_owned).or_else(system_authorities);
-            let ca_pem = ca_pem.ok_or_else(|| unusable_endpoint("this machine has no CA certificates; set its CA"))?;
-            let credentials = TlsCredentials { ca_pem, client: None, server_name: None };
-            credentials.client_config().map_err(|reason| Error::Settings(format!("Token endpoint: {reason}")))?
+        let client = if url.scheme() == "https" {
+            http_client(tls_config(endpoint.ca_pem)?, endpoint.is_allowed)?
         } else {
-            no_tls().map_err(|error| unusable_endpoint(&error.to_string()))?
+            let unused_tls = no_tls().map_err(|error| unusable_endpoint(&error.to_string()))?;
+            // Without TLS, the secret must not leave this machine.
+            http_client(unused_tls, |address| address.is_loopback())?
         };
-        // Without TLS, the secret must not leave this machine.
-        let filter: AddressFilter = if is_https { endpoint.is_allowed } else { |address| address.is_loopback() };
-
-        // Proxies and redirects are off, because both could lead to an address that the filter does not see.
-        let client = Client::builder()
-            .timeout(TIMEOUT)
-            .no_proxy()
-            .redirect(redirect::Policy::none())
-            .pool_max_idle_per_host(0)
-            .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
-            .use_preconfigured_tls(tls)
-            .dns_resolver(Arc::new(FilteringResolver(filter)))
-            .build()
-            .map_err(|error| unusable_endpoint(&error.to_string()))?;
 
         Ok(Self {
             client,
@@ -162,7 +169,7 @@ impl TokenSource for ClientCredentials {
 
     fn fetch(&self) -> BoxFuture<'_, Result<Token>> {
         Box::pin(async move {
-            // Errors show the URL without its query, which may contain a secret.
+            // `no_token` makes an error that shows the URL. Leave out its query, which may contain a secret.
             let origin = self.url[..url::Position::AfterPath].to_owned();
             self.request().await.map_err(|reason| no_token(origin, reason))
         })
@@ -232,6 +239,7 @@ fn parse_response(status: StatusCode, body: &[u8]) -> Result<Token, String> {
         serde_json::Value::String(text) => text.parse().ok(),
         number => number.as_u64(),
     };
+    // A lifetime of zero means "unknown": each connection then gets a token of its own.
     Ok(Token { value: Secret::new(value), lifetime: Duration::from_secs(seconds.unwrap_or(0)) })
 }
 

@@ -90,46 +90,78 @@ pub fn decode_within<T: Decodable>(version: i16, bytes: Bytes, limits: DecodeLim
 }
 
 /// The purpose of one run of the codec over the message. The passes run in this order.
-#[derive(PartialEq)]
 enum Pass {
     /// Finds out which large numbers are lengths of strings. If all are, its message is correct, and no other pass runs.
     FindStrings,
     /// Hides all other large numbers, and so fails if one is the length of an array. It runs only if the first pass has
     /// deferred a number that no string followed.
-    FindLongArrays { known_strings: BTreeSet<usize> },
+    FindLongArrays {
+        /// The positions of the numbers that the first pass has found to be lengths of strings.
+        known_strings: BTreeSet<usize>,
+    },
     /// Gives the codec the real values, once all lengths are known to be valid.
     RealValues,
+}
+
+/// What the codec gets for a 32-bit number.
+enum Treatment {
+    Unchanged,
+    Deferred,
+    Hidden,
+}
+
+/// The substitutes that a pass has given for 32-bit numbers. Those of the first pass decide which other passes run.
+#[derive(Default)]
+struct Substitutions {
+    /// Whether this pass has hidden a number, so that its message has a wrong value.
+    has_hidden_values: bool,
+    /// How many 32-bit numbers were deferred.
+    deferred_numbers: usize,
+    /// The positions of the deferred 32-bit numbers that were lengths of byte strings.
+    long_strings: BTreeSet<usize>,
+}
+
+impl Substitutions {
+    /// Whether no string followed some deferred number, which is then either a plain value or the length of an array.
+    fn has_unresolved_numbers(&self) -> bool {
+        self.deferred_numbers > self.long_strings.len()
+    }
 }
 
 /// Decodes a message in up to three passes. Even the last pass uses a [`LengthCheckedBuf`], because a second type of buffer
 /// would make the compiler generate the whole codec twice.
 fn run_passes(bytes: Bytes, limits: DecodeLimits, decode: &mut DecodeFn<'_>) -> Result<(), DecodeError> {
-    let mut first_pass = LengthCheckedBuf::new(bytes.clone(), limits, Pass::FindStrings);
-    run_pass(&mut first_pass, decode)?;
+    let first_pass = run_pass(Pass::FindStrings, bytes.clone(), limits, decode)?;
+    let has_wrong_values = first_pass.has_unresolved_numbers() || first_pass.has_hidden_values;
 
-    // A deferred number that no string followed is either a plain value or the length of an array.
-    let has_unresolved_numbers = first_pass.deferred_numbers > first_pass.long_strings.len();
-    let has_wrong_values = has_unresolved_numbers || first_pass.has_hidden_values;
-    if !has_wrong_values {
-        return Ok(());
-    }
-
-    if has_unresolved_numbers {
+    if first_pass.has_unresolved_numbers() {
         let pass = Pass::FindLongArrays { known_strings: first_pass.long_strings };
-        run_pass(&mut LengthCheckedBuf::new(bytes.clone(), limits, pass), decode)?;
+        run_pass(pass, bytes.clone(), limits, decode)?;
     }
-
-    run_pass(&mut LengthCheckedBuf::new(bytes, DecodeLimits::NONE, Pass::RealValues), decode)
+    if has_wrong_values {
+        run_pass(Pass::RealValues, bytes, DecodeLimits::NONE, decode)?;
+    }
+    Ok(())
 }
 
 /// Decodes the message once. An exceeded limit takes precedence over the codec's error, because the buffer enforces a limit
 /// by making the codec fail.
-fn run_pass(buffer: &mut LengthCheckedBuf, decode: &mut DecodeFn<'_>) -> Result<(), DecodeError> {
-    let result = decode(buffer);
+fn run_pass(
+    pass: Pass,
+    bytes: Bytes,
+    limits: DecodeLimits,
+    decode: &mut DecodeFn<'_>,
+) -> Result<Substitutions, DecodeError> {
+    let mut buffer = LengthCheckedBuf::new(bytes, limits, pass);
+    let result = decode(&mut buffer);
+    // No string can follow a number that the codec has read last.
+    buffer.abandon_deferred();
+
     if buffer.exceeds_limits() {
         return Err(DecodeError::TooManyElements);
     }
-    result.map_err(DecodeError::Codec)
+    result.map_err(DecodeError::Codec)?;
+    Ok(buffer.substitutions)
 }
 
 /// The codec's input during one pass. It refuses lengths beyond the end of the message, and arrays beyond the limit.
@@ -139,20 +171,11 @@ struct LengthCheckedBuf {
     pass: Pass,
     /// The number that was just deferred, until the codec's next read shows what it was.
     deferred: Option<DeferredLength>,
-
-    // The findings that refuse the message.
     /// The number of fields read so far.
     fields: usize,
     /// Whether an array exceeds the limit of elements.
     has_long_array: bool,
-
-    // The findings that decide which further passes are needed.
-    /// Whether this pass has hidden a number, so that its message has a wrong value.
-    has_hidden_values: bool,
-    /// How many 32-bit numbers were deferred.
-    deferred_numbers: usize,
-    /// The positions of the deferred 32-bit numbers that were lengths of byte strings.
-    long_strings: BTreeSet<usize>,
+    substitutions: Substitutions,
 }
 
 /// A number for which the codec was given a length of zero.
@@ -181,16 +204,36 @@ impl LengthCheckedBuf {
             deferred: None,
             fields: 0,
             has_long_array: false,
-            has_hidden_values: false,
-            deferred_numbers: 0,
-            long_strings: BTreeSet::new(),
+            substitutions: Substitutions::default(),
+        }
+    }
+
+    /// Forgets the deferred number, once it is clear that no string follows it. A varint was then the length of an array.
+    /// A 32-bit number stays unresolved.
+    fn abandon_deferred(&mut self) {
+        let Some(length) = self.deferred.take() else { return };
+        if length.is_varint {
+            self.has_long_array = true;
         }
     }
 
     fn exceeds_limits(&self) -> bool {
-        // A varint that is still deferred was not followed by a read of bytes, so it was the length of an array.
-        let ends_with_long_array = self.deferred.is_some_and(|length| length.is_varint);
-        self.has_long_array || ends_with_long_array || self.fields > self.limits.fields
+        self.has_long_array || self.fields > self.limits.fields
+    }
+
+    /// Decides about the 32-bit number that was just read, as in the table at the top of this file.
+    fn treatment_of(&self, length: usize, position: usize) -> Treatment {
+        let fits_message = length <= self.bytes.remaining();
+        if fits_message && length <= self.limits.elements {
+            return Treatment::Unchanged;
+        }
+
+        let may_be_string = match &self.pass {
+            Pass::FindStrings => fits_message,
+            Pass::FindLongArrays { known_strings } => fits_message && known_strings.contains(&position),
+            Pass::RealValues => return Treatment::Unchanged,
+        };
+        if may_be_string { Treatment::Deferred } else { Treatment::Hidden }
     }
 
     fn too_long(&self, length: u64) -> TryGetError {
@@ -202,16 +245,9 @@ impl LengthCheckedBuf {
         self.too_long(u64::MAX)
     }
 
-    /// Begins the read of a field: counts it, and clears the number that was deferred before it. Fails if a limit is exceeded.
+    /// Counts a field that is about to be read. Fails if a limit is exceeded.
     fn count_field(&mut self) -> Result<(), TryGetError> {
         self.fields += 1;
-
-        // If the codec did not ask for the bytes of a deferred varint, that was the length of an array.
-        let previous_length = self.deferred.take();
-        if previous_length.is_some_and(|length| length.is_varint) {
-            self.has_long_array = true;
-        }
-
         if self.exceeds_limits() { Err(self.refusal()) } else { Ok(()) }
     }
 
@@ -243,30 +279,25 @@ impl Buf for LengthCheckedBuf {
 
     /// Returns a 32-bit number as it is if it would be harmless as the length of an array. Defers or hides any other.
     fn try_get_i32(&mut self) -> Result<i32, TryGetError> {
+        self.abandon_deferred();
         self.count_field()?;
         let value = self.bytes.try_get_i32()?;
 
         // The codec reserves nothing for a negative number.
         let length = usize::try_from(value).unwrap_or(0);
         let position = self.bytes.len();
-        let fits_message = length <= self.bytes.remaining();
-        let is_valid_array_length = fits_message && length <= self.limits.elements;
-        if is_valid_array_length || self.pass == Pass::RealValues {
-            return Ok(value);
+        match self.treatment_of(length, position) {
+            Treatment::Unchanged => Ok(value),
+            Treatment::Deferred => {
+                self.deferred = Some(DeferredLength { position, rest: length, is_varint: false });
+                self.substitutions.deferred_numbers += 1;
+                Ok(0)
+            }
+            Treatment::Hidden => {
+                self.substitutions.has_hidden_values = true;
+                Ok(HIDDEN_NUMBER)
+            }
         }
-
-        let may_be_string = match &self.pass {
-            Pass::FindLongArrays { known_strings } => known_strings.contains(&position),
-            Pass::FindStrings | Pass::RealValues => true,
-        };
-        if fits_message && may_be_string {
-            self.deferred = Some(DeferredLength { position, rest: length, is_varint: false });
-            self.deferred_numbers += 1;
-            return Ok(0);
-        }
-
-        self.has_hidden_values = true;
-        Ok(HIDDEN_NUMBER)
     }
 
     /// Checks the varint that starts at this byte, and defers it if it is too large for the length of an array.
@@ -274,6 +305,7 @@ impl Buf for LengthCheckedBuf {
     /// The codec calls this for each byte of a varint, and otherwise only for booleans. So the check also runs in the middle
     /// of a varint. It always passes there, because the rest of an accepted varint is a smaller varint.
     fn try_get_u8(&mut self) -> Result<u8, TryGetError> {
+        self.abandon_deferred();
         self.count_field()?;
         let varint = self.peek_varint().ok_or_else(|| self.refusal())?;
         if varint.value <= MAX_TAG {
@@ -309,17 +341,24 @@ impl ByteBuf for LengthCheckedBuf {
 
     /// If the length just before was deferred, the codec asks for zero bytes here, and gets the whole string.
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {
-        // A deferred number directly before these bytes was their length. Take it out before `count_field`, which would
-        // treat it as the length of an array.
+        // A deferred number is the length of these bytes only if it stands directly before them.
         let position = self.bytes.len();
-        let deferred_length = self.deferred.take_if(|length| length.position == position);
-        if deferred_length.is_some_and(|length| !length.is_varint) {
-            self.long_strings.insert(position);
-        }
+        let withheld_bytes = match self.deferred {
+            Some(length) if length.position == position => {
+                self.deferred = None;
+                if !length.is_varint {
+                    self.substitutions.long_strings.insert(position);
+                }
+                length.rest
+            }
+            _ => {
+                self.abandon_deferred();
+                0
+            }
+        };
 
         self.count_field().map_err(|_| NotEnoughBytesError)?;
-        let deferred_bytes = deferred_length.map_or(0, |length| length.rest);
-        self.bytes.try_get_bytes(size + deferred_bytes)
+        self.bytes.try_get_bytes(size + withheld_bytes)
     }
 }
 

@@ -139,6 +139,7 @@ impl BrokerConnection {
         let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime.mul_f64(USABLE_LIFETIME)));
 
         let mut stream = MessageStream::new(socket);
+        // The login is over, so the server may send long responses.
         stream.trust_server();
         let response = timeout(settings.request_timeout, fetch_versions(&mut stream, settings.limits)).await??;
 
@@ -188,6 +189,8 @@ impl BrokerConnection {
     /// Sends a request and returns the body of its response. Requests of several callers wait for each other.
     pub(crate) async fn send(&self, version: i16, request: &dyn AnyRequest) -> Result<Bytes, ConnectionError> {
         let mut stream = self.stream.lock().await;
+        // Return the last response's memory to the shared budget first, so that no other connection waits for our pause.
+        stream.release_budget();
         stream.wait_for_throttle().await;
         if !stream.is_open() {
             return Err(ConnectionError::NotSent);
@@ -209,11 +212,13 @@ pub(crate) fn open_socket<'a>(
     settings: ConnectionSettings<'a>,
 ) -> BoxFuture<'a, Result<OpenSocket, ConnectionError>> {
     Box::pin(async move {
-        // Get the token or ticket before connecting: a token command or a KDC may take longer than a broker waits for a login.
-        let proof = match settings.login {
+        // Get the proof of identity, such as a token or ticket, before connecting: a token command or a KDC may take longer than
+        // a broker waits for a login.
+        let prepared_login = match settings.login {
             Some(login) => {
                 let proof = login.proof(tls::host(server)).await;
-                Some(proof.map_err(|error| ConnectionError::Credential(Box::new(error)))?)
+                let proof = proof.map_err(|error| ConnectionError::Credential(Box::new(error)))?;
+                Some((login.mechanism(), proof))
             }
             None => None,
         };
@@ -228,12 +233,12 @@ pub(crate) fn open_socket<'a>(
         };
 
         let mut stream = MessageStream::new(socket);
-        let mut lifetime = None;
-        if let Some(login) = settings.login
-            && let Some(proof) = proof
-        {
-            lifetime = timeout_at(deadline, sasl::authenticate(&mut stream, login.mechanism(), proof)).await??;
-        }
+        let lifetime = match prepared_login {
+            Some((mechanism, proof)) => {
+                timeout_at(deadline, sasl::authenticate(&mut stream, mechanism, proof)).await??
+            }
+            None => None,
+        };
         Ok(OpenSocket { socket: stream.into_socket(), lifetime })
     })
 }
@@ -262,32 +267,48 @@ async fn fetch_versions(
 ) -> Result<ApiVersionsResponse, ConnectionError> {
     let mut version = API_VERSIONS;
     loop {
-        let mut request = ApiVersionsRequest::default();
-        if version >= FIRST_WITH_SOFTWARE {
-            request = request
-                .with_client_software_name(StrBytes::from_static_str(CLIENT_ID))
-                .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
+        let body = stream.exchange_raw(version, &versions_request(version)).await?;
+        match decode_versions(version, body, limits)? {
+            VersionsOutcome::Accepted(response) => return Ok(response),
+            VersionsOutcome::RetryWith(older_version) => version = older_version,
         }
-        let body = stream.exchange_raw(version, &request).await?;
-
-        // Read the error code first, because it decides how the response is decoded. It is the first field in every version.
-        let code = body.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
-        let is_unsupported = code == ResponseError::UnsupportedVersion.code();
-        let response_version = if is_unsupported { 0 } else { version };
-        let response: ApiVersionsResponse = decode_within(response_version, body, limits)
-            .map_err(|error| ConnectionError::Malformed(error.to_string()))?;
-
-        if code == 0 {
-            return Ok(response);
-        }
-        let may_try_older_version = is_unsupported && version > 0;
-        if !may_try_older_version {
-            return Err(ConnectionError::Malformed(format!("ApiVersions failed with the error {code}")));
-        }
-
-        // Try the broker's newest version of ApiVersions. Going down by at least one makes the loop end.
-        let broker_versions = response.api_keys.iter().find(|api| api.api_key == ApiVersionsRequest::KEY);
-        let newest_at_broker = broker_versions.map_or(0, |api| api.max_version);
-        version = newest_at_broker.clamp(0, version - 1);
     }
+}
+
+/// The outcome of one ApiVersions request.
+enum VersionsOutcome {
+    Accepted(ApiVersionsResponse),
+    RetryWith(i16),
+}
+
+fn versions_request(version: i16) -> ApiVersionsRequest {
+    if version < FIRST_WITH_SOFTWARE {
+        return ApiVersionsRequest::default();
+    }
+    ApiVersionsRequest::default()
+        .with_client_software_name(StrBytes::from_static_str(CLIENT_ID))
+        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
+}
+
+/// Decodes the response to an ApiVersions request of this version.
+fn decode_versions(version: i16, body: Bytes, limits: DecodeLimits) -> Result<VersionsOutcome, ConnectionError> {
+    // Read the error code first, because it decides how the response is decoded. It is the first field in every version.
+    let code = body.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
+    let is_unsupported = code == ResponseError::UnsupportedVersion.code();
+    let response_version = if is_unsupported { 0 } else { version };
+    let response: ApiVersionsResponse =
+        decode_within(response_version, body, limits).map_err(|error| ConnectionError::Malformed(error.to_string()))?;
+
+    if code == 0 {
+        return Ok(VersionsOutcome::Accepted(response));
+    }
+    let may_try_older_version = is_unsupported && version > 0;
+    if !may_try_older_version {
+        return Err(ConnectionError::Malformed(format!("ApiVersions failed with the error {code}")));
+    }
+
+    // Try the broker's newest version of ApiVersions. Going down by at least one makes the retries end.
+    let broker_versions = response.api_keys.iter().find(|api| api.api_key == ApiVersionsRequest::KEY);
+    let newest_at_broker = broker_versions.map_or(0, |api| api.max_version);
+    Ok(VersionsOutcome::RetryWith(newest_at_broker.clamp(0, version - 1)))
 }

@@ -160,22 +160,29 @@ async fn exchange_token(
     login: &TokenLogin,
     token: Secret,
 ) -> Result<SaslAuthenticateResponse, ConnectionError> {
-    let error = match send_message(stream, login.first_message(&token)).await {
-        Ok(response) if response.auth_bytes.is_empty() => return Ok(response),
-        // A response with content is a refusal. RFC 7628 has the client confirm it with `\x01`, and only then does the
-        // server log the failure.
-        Ok(response) => {
-            let _ = send_message(stream, "\x01".to_owned()).await;
-            ConnectionError::Authentication(String::from_utf8_lossy(&response.auth_bytes).into_owned())
-        }
-        Err(error) => error,
-    };
+    let result = send_token(stream, login, &token).await;
 
     // Remove a refused token from the cache, so that the next login fetches a new one.
-    if matches!(error, ConnectionError::Authentication(_)) {
+    if matches!(result, Err(ConnectionError::Authentication(_))) {
         login.discard(&token).await;
     }
-    Err(without_secret(error, &token))
+    result.map_err(|error| without_secret(error, &token))
+}
+
+async fn send_token(
+    stream: &mut MessageStream,
+    login: &TokenLogin,
+    token: &Secret,
+) -> Result<SaslAuthenticateResponse, ConnectionError> {
+    let response = send_message(stream, login.first_message(token)).await?;
+    if response.auth_bytes.is_empty() {
+        return Ok(response);
+    }
+
+    // A response with content is a refusal. RFC 7628 has the client confirm it with `\x01`, and only then does the
+    // server log the failure.
+    let _ = send_message(stream, "\x01".to_owned()).await;
+    Err(ConnectionError::Authentication(String::from_utf8_lossy(&response.auth_bytes).into_owned()))
 }
 
 async fn exchange_ticket(
@@ -201,13 +208,14 @@ async fn exchange_scram(
     let challenge = send_message(stream, client.first_message()).await?.auth_bytes;
 
     // Thousands of hash rounds would hold up the runtime's other work.
-    let proof = tokio::task::spawn_blocking(move || client.prove(&challenge))
+    let answer = tokio::task::spawn_blocking(move || client.prove(&challenge))
         .await
         .map_err(|_| failed("the login was interrupted"))?
         .map_err(failed)?;
 
-    let last_response = send_message(stream, proof.final_message).await?;
-    proof.verifier.verify(&last_response.auth_bytes).map_err(failed)?;
+    let last_response = send_message(stream, answer.final_message).await?;
+    // The server has to prove in turn that it has the user's credential.
+    answer.verifier.verify(&last_response.auth_bytes).map_err(failed)?;
     Ok(last_response)
 }
 

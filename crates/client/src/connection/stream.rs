@@ -132,11 +132,13 @@ impl MessageStream {
         !is_readable
     }
 
-    /// Returns the last response's permits to the budget, and waits until its throttle time is over. The broker reads no
-    /// request before that.
-    pub(super) async fn wait_for_throttle(&mut self) {
-        // Release the permits first, so that other connections do not have to wait for this pause.
+    /// Returns the last response's permits to the budget.
+    pub(super) fn release_budget(&mut self) {
         self.excess = None;
+    }
+
+    /// Waits until the last response's throttle time is over. The broker reads no request before that.
+    pub(super) async fn wait_for_throttle(&mut self) {
         if Instant::now() < self.throttled_until {
             tokio::time::sleep_until(self.throttled_until).await;
         }
@@ -160,29 +162,20 @@ impl MessageStream {
         Box::pin(async move {
             self.correlation_id = self.correlation_id.wrapping_add(1);
             let frame = encode_frame(version, self.correlation_id, request)?;
+
             self.in_exchange = true;
             self.socket.write_all(&frame).await?;
             self.socket.flush().await?;
-
-            let mut response = self.read_frame().await?;
-            let is_first_request = self.correlation_id == 1;
-            if is_first_request {
-                check_not_refused(&response)?;
-            }
-
-            let header_version = request.response_header_version(version);
-            let header: ResponseHeader = decode_header(header_version, &mut response)?;
-            if header.correlation_id != self.correlation_id {
-                return Err(ConnectionError::Malformed("its correlation id does not match the request".to_owned()));
-            }
-
+            let response = self.read_frame().await?;
+            let body = response_body(response, request.response_header_version(version), self.correlation_id)?;
             self.in_exchange = false;
-            self.throttled_until = Instant::now() + throttle_time(request.api_key(), version, &response);
-            Ok(response)
+
+            self.throttled_until = Instant::now() + throttle_time(request.api_key(), version, &body);
+            Ok(body)
         })
     }
 
-    /// Reads the next frame, without its length prefix. The buffer grows as bytes arrive, so a false length costs little memory.
+    /// Reads the next frame, without its length prefix.
     async fn read_frame(&mut self) -> Result<Bytes, ConnectionError> {
         let length = self.socket.read_i32().await?;
         let length = match usize::try_from(length) {
@@ -191,7 +184,13 @@ impl MessageStream {
         };
 
         self.acquire_budget(length).await;
+        let frame = self.read_growing(length).await?;
+        self.longest_response = self.longest_response.max(length);
+        Ok(frame.into())
+    }
 
+    /// Reads `length` bytes into a buffer that grows as they arrive, so that a false length costs little memory.
+    async fn read_growing(&mut self, length: usize) -> Result<Vec<u8>, ConnectionError> {
         let mut frame = Vec::new();
         while frame.len() < length {
             if frame.len() == frame.capacity() {
@@ -206,9 +205,7 @@ impl MessageStream {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
         }
-
-        self.longest_response = self.longest_response.max(length);
-        Ok(frame.into())
+        Ok(frame)
     }
 
     /// How much memory a frame may have once `received_bytes` of it have arrived: twice as much as this server has ever
@@ -230,6 +227,20 @@ impl MessageStream {
             self.excess = budget.excess.acquire_many_owned(excess_bytes).await.ok();
         }
     }
+}
+
+/// Checks that a frame is the response to the request with this correlation id, and returns what follows its header.
+fn response_body(mut frame: Bytes, header_version: i16, correlation_id: i32) -> Result<Bytes, ConnectionError> {
+    let is_first_request = correlation_id == 1;
+    if is_first_request {
+        check_not_refused(&frame)?;
+    }
+
+    let header = decode_header(header_version, &mut frame)?;
+    if header.correlation_id != correlation_id {
+        return Err(ConnectionError::Malformed("its correlation id does not match the request".to_owned()));
+    }
+    Ok(frame)
 }
 
 /// Fails if a Lockgate broker refuses the connection. It then sends the reason as text, in place of the first response.

@@ -72,17 +72,14 @@ impl ExportFile {
         kept_when_empty: &[&str],
     ) {
         let ids: Vec<_> = resources.iter().map(|(id, _)| id.clone()).collect();
-        for ((id, attributes), label) in resources.into_iter().zip(labels(&ids)) {
-            // Terraform normalizes all strings to Unicode's form NFC, so it cannot manage an object with other strings.
-            let is_normalized = is_nfc(&attributes.to_string());
-            if is_normalized && let HclExpression::Object(mut hcl_attributes) = expression(&attributes, kept_when_empty)
-            {
-                hcl_attributes.sort_by_key(|(name, value)| AttributeOrder::of(name, value));
-                let block = HclBlock { attributes: hcl_attributes, ..HclBlock::resource(kind, &label, Vec::new()) };
-                self.blocks.push(ExportedResource { kind, label, id, block });
-            } else {
+        let unique_labels = labels(&ids);
+        for ((id, json), label) in resources.into_iter().zip(unique_labels) {
+            let Some(attributes) = resource_attributes(&json, kept_when_empty) else {
                 self.left_out.push(format!("{id}: Terraform would change a text (NFC)."));
-            }
+                continue;
+            };
+            let empty_block = HclBlock::resource(kind, &label, Vec::new());
+            self.blocks.push(ExportedResource { kind, label, id, block: HclBlock { attributes, ..empty_block } });
         }
     }
 
@@ -98,6 +95,18 @@ impl ExportFile {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Converts a JSON object to the sorted attributes of a resource. `None` if Terraform cannot manage it.
+fn resource_attributes(json: &Value, kept_when_empty: &[&str]) -> Option<Vec<(String, HclExpression)>> {
+    // Terraform normalizes all strings to Unicode's form NFC, so it cannot manage an object with other strings.
+    if !is_nfc(&json.to_string()) {
+        return None;
+    }
+
+    let HclExpression::Object(mut attributes) = expression(json, kept_when_empty) else { return None };
+    attributes.sort_by_key(|(name, value)| AttributeOrder::of(name, value));
+    Some(attributes)
 }
 
 /// Converts JSON to HCL.

@@ -1,4 +1,4 @@
-//! Exports quotas to `quotas.tf`.
+//! Exports quotas to `quotas.tf`, as resources of Lockgate's Terraform provider. What cannot be exported gets a note in the file.
 
 use std::net::IpAddr;
 
@@ -35,7 +35,9 @@ const RATES: [(&str, RateRange); 5] = [
 pub async fn export_quotas(admin: &Admin) -> Result<ExportFile> {
     let mut export = ExportFile::new(FILE, "the quotas");
     // An empty filter that is not strict matches all entities.
-    let response = admin.list_quotas(&QuotaEntity::default(), false).await;
+    let strict = false;
+    let response = admin.list_quotas(&QuotaEntity::default(), strict).await;
+    // If the request is denied or unsupported, the file has only a note about that.
     let Some(quotas) = export.value_or_note("the quotas", response)? else { return Ok(export) };
     fill(&mut export, quotas);
     Ok(export)
@@ -45,14 +47,15 @@ pub async fn export_quotas(admin: &Admin) -> Result<ExportFile> {
 fn fill(export: &mut ExportFile, quotas: Vec<Quota>) {
     let mut supported_quotas = Vec::new();
     for quota in quotas {
-        let may_export = is_supported(&quota, &mut export.left_out);
-        if may_export {
+        export.left_out.extend(omission_notes(&quota));
+        if is_supported(&quota) {
             supported_quotas.push(quota);
         }
     }
 
     let label_texts: Vec<_> = supported_quotas.iter().map(|quota| label_text(&quota.entity)).collect();
-    for (quota, label) in supported_quotas.into_iter().zip(labels(&label_texts)) {
+    let unique_labels = labels(&label_texts);
+    for (quota, label) in supported_quotas.into_iter().zip(unique_labels) {
         let id = import_id(&quota.entity);
         let block = HclBlock::resource(KIND, &label, attributes(&quota));
         export.blocks.push(ExportedResource { kind: KIND, label, id, block });
@@ -100,6 +103,7 @@ fn entity_problem(entity: &QuotaEntity) -> Option<&'static str> {
         if name.is_empty() {
             return Some("the name is empty");
         }
+        // Terraform normalizes all strings to Unicode's form NFC.
         if !is_nfc(name) {
             return Some("Terraform would change the name (NFC)");
         }
@@ -110,30 +114,40 @@ fn entity_problem(entity: &QuotaEntity) -> Option<&'static str> {
     None
 }
 
-/// Whether the provider supports a quota's entity and at least one of its rates. Also adds a note to `left_out` for an
-/// unsupported entity or rate.
-fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
+/// The values that the provider accepts for a rate. `None` if it does not know the rate.
+fn range_of(key: &str) -> Option<RateRange> {
+    RATES.iter().find(|(name, _)| *name == key).map(|(_, range)| *range)
+}
+
+/// Whether the provider supports a quota's entity and at least one of its rates.
+fn is_supported(quota: &Quota) -> bool {
+    let has_known_rate = quota.values.keys().any(|key| range_of(key).is_some());
+    // An import reads every rate that the provider knows, so one invalid value rules out the whole quota.
+    let has_invalid_rate =
+        quota.values.iter().any(|(key, rate)| range_of(key).is_some_and(|range| !is_valid_rate(*rate, range)));
+    entity_problem(&quota.entity).is_none() && has_known_rate && !has_invalid_rate
+}
+
+/// The notes about what is not exported of a quota. They end with the first one that rules out the whole quota.
+fn omission_notes(quota: &Quota) -> Vec<String> {
     let entity = &quota.entity;
     if let Some(problem) = entity_problem(entity) {
-        left_out.push(format!("the quota of {entity}: {problem}."));
-        return false;
+        return vec![format!("the quota of {entity}: {problem}.")];
     }
 
-    let mut has_supported_rate = false;
+    let mut notes = Vec::new();
     for (key, rate) in &quota.values {
-        let Some((_, range)) = RATES.iter().find(|(name, _)| name == key) else {
+        let Some(range) = range_of(key) else {
             let problem = "the provider does not support this quota";
-            left_out.push(format!("{key} = {rate} of the quota of {entity}: {problem}."));
+            notes.push(format!("{key} = {rate} of the quota of {entity}: {problem}."));
             continue;
         };
-        // An import reads every rate that the provider knows, so one invalid value rules out the whole quota.
-        if !is_valid_rate(*rate, *range) {
-            left_out.push(format!("the quota of {entity}: the provider does not accept {key} = {rate}."));
-            return false;
+        if !is_valid_rate(*rate, range) {
+            notes.push(format!("the quota of {entity}: the provider does not accept {key} = {rate}."));
+            break;
         }
-        has_supported_rate = true;
     }
-    has_supported_rate
+    notes
 }
 
 fn is_valid_rate(rate: f64, range: RateRange) -> bool {

@@ -38,13 +38,12 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
     let mut export = ExportFile::new(FILE, "the users that log in with a SCRAM password");
     // Without a list of names, all users are described.
     let response = admin.describe_users(None).await;
+    // If the request is denied or unsupported, the file has only a note about that.
     let Some(users) = export.value_or_note("the users", response)? else { return Ok(export) };
 
-    let (built_in_users, users): (Vec<_>, Vec<_>) = if admin.is_lockgate().await? {
-        users.into_iter().partition(|(user, _)| FIRST_USERS.contains(&user.as_str()))
-    } else {
-        (Vec::new(), users.into_iter().collect())
-    };
+    let is_lockgate = admin.is_lockgate().await?;
+    let (built_in_users, users): (Vec<_>, Vec<_>) =
+        users.into_iter().partition(|(user, _)| is_lockgate && FIRST_USERS.contains(&user.as_str()));
     if !built_in_users.is_empty() {
         let names = built_in_users.into_iter().map(|(user, _)| user).collect::<Vec<_>>().join(" and ");
         export.left_out.push(format!(
@@ -69,6 +68,7 @@ fn fill(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
     export.preamble = Some(PREAMBLE);
     let mut resources = Vec::new();
     for (user, credentials) in users {
+        // Terraform normalizes all strings to Unicode's form NFC.
         if is_nfc(&user) {
             resources.extend(group_credentials(&user, &credentials));
         } else {
@@ -77,7 +77,8 @@ fn fill(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
     }
 
     let label_texts: Vec<_> = resources.iter().map(label_text).collect();
-    for (credentials, label) in resources.into_iter().zip(labels(&label_texts)) {
+    let unique_labels = labels(&label_texts);
+    for (credentials, label) in resources.into_iter().zip(unique_labels) {
         let id = import_id(&credentials);
         let block = HclBlock::resource(KIND, &label, attributes(credentials));
         export.blocks.push(ExportedResource { kind: KIND, label, id, block });

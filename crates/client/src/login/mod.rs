@@ -98,6 +98,13 @@ pub struct SaslSettings {
     pub service_name: Option<String>,
 }
 
+/// What explicit settings take from those of the environment.
+enum Inherited {
+    Everything,
+    UserAndPassword,
+    Nothing,
+}
+
 /// Splits a SASL extension of the form `name=value`. The error does not quote the text, which may be secret.
 pub fn parse_extension(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("an extension must be written as name=value")?;
@@ -155,22 +162,33 @@ impl SaslSettings {
     /// | the user `bob`               | nothing                    |
     /// | a password, or a token file  | nothing                    |
     pub(crate) fn or(self, env: Self) -> Self {
+        match self.inherited_from(&env) {
+            Inherited::Everything => {
+                Self { mechanism: self.mechanism.or(env.mechanism), username: self.username.or(env.username), ..env }
+            }
+            Inherited::UserAndPassword => {
+                Self { username: self.username.or(env.username), password: env.password, ..self }
+            }
+            Inherited::Nothing => self,
+        }
+    }
+
+    fn inherited_from(&self, env: &Self) -> Inherited {
         let is_other_user = match (&self.username, &env.username) {
             (Some(own), Some(from_env)) => own != from_env,
             _ => false,
         };
         if self.password.is_some() || is_other_user {
-            return self;
+            return Inherited::Nothing;
         }
 
-        let username = self.username.clone().or_else(|| env.username.clone());
         let is_same_mechanism = self.mechanism.is_none_or(|own| own == env.mechanism());
         if self.has_only_user_and_mechanism() && is_same_mechanism {
-            Self { mechanism: self.mechanism.or(env.mechanism), username, ..env }
-        } else if self.can_use_password_of(&env) {
-            Self { username, password: env.password, ..self }
+            Inherited::Everything
+        } else if self.can_use_password_of(env) {
+            Inherited::UserAndPassword
         } else {
-            self
+            Inherited::Nothing
         }
     }
 
@@ -327,26 +345,34 @@ impl SaslSettings {
         if let Some(line) = &self.token_command {
             return TokenLogin::new(TokenCommand(line.clone()), extensions);
         }
-
         if let Some(url) = &self.token_endpoint {
-            let (id, secret) = self.name_and_password()?;
-            let ca_file = self.token_endpoint_ca_file.as_deref();
-            let ca_pem = read_pem("token endpoint's CA", None, ca_file, pem::certificate_bundle)?;
-            let endpoint = TokenEndpoint { url, ca_pem: ca_pem.as_deref(), is_allowed };
-            return TokenLogin::new(ClientCredentials::new(endpoint, &id, secret, self.scope.as_deref())?, extensions);
+            return TokenLogin::new(self.client_credentials(url, is_allowed)?, extensions);
+        }
+        if let Some(cloud) = self.cloud_identity {
+            return TokenLogin::new(self.cloud_tokens(cloud, aws)?, extensions);
         }
 
-        let identity = match self.cloud_identity {
-            Some(Cloud::Aws) => CloudIdentity::Aws(self.aws_keys(aws)),
-            Some(Cloud::Azure) => CloudIdentity::Azure(Variables::of_process()),
-            Some(Cloud::Gcp) => CloudIdentity::Google(Variables::of_process()),
-            None => {
-                let needed = "token_file, token_command, token_endpoint or cloud_identity";
-                return Err(Error::Settings(format!("OAUTHBEARER needs one of the SASL settings {needed}.")));
-            }
+        let needed = "token_file, token_command, token_endpoint or cloud_identity";
+        Err(Error::Settings(format!("OAUTHBEARER needs one of the SASL settings {needed}.")))
+    }
+
+    fn client_credentials(&self, url: &str, is_allowed: AddressFilter) -> Result<ClientCredentials> {
+        let (id, secret) = self.name_and_password()?;
+        let ca_file = self.token_endpoint_ca_file.as_deref();
+        let inline_ca = None;
+        let ca_pem = read_pem("token endpoint's CA", inline_ca, ca_file, pem::certificate_bundle)?;
+        let endpoint = TokenEndpoint { url, ca_pem: ca_pem.as_deref(), is_allowed };
+        ClientCredentials::new(endpoint, &id, secret, self.scope.as_deref())
+    }
+
+    fn cloud_tokens(&self, cloud: Cloud, aws: &AwsIdentity) -> Result<CloudTokens> {
+        let identity = match cloud {
+            Cloud::Aws => CloudIdentity::Aws(self.aws_keys(aws)),
+            Cloud::Azure => CloudIdentity::Azure(Variables::of_process()),
+            Cloud::Gcp => CloudIdentity::Google(Variables::of_process()),
         };
         let audience = self.audience.clone().ok_or_else(|| missing("an audience for a cloud identity", "AUDIENCE"))?;
-        TokenLogin::new(CloudTokens { identity, audience }, extensions)
+        Ok(CloudTokens { identity, audience })
     }
 }
 

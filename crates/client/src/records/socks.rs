@@ -4,7 +4,8 @@
 //! it SSH tunnels and *relayed logins*, for which the proxy does TLS and SASL with the broker in krafka's place.
 //!
 //! A client logs in to the proxy and names a broker. The proxy connects to that broker, replies, and then copies bytes in
-//! both directions.
+//! both directions. After a relayed login, krafka first does a *dummy SASL exchange* with the proxy, whose response tells it
+//! how long the real login is valid.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -182,24 +183,15 @@ async fn read_request(
     client: &mut (impl AsyncRead + AsyncWrite + Unpin),
     password: &Secret,
 ) -> io::Result<Option<String>> {
-    // The greeting lists the client's methods of authentication.
-    if client.read_u8().await? != SOCKS_VERSION {
-        return Err(invalid("a greeting of another protocol"));
-    }
-    let methods = read_bytes(client).await?;
+    let methods = read_greeting(client).await?;
     if !methods.contains(&PASSWORD_METHOD) {
         client.write_all(&[SOCKS_VERSION, NO_METHOD]).await?;
         return Ok(None);
     }
     client.write_all(&[SOCKS_VERSION, PASSWORD_METHOD]).await?;
 
-    // The login has the user name and the password.
-    let _login_version = client.read_u8().await?;
-    let given_user = read_bytes(client).await?;
-    let given_password = read_bytes(client).await?;
-    let is_login_valid =
-        given_user == USERNAME.as_bytes() && bool::from(given_password.ct_eq(password.expose().as_bytes()));
-    if !is_login_valid {
+    let login = SocksLogin::read(client).await?;
+    if !login.is_valid(password) {
         client.write_all(&[LOGIN_VERSION, LOGIN_REFUSED]).await?;
         return Ok(None);
     }
@@ -213,6 +205,33 @@ async fn read_request(
         return Ok(None);
     }
     Ok(Some(server))
+}
+
+/// Reads the client's first message, and returns the methods of authentication that it offers.
+async fn read_greeting(client: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    if client.read_u8().await? != SOCKS_VERSION {
+        return Err(invalid("a greeting of another protocol"));
+    }
+    read_bytes(client).await
+}
+
+/// The message with which a client logs in to the proxy.
+struct SocksLogin {
+    user: Vec<u8>,
+    password: Vec<u8>,
+}
+
+impl SocksLogin {
+    async fn read(client: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
+        let _version = client.read_u8().await?;
+        let user = read_bytes(client).await?;
+        let password = read_bytes(client).await?;
+        Ok(Self { user, password })
+    }
+
+    fn is_valid(&self, proxy_password: &Secret) -> bool {
+        self.user == USERNAME.as_bytes() && bool::from(self.password.ct_eq(proxy_password.expose().as_bytes()))
+    }
 }
 
 /// An address of any of the three kinds, as `host:port`.

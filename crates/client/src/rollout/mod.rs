@@ -1,5 +1,7 @@
 //! Waits until a cloud or an operator has replaced all brokers, for `lockgate cluster status` and the resource `lockgate_rollout`.
 //!
+//! The [`Target`] is the wanted number of brokers, with their version and the revision of their settings.
+//!
 //! The cluster's status shows which brokers run the [`Target`]. A broker that fails to start is missing from the status, but
 //! writes the reason into the bucket. A machine that never starts its broker writes nothing, so the error of a timeout
 //! advises where to look in the cloud.
@@ -145,10 +147,47 @@ struct Report {
     at: Instant,
 }
 
-impl Report {
-    /// Whether the user has recently been told this reason, so that another message would only repeat it.
-    fn has_recently_told(&self, reason: &str) -> bool {
-        self.reason == reason && self.at.elapsed() < REPORT_INTERVAL
+/// Tells the user why the rollout still waits, and repeats a reason only after [`REPORT_INTERVAL`].
+#[derive(Default)]
+struct Reporter {
+    last: Option<Report>,
+}
+
+impl Reporter {
+    fn report(&mut self, cluster: &impl Observed, waited: Duration, reason: String) {
+        let is_repetition =
+            self.last.as_ref().is_some_and(|last| last.reason == reason && last.at.elapsed() < REPORT_INTERVAL);
+        if !is_repetition {
+            cluster.report(waited, &reason);
+            self.last = Some(Report { reason, at: Instant::now() });
+        }
+    }
+}
+
+/// What an unfinished rollout waits for.
+enum Awaited<'a> {
+    /// Further brokers have to start, or no status has been read yet.
+    Brokers { newest_failure: Option<&'a StartFailure> },
+    /// All brokers run, and the cluster has yet to settle. Failed starts no longer matter.
+    Settling,
+}
+
+impl Awaited<'_> {
+    fn timeout_advice(&self, cluster: &impl Observed) -> TimeoutAdvice {
+        match *self {
+            Self::Brokers { newest_failure } => TimeoutAdvice::new(cluster.cluster_name(), newest_failure.cloned()),
+            Self::Settling => TimeoutAdvice::default(),
+        }
+    }
+
+    /// The reason to report: the sentence `missing`, and the newest failed start if that matters.
+    fn reason(&self, missing: String) -> String {
+        match self {
+            Self::Brokers { newest_failure: Some(failure) } => {
+                format!("{missing} Last failed start of a broker: {failure}")
+            }
+            Self::Brokers { newest_failure: None } | Self::Settling => missing,
+        }
     }
 }
 
@@ -163,7 +202,7 @@ pub async fn wait(
     let mut progress = Progress { most_current: 0, fewest_outdated: None, at: began };
     let mut failure_history = FailureHistory::default();
     let mut last_status: Option<ClusterStatus> = None;
-    let mut last_report: Option<Report> = None;
+    let mut reporter = Reporter::default();
 
     loop {
         // A sentence about why the target is not reached yet.
@@ -183,37 +222,25 @@ pub async fn wait(
             Err(error) => return Err(error.into()),
         };
 
-        // Failed starts matter only while further brokers have to start, and not while shards are merely being balanced.
         let lacks_brokers = last_status.as_ref().is_none_or(|status| target.lacks_brokers(status));
-        if lacks_brokers {
+        let awaited = if lacks_brokers {
             let failures = cluster.start_failures().await;
             // The history remembers this reading, to tell new failures from those whose cause may be fixed already.
             let fatal_failure = failure_history.observe(failures, target, last_status.as_ref());
             if let Some(failure) = fatal_failure {
                 return Err(RolloutError::StartFailed { failure: Box::new(failure), missing });
             }
-        }
+            Awaited::Brokers { newest_failure: failure_history.newest() }
+        } else {
+            Awaited::Settling
+        };
 
         let time_left = timeout.time_left(began, progress.at);
         if time_left.is_zero() {
-            let advice = if lacks_brokers {
-                TimeoutAdvice::new(cluster.cluster_name(), failure_history.newest().cloned())
-            } else {
-                TimeoutAdvice::default()
-            };
-            return Err(RolloutError::TimedOut { timeout, missing, advice });
+            return Err(RolloutError::TimedOut { timeout, missing, advice: awaited.timeout_advice(&*cluster) });
         }
 
-        let reason = match failure_history.newest() {
-            Some(failure) if lacks_brokers => format!("{missing} Last failed start of a broker: {failure}"),
-            _ => missing,
-        };
-        let is_repetition = last_report.as_ref().is_some_and(|report| report.has_recently_told(&reason));
-        if !is_repetition {
-            cluster.report(began.elapsed(), &reason);
-            last_report = Some(Report { reason, at: Instant::now() });
-        }
-
+        reporter.report(&*cluster, began.elapsed(), awaited.reason(missing));
         sleep(POLL_INTERVAL.min(time_left)).await;
     }
 }

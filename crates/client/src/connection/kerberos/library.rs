@@ -375,6 +375,7 @@ impl Context {
     pub(super) fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
         let mut minor = 0;
         let mut output = Buffer::EMPTY;
+        let no_channel_bindings = null();
 
         // SAFETY: the handles are valid, and all pointers are to values that outlive the call, or null where that is allowed.
         let major = unsafe {
@@ -386,21 +387,23 @@ impl Context {
                 &Oid::of(KERBEROS),
                 FLAGS,
                 DEFAULT_LIFETIME,
-                null(),
+                no_channel_bindings,
                 &Buffer::of(token),
-                null_mut(),
+                null_mut(), // actual_mechanism
                 &mut output,
-                null_mut(),
-                null_mut(),
+                null_mut(), // actual_flags
+                null_mut(), // actual_lifetime
             )
         };
 
         self.is_established = major == COMPLETE;
+        // Take the output first, so that its buffer is released even after an error.
         let output = self.library.take(output);
-        if major != CONTINUE_NEEDED {
-            self.library.check(major, minor)?;
+        let expects_another_token = major == CONTINUE_NEEDED;
+        if expects_another_token {
+            return Ok(output);
         }
-        Ok(output)
+        self.library.check(major, minor).map(|()| output)
     }
 
     /// Signs a message, without encryption.
