@@ -7,12 +7,9 @@
 //! [`Holdings`] counts the use of one limit, with an *account* for each holder. Each object that uses the limit owns a
 //! [`Holding`], which adds to the total and to its holder's account until it is dropped.
 //!
-//! There are two rules for admitting more, and [`Holdings`] applies them to its counters:
-//!
-//! | Rule                                   | Small holders are admitted while    | Applied by                            |
-//! |----------------------------------------|-------------------------------------|---------------------------------------|
-//! | [`SharedLimit::admits`]                | the total fits into limit + reserve | `Holdings::admits`, and `admits_at`   |
-//! | [`SharedLimit::admits_after_failover`] | their own sum fits into the reserve | `admits_at`, if the first rule denies |
+//! Normally, a small holder is admitted while the total fits into the limit plus the reserve ([`SharedLimit::admits`]).
+//! A failover can push some totals beyond even that. For those, a second rule admits small holders while their own sum
+//! fits into the reserve ([`SharedLimit::admits_after_failover`]).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,6 +53,11 @@ impl SharedLimit {
         (self.0 / LITTLE_DIVISOR).max(LEAST_LITTLE)
     }
 
+    /// Whether a principal that holds `amount` is a small holder.
+    fn is_small(self, amount: u64) -> bool {
+        amount <= self.little()
+    }
+
     /// Whether `increase` may be added to `total`, the amount that all principals hold together.
     ///
     /// `held_amount` returns the amount of the requesting principal, or `None` if there is no principal. It is called
@@ -70,7 +72,7 @@ impl SharedLimit {
             return false;
         }
 
-        held_amount().is_some_and(|amount| amount.saturating_add(increase) <= self.little())
+        held_amount().is_some_and(|amount| self.is_small(amount.saturating_add(increase)))
     }
 
     /// Whether a principal with `held_amount` may add `increase`, whatever the total is. `amounts` yields the amount of each
@@ -79,11 +81,11 @@ impl SharedLimit {
     /// A broker that takes over the groups of a failed one may end up far beyond a limit, say at 1,800 of 1,000. A principal
     /// is then still admitted if it stays at 10 or less, and all such small holders together stay at 100 or less.
     pub fn admits_after_failover(self, amounts: impl Iterator<Item = u64>, held_amount: u64, increase: u64) -> bool {
-        if held_amount + increase > self.little() {
+        if !self.is_small(held_amount + increase) {
             return false;
         }
 
-        let used_reserve: u64 = amounts.filter(|amount| *amount <= self.little()).sum();
+        let used_reserve: u64 = amounts.filter(|amount| self.is_small(*amount)).sum();
         used_reserve + increase <= self.reserve()
     }
 }
@@ -133,7 +135,9 @@ impl Account {
 impl Holdings {
     /// Adds an amount for a holder. It counts until the returned value is dropped.
     pub fn take(self: &Arc<Self>, holder: Option<&str>, amount: u64) -> Holding {
-        let mut holding = Holding { all: self.clone(), account: holder.map(|name| self.account(name)), amount: 0 };
+        let account = holder.map(|name| self.account(name));
+        // The holding starts empty, so that `set` adds the whole amount to the counters.
+        let mut holding = Holding { all: self.clone(), account, amount: 0 };
         holding.set(amount);
         holding
     }
@@ -153,11 +157,16 @@ impl Holdings {
 
     /// Like [`Self::admits`], for a `total` that the caller counts, and that a failover can push beyond the limit.
     pub fn admits_at(&self, limit: SharedLimit, total: u64, holder: Option<&str>, increase: u64) -> bool {
-        if limit.admits(total, increase, || holder.map(|holder| self.held_by(holder))) {
+        let held_amount = || holder.map(|holder| self.held_by(holder));
+        if limit.admits(total, increase, held_amount) {
             return true;
         }
+        holder.is_some_and(|holder| self.admits_after_failover(limit, holder, increase))
+    }
 
-        let Some(holder) = holder else { return false };
+    /// Applies [`SharedLimit::admits_after_failover`] to the accounts.
+    fn admits_after_failover(&self, limit: SharedLimit, holder: &str, increase: u64) -> bool {
+        // `held_by` locks the accounts too, so it has to come first.
         let held_amount = self.held_by(holder);
         let accounts = self.accounts();
         let amounts = accounts.by_holder.values().map(|account| account.amount());

@@ -88,7 +88,8 @@ fn invalid(reason: impl Into<String>) -> io::Error {
 /// `ready`, and `read` hands out `ready`. Other input uses them only for the bytes that were read to look for a mark.
 pub struct Utf8Reader<R> {
     inner: R,
-    encoding: Encoding,
+    /// `None` until the first read has examined the start of the input.
+    encoding: Option<Encoding>,
     /// Bytes that were read from `inner`, and are not converted yet.
     raw: Vec<u8>,
     /// Converted bytes, ready for the caller.
@@ -99,8 +100,6 @@ pub struct Utf8Reader<R> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Encoding {
-    /// The start of the input has not been examined yet.
-    Unknown,
     /// No conversion.
     Bytes,
     Utf16 {
@@ -110,7 +109,7 @@ enum Encoding {
 
 impl<R: Read> Utf8Reader<R> {
     pub fn new(inner: R) -> Self {
-        Self { inner, encoding: Encoding::Unknown, raw: Vec::new(), ready: Vec::new(), at: 0 }
+        Self { inner, encoding: None, raw: Vec::new(), ready: Vec::new(), at: 0 }
     }
 
     /// The converted bytes that the caller has not read yet.
@@ -118,14 +117,19 @@ impl<R: Read> Utf8Reader<R> {
         &self.ready[self.at..]
     }
 
-    /// Sets `encoding` from the start of the input.
-    fn detect(&mut self) -> io::Result<()> {
-        self.encoding = self.read_byte_order_mark()?;
-        if self.encoding == Encoding::Bytes {
+    /// Returns the input's encoding. The first call reads the start of the input to find it.
+    fn detect(&mut self) -> io::Result<Encoding> {
+        if let Some(encoding) = self.encoding {
+            return Ok(encoding);
+        }
+
+        let encoding = self.read_byte_order_mark()?;
+        if encoding == Encoding::Bytes {
             // The bytes that were read ahead need no conversion.
             self.ready = std::mem::take(&mut self.raw);
         }
-        Ok(())
+        self.encoding = Some(encoding);
+        Ok(encoding)
     }
 
     /// Consumes the byte order mark, if there is one, and returns the encoding. Reading stops as soon as no mark can
@@ -161,18 +165,25 @@ impl<R: Read> Utf8Reader<R> {
         result
     }
 
+    /// Reads and converts UTF-16 until there are unread bytes, or until the input ends.
+    fn read_utf16(&mut self, big_endian: bool) -> io::Result<()> {
+        // One round may convert nothing, if only a part of a character has arrived.
+        while self.unread().is_empty() {
+            let input_ended = self.fill()? == 0;
+            if input_ended && self.raw.is_empty() {
+                break;
+            }
+            self.convert(big_endian, input_ended)?;
+        }
+        Ok(())
+    }
+
     /// Converts the complete characters of `raw` into `ready`. An incomplete character at the end stays in `raw`.
     fn convert(&mut self, big_endian: bool, input_ended: bool) -> io::Result<()> {
-        let odd_bytes = self.raw.len() % UNIT_BYTES;
-        if input_ended && odd_bytes != 0 {
+        let complete_bytes = if input_ended { self.raw.len() } else { whole_characters_length(&self.raw, big_endian) };
+        let odd_bytes = complete_bytes % UNIT_BYTES;
+        if odd_bytes != 0 {
             return Err(invalid("it begins like UTF-16, and its last character is incomplete"));
-        }
-
-        let mut complete_bytes = self.raw.len() - odd_bytes;
-        let last_unit = code_units(&self.raw, big_endian).next_back();
-        let ends_with_half_character = last_unit.is_some_and(|unit| HIGH_SURROGATES.contains(&unit));
-        if ends_with_half_character && !input_ended {
-            complete_bytes -= UNIT_BYTES;
         }
 
         let text = char::decode_utf16(code_units(&self.raw[..complete_bytes], big_endian))
@@ -196,6 +207,14 @@ fn read_uninterrupted(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<us
     }
 }
 
+/// The length of UTF-16 text in bytes, without an incomplete character at its end.
+fn whole_characters_length(bytes: &[u8], big_endian: bool) -> usize {
+    let whole_units_length = bytes.len() - bytes.len() % UNIT_BYTES;
+    let last_unit = code_units(bytes, big_endian).next_back();
+    let ends_with_half_character = last_unit.is_some_and(|unit| HIGH_SURROGATES.contains(&unit));
+    if ends_with_half_character { whole_units_length - UNIT_BYTES } else { whole_units_length }
+}
+
 /// The UTF-16 code units in `bytes`. An odd byte at the end is ignored.
 fn code_units(bytes: &[u8], big_endian: bool) -> impl DoubleEndedIterator<Item = u16> {
     bytes.chunks_exact(UNIT_BYTES).map(move |pair| {
@@ -208,22 +227,14 @@ impl<R: Read> Read for Utf8Reader<R> {
         if into.is_empty() {
             return Ok(0);
         }
-        if self.encoding == Encoding::Unknown {
-            self.detect()?;
-        }
 
-        // One round may convert nothing, if only a part of a character has arrived.
-        while self.unread().is_empty() {
-            let Encoding::Utf16 { big_endian } = self.encoding else {
+        let encoding = self.detect()?;
+        if self.unread().is_empty() {
+            match encoding {
                 // Input that needs no conversion bypasses the buffers.
-                return self.inner.read(into);
-            };
-
-            let input_ended = self.fill()? == 0;
-            if input_ended && self.raw.is_empty() {
-                return Ok(0);
+                Encoding::Bytes => return self.inner.read(into),
+                Encoding::Utf16 { big_endian } => self.read_utf16(big_endian)?,
             }
-            self.convert(big_endian, input_ended)?;
         }
 
         let unread = self.unread();

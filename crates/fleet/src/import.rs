@@ -15,33 +15,37 @@ pub(crate) fn read_definition(
     definition: &FleetDefinition,
     inspections: &BTreeMap<&str, Inspection>,
 ) -> Result<FleetDefinition, FleetError> {
+    let mut configs = parse_configs(inspections)?;
     let mut imported = definition.clone();
-    let mut is_first_host = true;
-    let mut problems = Vec::new();
-    for (name, inspection) in inspections {
-        let config = match parse_config(inspection) {
-            Ok(config) => config,
-            Err(message) => {
-                problems.push(problem(name, message));
-                continue;
-            }
-        };
-
-        let mut host_config = HostConfig { settings: config };
+    for (name, host_config) in &mut configs {
         let host = imported.hosts.get_mut(*name).expect("only hosts of the definition are inspected");
         if let Some(advertised) = host_config.take_advertised() {
             let is_default = host.ssh_address(name).is_ok_and(|address| address.host == advertised);
             host.advertised = if is_default { None } else { Some(advertised) };
         }
         host.zone = host_config.take_text("cluster", "zone").filter(|zone| !zone.is_empty());
-
-        if is_first_host {
-            host_config.move_to(&mut imported);
-            is_first_host = false;
-        }
     }
 
-    if problems.is_empty() { Ok(imported) } else { Err(FleetError::Refused(problems)) }
+    // Each host's own settings are taken out now, so the remaining ones are common to all.
+    if let Some((_, first_config)) = configs.pop_first() {
+        first_config.move_to(&mut imported);
+    }
+    Ok(imported)
+}
+
+/// The config of each host, by its name. The error names all hosts that lack a valid one.
+fn parse_configs<'a>(inspections: &BTreeMap<&'a str, Inspection>) -> Result<BTreeMap<&'a str, HostConfig>, FleetError> {
+    let mut configs = BTreeMap::new();
+    let mut problems = Vec::new();
+    for (name, inspection) in inspections {
+        match parse_config(inspection) {
+            Ok(settings) => {
+                configs.insert(*name, HostConfig { settings });
+            }
+            Err(message) => problems.push(problem(name, message)),
+        }
+    }
+    if problems.is_empty() { Ok(configs) } else { Err(FleetError::Refused(problems)) }
 }
 
 fn parse_config(inspection: &Inspection) -> Result<Table, String> {
@@ -113,14 +117,18 @@ impl HostConfig {
             }
         }
 
-        // Remove the listener, the lists and the sections that the steps above have emptied.
+        definition.config = self.into_remaining_settings();
+    }
+
+    /// The settings that were not taken, without the listener, the lists and the sections that are left empty.
+    fn into_remaining_settings(mut self) -> Table {
         for (_, value) in &mut self.settings {
             if let Value::Array(items) = value {
                 items.retain(|item| !is_default_listener(item));
             }
         }
         self.settings.retain(|_, value| !is_empty(value));
-        definition.config = self.settings;
+        self.settings
     }
 }
 

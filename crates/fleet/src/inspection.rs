@@ -58,7 +58,7 @@ pub(crate) struct ServiceState {
     /// The broker has told systemd that its start is complete.
     pub is_active: bool,
     pub has_process: bool,
-    /// The time of the service's start, in the form of [`FileState::modified`].
+    /// The time of the service's start, in the form of [`FileState::modified`]. Empty if systemd reports none.
     pub started: String,
     /// The broker's process runs a program that is no longer there.
     pub runs_replaced_program: bool,
@@ -117,14 +117,16 @@ impl Inspection {
     pub(crate) fn parse(report: &str) -> Self {
         let mut inspection = Self::default();
         let mut rest = report;
-        while let Some((line, following)) = rest.split_once('\n') {
-            rest = following;
-            let Some((name, value)) = line.split_once('=') else { continue };
-            if name == "config" {
-                inspection.config = Some(rest.to_owned());
-                break;
+        while let Some((line, after_line)) = rest.split_once('\n') {
+            match line.split_once('=') {
+                Some(("config", _)) => {
+                    inspection.config = Some(after_line.to_owned());
+                    break;
+                }
+                Some((name, value)) => inspection.set(name, value),
+                None => {}
             }
-            inspection.set(name, value);
+            rest = after_line;
         }
 
         if let Some(port) = inspection.probe_port {
@@ -140,6 +142,11 @@ impl Inspection {
 
     /// Applies one `name=value` line of the report.
     fn set(&mut self, name: &str, value: &str) {
+        if let Some(folder) = name.strip_prefix("free.") {
+            self.free.insert(folder.to_owned(), value.parse().unwrap_or_default());
+            return;
+        }
+
         match name {
             "time" => self.time = value.parse().unwrap_or_default(),
             "architecture" => self.architecture = value.to_owned(),
@@ -149,9 +156,7 @@ impl Inspection {
                 self.package_format = Some(if value == "deb" { PackageFormat::Deb } else { PackageFormat::Rpm });
             }
             "package" => self.package = Some(value.to_owned()),
-            "version" => {
-                self.version = Some(ProgramVersion::parse(value).map_or(value, |parsed| parsed.version).to_owned())
-            }
+            "version" => self.version = Some(version_number(value).to_owned()),
             "file" => self.add_file(value),
             "mark" => {
                 if let Some(mark) = Mark::parse(value) {
@@ -168,12 +173,8 @@ impl Inspection {
             "closed" => self.sandbox.closed_folder = Some(value.to_owned()),
             // The value is the path of the executable that the broker's process runs.
             "running" => self.service.runs_replaced_program = value != "/usr/bin/lockgate",
-            _ => match name.strip_prefix("free.") {
-                Some(folder) => {
-                    self.free.insert(folder.to_owned(), value.parse().unwrap_or_default());
-                }
-                None => self.service.set(name, value),
-            },
+            // The remaining lines are the output of `systemctl show`.
+            _ => self.service.set(name, value),
         }
     }
 
@@ -219,6 +220,14 @@ impl ServiceState {
             "StatusText" => self.status = value.to_owned(),
             _ => {}
         }
+    }
+}
+
+/// The version in the output of `lockgate --version`, or the whole output if it has another form.
+fn version_number(output: &str) -> &str {
+    match ProgramVersion::parse(output) {
+        Some(parsed) => parsed.version,
+        None => output,
     }
 }
 

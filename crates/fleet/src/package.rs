@@ -77,16 +77,8 @@ fn deb_control(members: &[u8]) -> io::Result<Option<Vec<u8>>> {
 /// Finds the tar archive `wanted` among the members of an `ar` archive, and returns a reader that decompresses it.
 /// Returns `None` if it is missing, or if the `ar` archive is damaged.
 fn deb_archive<'a>(mut members: &'a [u8], wanted: &str) -> io::Result<Option<Box<dyn Read + 'a>>> {
-    // The length of a member's header, and two of its fields.
-    const HEADER: usize = 60;
-    const NAME: Range<usize> = 0..16;
-    const SIZE: Range<usize> = 48..58;
-
-    while let Some((header, rest)) = members.split_at_checked(HEADER) {
-        let size = std::str::from_utf8(&header[SIZE]).ok().and_then(|size| size.trim().parse::<usize>().ok());
-        let Some((content, rest)) = size.and_then(|size| rest.split_at_checked(size)) else { return Ok(None) };
-
-        let name = String::from_utf8_lossy(&header[NAME]);
+    while let Some(ArMember { name, content, following_members }) = ArMember::read(members) {
+        let name = String::from_utf8_lossy(name);
         let compression_suffix = name.trim_end().trim_end_matches('/').strip_prefix(wanted);
         match compression_suffix {
             Some("") => return Ok(Some(Box::new(content))),
@@ -94,14 +86,38 @@ fn deb_archive<'a>(mut members: &'a [u8], wanted: &str) -> io::Result<Option<Box
             // `true` allows several concatenated XZ streams.
             Some(".xz") => return Ok(Some(Box::new(lzma_rust2::XzReader::new(content, true)))),
             Some(".zst") => return Ok(Some(Box::new(zstd::Decoder::new(content)?))),
-            _ => {}
+            _ => members = following_members,
         }
+    }
+    Ok(None)
+}
+
+/// A file in an `ar` archive.
+struct ArMember<'a> {
+    /// The name may end with `/`, and is padded with spaces.
+    name: &'a [u8],
+    content: &'a [u8],
+    following_members: &'a [u8],
+}
+
+impl<'a> ArMember<'a> {
+    /// Reads the first of `members`. Returns `None` at the end of the archive, and if the member is damaged.
+    fn read(members: &'a [u8]) -> Option<Self> {
+        // The length of a member's header, and two of its fields.
+        const HEADER: usize = 60;
+        const NAME: Range<usize> = 0..16;
+        const SIZE: Range<usize> = 48..58;
+
+        let (header, after_header) = members.split_at_checked(HEADER)?;
+        let size_text = std::str::from_utf8(&header[SIZE]).ok()?;
+        let size: usize = size_text.trim().parse().ok()?;
+        let (content, after_content) = after_header.split_at_checked(size)?;
 
         // Each member is padded to an even length.
         let padding_bytes = content.len() % 2;
-        members = rest.get(padding_bytes..).unwrap_or_default();
+        let following_members = after_content.get(padding_bytes..).unwrap_or_default();
+        Some(Self { name: &header[NAME], content, following_members })
     }
-    Ok(None)
 }
 
 /// Reads a file from a tar archive. Returns `None` if it is missing.
@@ -149,14 +165,14 @@ fn rpm_program_sha256(content: &[u8]) -> Option<String> {
 
     let header = rpm_header(content)?;
     let wanted_folder = header.texts(FOLDERS)?.position(|folder| folder == b"/usr/bin/")?;
-    let folder_numbers = header.list(FOLDER_NUMBERS)?.bytes;
+    let folder_numbers = header.list(FOLDER_NUMBERS)?;
     let files = header.texts(NAMES)?.zip(header.texts(CHECKSUMS)?);
 
     for (index, (name, checksum)) in files.enumerate() {
         if name != b"lockgate" {
             continue;
         }
-        let folder = number(folder_numbers, index * size_of::<u32>())? as usize;
+        let folder = folder_numbers.nth_number(index)? as usize;
         // The length tells SHA-256 from the MD5 checksums that old releases of rpmbuild write.
         if folder == wanted_folder && checksum.len() == SHA256_HEX_DIGITS {
             return Some(String::from_utf8_lossy(checksum).into_owned());
@@ -190,6 +206,13 @@ struct TagValues<'a> {
     /// The bytes from the first value to the end of the header. The index does not say where a tag's values end.
     bytes: &'a [u8],
     count: usize,
+}
+
+impl TagValues<'_> {
+    /// One value of a tag that holds numbers of 32 bits.
+    fn nth_number(&self, index: usize) -> Option<u32> {
+        number(self.bytes, index * size_of::<u32>())
+    }
 }
 
 impl<'a> RpmHeader<'a> {

@@ -12,6 +12,8 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use uuid::Uuid;
 
+/// The bit of a varint's byte that says that another byte follows.
+const CONTINUATION_BIT: u8 = 0x80;
 /// The compact length of a null string or array.
 const NULL_LENGTH: usize = 0;
 // The byte before a `Nullable` structure.
@@ -28,8 +30,8 @@ pub(crate) trait Value: Sized {
 
 fn put_varint<B: ByteBufMut>(buf: &mut B, value: usize) -> Result<()> {
     let mut value = u32::try_from(value)?;
-    while value >= 0x80 {
-        buf.put_u8(value as u8 | 0x80);
+    while value >= u32::from(CONTINUATION_BIT) {
+        buf.put_u8(value as u8 | CONTINUATION_BIT);
         value >>= 7;
     }
     buf.put_u8(value as u8);
@@ -45,8 +47,8 @@ fn read_varint<B: ByteBuf>(buf: &mut B) -> Result<usize> {
     let mut value = 0u64;
     for shift in [0, 7, 14, 21, 28] {
         let byte = buf.try_get_u8()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
+        value |= u64::from(byte & !CONTINUATION_BIT) << shift;
+        if byte & CONTINUATION_BIT == 0 {
             return Ok(u32::try_from(value)? as usize);
         }
     }
@@ -89,10 +91,9 @@ macro_rules! numbers {
 numbers!(i8: put_i8 try_get_i8, i16: put_i16 try_get_i16, i32: put_i32 try_get_i32, i64: put_i64 try_get_i64,
     u16: put_u16 try_get_u16, u128: put_u128 try_get_u128);
 
-/// Implements [`Value`] for types that are encoded as another type. Each row has the conversion to that type, and the
-/// one back. The latter returns `None` to refuse a null string.
+/// Implements [`Value`] for types that are encoded as another type. `into` converts to that type, and `from` back.
 macro_rules! converted {
-    ($($outer:ty as $inner:ty: $into:expr, $from:expr;)+) => {
+    ($($outer:ty as $inner:ty { into: $into:expr, from: $from:expr })+) => {
         $(impl Value for $outer {
             fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
                 let into: fn(&Self) -> $inner = $into;
@@ -105,35 +106,50 @@ macro_rules! converted {
             }
 
             fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-                let from: fn($inner) -> Option<Self> = $from;
-                from(Value::read(buf, version)?).context("a string must not be null")
+                let from: fn($inner) -> Self = $from;
+                Ok(from(Value::read(buf, version)?))
             }
         })+
     };
 }
 
 converted! {
-    bool as i8: |flag| i8::from(*flag), |byte| Some(byte != 0);
-    Uuid as u128: Uuid::as_u128, |bits| Some(Uuid::from_u128(bits));
-    ProducerId as i64: |id| id.0, |id| Some(ProducerId(id));
-    StrBytes as Option<StrBytes>: |text| Some(text.clone()), |text| text;
-    TransactionalId as Option<StrBytes>: |id| Some(id.0.clone()), |text| text.map(TransactionalId);
-    GroupId as Option<StrBytes>: |id| Some(id.0.clone()), |text| text.map(GroupId);
-    TopicName as Option<StrBytes>: |name| Some(name.0.clone()), |text| text.map(TopicName);
-    Option<GroupId> as Option<StrBytes>: |id| id.as_ref().map(|id| id.0.clone()), |text| Some(text.map(GroupId));
+    bool as i8 { into: |flag| i8::from(*flag), from: |byte| byte != 0 }
+    Uuid as u128 { into: Uuid::as_u128, from: Uuid::from_u128 }
+    ProducerId as i64 { into: |id| id.0, from: ProducerId }
+    TransactionalId as StrBytes { into: |id| id.0.clone(), from: TransactionalId }
+    GroupId as StrBytes { into: |id| id.0.clone(), from: GroupId }
+    TopicName as StrBytes { into: |name| name.0.clone(), from: TopicName }
+    Option<GroupId> as Option<StrBytes> { into: |id| id.as_ref().map(|id| id.0.clone()), from: |text| text.map(GroupId) }
 }
 
-impl Value for Option<StrBytes> {
+impl Value for StrBytes {
     fn put<B: ByteBufMut>(&self, buf: &mut B, _: i16) -> Result<()> {
-        let Some(text) = self else { return put_varint(buf, NULL_LENGTH) };
-        put_length(buf, text.len())?;
-        buf.put_slice(text.as_bytes());
+        put_length(buf, self.len())?;
+        buf.put_slice(self.as_bytes());
         Ok(())
     }
 
     fn size(&self, _: i16) -> Result<usize> {
+        Ok(length_size(self.len()) + self.len())
+    }
+
+    fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
+        Option::<Self>::read(buf, version)?.context("a string must not be null")
+    }
+}
+
+impl Value for Option<StrBytes> {
+    fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
         match self {
-            Some(text) => Ok(length_size(text.len()) + text.len()),
+            Some(text) => text.put(buf, version),
+            None => put_varint(buf, NULL_LENGTH),
+        }
+    }
+
+    fn size(&self, version: i16) -> Result<usize> {
+        match self {
+            Some(text) => text.size(version),
             None => Ok(varint_size(NULL_LENGTH)),
         }
     }
@@ -218,12 +234,17 @@ impl<T: Nullable> Value for Option<T> {
     }
 }
 
-/// Tagged fields: their number, and then the tag, size and bytes of each. Tags are unsigned on the wire.
+/// Tags are `i32` in `kafka-protocol`, but unsigned on the wire.
+fn unsigned_tag(tag: i32) -> usize {
+    tag.cast_unsigned() as usize
+}
+
+/// Tagged fields: their number, and then the tag, size and bytes of each.
 impl Value for BTreeMap<i32, Bytes> {
     fn put<B: ByteBufMut>(&self, buf: &mut B, _: i16) -> Result<()> {
         put_varint(buf, self.len())?;
         for (tag, value) in self {
-            put_varint(buf, *tag as u32 as usize)?;
+            put_varint(buf, unsigned_tag(*tag))?;
             put_varint(buf, value.len())?;
             buf.put_slice(value);
         }
@@ -231,9 +252,11 @@ impl Value for BTreeMap<i32, Bytes> {
     }
 
     fn size(&self, _: i16) -> Result<usize> {
-        let sizes =
-            self.iter().map(|(tag, value)| varint_size(*tag as u32 as usize) + varint_size(value.len()) + value.len());
-        Ok(varint_size(self.len()) + sizes.sum::<usize>())
+        let mut size = varint_size(self.len());
+        for (tag, value) in self {
+            size += varint_size(unsigned_tag(*tag)) + varint_size(value.len()) + value.len();
+        }
+        Ok(size)
     }
 
     fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {

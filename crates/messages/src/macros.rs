@@ -1,4 +1,5 @@
-//! The macros that define messages with the encoding of [`crate::codec`].
+//! The macros that define messages with the encoding of [`crate::codec`]. Its trait `Value` writes (`put`), measures
+//! (`size`) and reads (`read`) a field or a whole struct in a given version.
 
 /// The default of a field: the given value, or else that of its type.
 macro_rules! or_default {
@@ -15,10 +16,10 @@ macro_rules! has_version {
     ($version:ident) => {
         true
     };
-    ($version:ident $since:literal) => {
+    ($version:ident, since $since:literal) => {
         $version >= $since
     };
-    ($version:ident $since:literal $until:literal) => {
+    ($version:ident, since $since:literal until $until:literal) => {
         ($since..=$until).contains(&$version)
     };
 }
@@ -32,10 +33,17 @@ macro_rules! has_version {
 ///
 /// The second field has the builder method `with_lag` and the default -1, and only versions 1 to 2 encode it.
 macro_rules! structure {
-    ($(#[$doc:meta])* $name:ident {
-        $($(#[$field_doc:meta])* $field:ident $($builder:ident)?: $kind:ty $(= $default:expr)?
-            $(, since $since:literal $(until $until:literal)?)?;)+
-    }) => {
+    (
+        $(#[$doc:meta])*
+        $name:ident {
+            $(
+                $(#[$field_doc:meta])*
+                $field:ident $($builder:ident)?: $kind:ty
+                $(= $default:expr)?
+                $(, since $since:literal $(until $until:literal)?)?;
+            )+
+        }
+    ) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq)]
         pub struct $name {
@@ -63,7 +71,7 @@ macro_rules! structure {
 
         impl $crate::codec::Value for $name {
             fn put<B: kafka_protocol::protocol::buf::ByteBufMut>(&self, buf: &mut B, version: i16) -> anyhow::Result<()> {
-                $(if has_version!(version $($since $($until)?)?) {
+                $(if has_version!(version $(, since $since $(until $until)?)?) {
                     $crate::codec::Value::put(&self.$field, buf, version)?;
                 })+
                 $crate::codec::Value::put(&self.unknown_tagged_fields, buf, version)
@@ -71,7 +79,7 @@ macro_rules! structure {
 
             fn size(&self, version: i16) -> anyhow::Result<usize> {
                 let mut size = $crate::codec::Value::size(&self.unknown_tagged_fields, version)?;
-                $(if has_version!(version $($since $($until)?)?) {
+                $(if has_version!(version $(, since $since $(until $until)?)?) {
                     size += $crate::codec::Value::size(&self.$field, version)?;
                 })+
                 Ok(size)
@@ -79,7 +87,7 @@ macro_rules! structure {
 
             fn read<B: kafka_protocol::protocol::buf::ByteBuf>(buf: &mut B, version: i16) -> anyhow::Result<Self> {
                 Ok(Self {
-                    $($field: if has_version!(version $($since $($until)?)?) {
+                    $($field: if has_version!(version $(, since $since $(until $until)?)?) {
                         $crate::codec::Value::read(buf, version)?
                     } else {
                         or_default!($($default)?)
@@ -112,19 +120,21 @@ macro_rules! unchanged {
 }
 
 /// Implements the traits of `kafka-protocol` for the request and the response of an API.
-///
-/// The rule `@message` does so for one of the two, and `@codec` implements only `Encodable` and `Decodable`.
 macro_rules! api {
     ($key:ident $min:literal..=$max:literal: $request:ident, $response:ident) => {
-        api!(@message $request, $min, $max, $crate::api_key::FLEXIBLE_REQUEST_HEADER);
-        api!(@message $response, $min, $max, $crate::api_key::FLEXIBLE_RESPONSE_HEADER);
+        message_traits!($request, versions: $min..=$max, header: $crate::api_key::FLEXIBLE_REQUEST_HEADER);
+        message_traits!($response, versions: $min..=$max, header: $crate::api_key::FLEXIBLE_RESPONSE_HEADER);
 
         impl Request for $request {
             const KEY: i16 = $crate::ApiKey::$key as i16;
             type Response = $response;
         }
     };
-    (@message $name:ident, $min:literal, $max:literal, $header_version:expr) => {
+}
+
+/// Implements the traits of `kafka-protocol` that both requests and responses have.
+macro_rules! message_traits {
+    ($name:ident, versions: $min:literal..=$max:literal, header: $header_version:expr) => {
         impl Message for $name {
             const VERSIONS: VersionRange = VersionRange { min: $min, max: $max };
             const DEPRECATED_VERSIONS: Option<VersionRange> = None;
@@ -136,9 +146,13 @@ macro_rules! api {
             }
         }
 
-        api!(@codec $name, $min, $max);
+        encoding_traits!($name, versions: $min..=$max);
     };
-    (@codec $name:ident, $min:literal, $max:literal) => {
+}
+
+/// Implements `Encodable` and `Decodable` of `kafka-protocol` through `Value`.
+macro_rules! encoding_traits {
+    ($name:ident, versions: $min:literal..=$max:literal) => {
         impl Encodable for $name {
             fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
                 anyhow::ensure!(($min..=$max).contains(&version), "version {version} is not supported");

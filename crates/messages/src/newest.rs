@@ -3,6 +3,9 @@
 //! `newest!` lists these messages. Each of them, and each nested type, gets its encoding in the new version from one of
 //! three macros: `unchanged!` if its layout is the same as before, `layouts!` from a list of its fields, or
 //! `tagged_topic_id!` if its struct has no field for the topic id.
+//!
+//! All three implement [`Value`], this crate's trait for encoding, with `put`, `size` and `read`. Their counterparts in
+//! `kafka-protocol` are `encode`, `compute_size` and `decode`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -88,6 +91,7 @@ newest! {
     3: DeleteGroupsRequest, DeleteGroupsResponse;
 }
 
+// In the new version, these are encoded as in the last one that `kafka-protocol` knows.
 unchanged!(
     ListOffsetsRequest,
     ListOffsetsResponse,
@@ -101,10 +105,10 @@ unchanged!(
     DeleteGroupsRequest,
 );
 
-/// Implements [`Value`] for a type from the list of its fields in the newest version. The type after `+` is a new last
+/// Implements [`Value`] for a type from the list of its fields in the newest version. `ignoring` names a new last
 /// field that the struct lacks: its default is written, and the value that is read is discarded.
 macro_rules! layouts {
-    ($($name:ident { $($field:ident),+ } $(+ $added:ty)?;)+) => {
+    ($($name:ident { $($field:ident),+ } $(ignoring $added_name:ident: $added:ty)?;)+) => {
         $(impl Value for $name {
             fn put<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
                 $(self.$field.put(buf, version)?;)+
@@ -140,11 +144,9 @@ layouts! {
     };
     TxnOffsetCommitResponse { throttle_time_ms, topics };
     DescribeLogDirsResponse { throttle_time_ms, error_code, results };
-    // The new field says whether the folder is cordoned.
-    DescribeLogDirsResult { error_code, log_dir, topics, total_bytes, usable_bytes } + bool;
+    DescribeLogDirsResult { error_code, log_dir, topics, total_bytes, usable_bytes } ignoring is_cordoned: bool;
     DeleteGroupsResponse { throttle_time_ms, results };
-    // The new field is an error message.
-    DeletableGroupResult { group_id, error_code } + Option<StrBytes>;
+    DeletableGroupResult { group_id, error_code } ignoring error_message: Option<StrBytes>;
 }
 
 /// The id of a topic in TxnOffsetCommit. The structs of `kafka-protocol` have no field for it, so in memory it is kept
@@ -159,6 +161,8 @@ pub trait TaggedTopicId {
 const TOPIC_ID_TAG: i32 = i32::MAX;
 const NO_TAGGED_FIELDS: &BTreeMap<i32, Bytes> = &BTreeMap::new();
 
+/// Implements [`TaggedTopicId`] and [`Value`] for a topic that consists of its id and its partitions. No tagged fields
+/// are written, and those that are read are discarded.
 macro_rules! tagged_topic_id {
     ($($name:ident),+) => {
         $(impl TaggedTopicId for $name {

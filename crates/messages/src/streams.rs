@@ -1,4 +1,7 @@
 //! Messages of streams groups (KIP-1071) as in Kafka 4.4.
+//!
+//! `structure!` defines a struct and its encoding. A field is `NAME [BUILDER]: TYPE [= DEFAULT] [, since V [until V]];`,
+//! where `since` and `until` name the first and the last version that has it.
 
 use anyhow::Result;
 use kafka_protocol::messages::GroupId;
@@ -10,7 +13,7 @@ use crate::codec::Nullable;
 api!(StreamsGroupHeartbeat 0..=1: StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse);
 api!(StreamsGroupDescribe 0..=1: StreamsGroupDescribeRequest, StreamsGroupDescribeResponse);
 // Coordinators store a topology by itself, in the encoding of version 0.
-api!(@codec Topology, 0, 0);
+encoding_traits!(Topology, versions: 0..=0);
 
 impl Nullable for Topology {}
 impl Nullable for DescribedTopology {}

@@ -49,21 +49,24 @@ impl WithoutRevision {
 impl Target {
     /// The brokers that still have to be replaced, draining ones included.
     pub fn outdated<'a>(&'a self, status: &'a ClusterStatus) -> impl Iterator<Item = &'a BrokerStatus> {
-        let any_broker_reports_revision = self.is_revision_running(status);
-        status.brokers.iter().filter(move |broker| {
-            let has_version = self.version.as_ref().is_none_or(|version| *version == broker.release);
-            let is_current = has_version && self.has_revision(broker, any_broker_reports_revision);
-            !is_current
-        })
+        let is_wanted_revision_reported = self.is_revision_running(status);
+        status
+            .brokers
+            .iter()
+            .filter(move |broker| !self.has_version(broker) || !self.has_revision(broker, is_wanted_revision_reported))
+    }
+
+    fn has_version(&self, broker: &BrokerStatus) -> bool {
+        self.version.as_ref().is_none_or(|version| *version == broker.release)
     }
 
     /// Whether the broker counts as running the target's revision.
-    fn has_revision(&self, broker: &BrokerStatus, any_broker_reports_revision: bool) -> bool {
+    fn has_revision(&self, broker: &BrokerStatus, is_wanted_revision_reported: bool) -> bool {
         let Some(wanted_revision) = &self.revision else { return true };
         match &broker.revision {
             Some(revision) => revision == wanted_revision,
             // New brokers evidently report the target's revision, so one that reports none must be old.
-            None if any_broker_reports_revision => false,
+            None if is_wanted_revision_reported => false,
             None => self.without_revision.counts_as_current(broker),
         }
     }
@@ -142,7 +145,8 @@ fn has_wrong_clock(broker: &BrokerStatus) -> bool {
 fn awaited_running_member(status: &ClusterStatus) -> Option<String> {
     let mut members = status.shards.iter().flat_map(|shard| &shard.waits_for);
     let member = members.find(|member| member.state == "running")?;
-    Some(format!("a shard waits for the journal member at {}. {}", member.address, JournalMemberStatus::WAY_OUT))
+    let advice = JournalMemberStatus::WAY_OUT;
+    Some(format!("a shard waits for the journal member at {}. {advice}", member.address))
 }
 
 fn describe_broker(broker: &BrokerStatus) -> String {

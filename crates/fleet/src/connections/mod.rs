@@ -7,8 +7,9 @@
 //! 2. Probe each peer from each other host, and retry the failed probes until a deadline.
 //! 3. Stop the temporary listeners.
 //!
-//! An [`Inspection`] is the state that was read from a host. `Run::call_each` calls many hosts in parallel, and returns the
-//! `results` of those that succeeded and the `problems` of the others.
+//! A [`Run`] is one operation on the fleet, and its *members* are the hosts. An [`Inspection`] is the state that was read
+//! from a host. `Run::call_each` calls many hosts in parallel, and returns the `results` of those that succeeded and the
+//! `problems` of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -67,6 +68,15 @@ pub(crate) struct Connections {
     pub problems: Vec<HostProblem>,
     /// One sentence for each host that lacks the tools to probe.
     pub warnings: Vec<String>,
+}
+
+/// The result of probing some pairs once.
+struct ProbeRound<'a> {
+    /// The pairs that could not connect, with their reasons. Only these are retried.
+    failures: BTreeMap<Pair<'a>, String>,
+    /// The hosts on which the call to run the probes has failed.
+    host_problems: Vec<HostProblem>,
+    hosts_without_bash: Vec<&'a str>,
 }
 
 impl Peer {
@@ -176,18 +186,22 @@ impl<'a> Run<'a> {
             return Ok(Vec::new());
         }
 
-        let listener_starts = self.start_temporary_listeners(&peers, inspections).await;
+        let HostResults { results: started_by_host, problems: listener_problems } =
+            self.start_temporary_listeners(&peers, inspections).await;
         for (name, peer) in &mut peers {
-            let has_listener = listener_starts.results.get(name) == Some(&true);
-            if has_listener {
+            let has_started = started_by_host.get(name).copied().unwrap_or(false);
+            if has_started {
                 peer.listener = Listener::Temporary;
             }
         }
 
-        let outcome = self.test_peers(&peers, self.ready_limit.min(CONNECTION_TIMEOUT)).await;
-        self.stop_listeners(listener_starts.results.into_keys().collect()).await?;
+        let retry_limit = self.ready_limit.min(CONNECTION_TIMEOUT);
+        let outcome = self.test_peers(&peers, retry_limit).await;
 
-        let problems = [listener_starts.problems, outcome.problems].concat();
+        let hosts_that_tried_to_listen = started_by_host.into_keys().collect();
+        self.stop_listeners(hosts_that_tried_to_listen).await?;
+
+        let problems = [listener_problems, outcome.problems].concat();
         if problems.is_empty() { Ok(outcome.warnings) } else { Err(FleetError::Refused(problems)) }
     }
 
@@ -206,7 +220,8 @@ impl<'a> Run<'a> {
 
         self.call_each(hosts_with_free_port, |member| {
             let peer = &peers[member.name.as_str()];
-            member.host.listen(&peer.bind, &member.name)
+            let greeting = &member.name;
+            member.host.listen(&peer.bind, greeting)
         })
         .await
     }
@@ -232,6 +247,7 @@ impl<'a> Run<'a> {
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
     ) -> Result<(), FleetError> {
+        // `probe_port` is the port of a temporary listener that the inspection has found.
         let hosts_with_listener = inspections.iter().filter(|(_, inspection)| inspection.probe_port.is_some());
         self.stop_listeners(hosts_with_listener.map(|(name, _)| *name).collect()).await
     }
@@ -248,14 +264,20 @@ impl<'a> Run<'a> {
         let mut pending_pairs = all_pairs(peers);
         let mut outcome = Connections::default();
         loop {
-            let failures = self.probe(peers, &pending_pairs, &mut outcome).await;
-            let problems = self.connection_problems(peers, &failures);
-            if problems.is_empty() || Instant::now() + RETRY_INTERVAL >= deadline {
-                outcome.problems.extend(problems);
+            let ProbeRound { failures, host_problems, hosts_without_bash } = self.probe(peers, &pending_pairs).await;
+            outcome.problems.extend(host_problems);
+            for host in hosts_without_bash {
+                let warning = format!("{host}: connections to the other hosts were not tested, which needs bash");
+                outcome.warnings.push(warning);
+            }
+
+            let unreachable_peers = self.connection_problems(peers, &failures);
+            if unreachable_peers.is_empty() || Instant::now() + RETRY_INTERVAL >= deadline {
+                outcome.problems.extend(unreachable_peers);
                 return outcome;
             }
 
-            for HostProblem { host, message, .. } in problems {
+            for HostProblem { host, message, .. } in unreachable_peers {
                 self.report(&self.members[&host], Step::WaitingUntilConnected { reason: message });
             }
             pending_pairs = failures.into_keys().collect();
@@ -263,27 +285,19 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Probes each pair once, and returns the failed pairs with their reasons. A host that cannot probe at all gets a
-    /// problem or a warning in `outcome`.
-    async fn probe(
-        &self,
-        peers: &Peers<'a>,
-        pairs: &BTreeSet<Pair<'a>>,
-        outcome: &mut Connections,
-    ) -> BTreeMap<Pair<'a>, String> {
+    /// Probes each pair once.
+    async fn probe(&self, peers: &Peers<'a>, pairs: &BTreeSet<Pair<'a>>) -> ProbeRound<'a> {
         let targets = &targets_by_source(peers, pairs);
         let sources = targets.keys().map(|name| &self.members[*name]);
         let probes = self.call_each(sources, |member| member.host.probe(&targets[member.name.as_str()])).await;
-        outcome.problems.extend(probes.problems);
 
         let mut failures = BTreeMap::new();
+        let mut hosts_without_bash = Vec::new();
         for (from, mut results) in probes.results {
             // Each of these hosts had a target, so no result at all means that it could not run the probes.
-            let lacks_bash = results.is_empty();
-            if lacks_bash {
-                outcome
-                    .warnings
-                    .push(format!("{from}: connections to the other hosts were not tested, which needs bash"));
+            if results.is_empty() {
+                hosts_without_bash.push(from);
+                continue;
             }
 
             for (to, peer) in peers {
@@ -294,7 +308,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
-        failures
+        ProbeRound { failures, host_problems: probes.problems, hosts_without_bash }
     }
 
     /// Groups the failures into one problem for each address and reason.

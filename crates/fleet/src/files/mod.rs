@@ -207,26 +207,19 @@ type Settings = Vec<(String, Value)>;
 /// Writes `lockgate.toml` for a host. The definition's `config` replaces the settings that the fleet would choose.
 fn config_text(definition: &FleetDefinition, host_name: &str, secrets: HostSecrets) -> String {
     let mut settings = fleet_settings(definition, host_name, secrets);
-    let mut clients = clients_listener(definition, host_name, secrets.has_keytab);
-    let mut other_listeners: Vec<Settings> = Vec::new();
+    let mut user_listeners: &[Value] = &[];
     for (name, value) in flatten(&definition.config) {
         match value {
-            Value::Array(user_listeners) if name == "listeners" => {
-                for listener in user_listeners.iter().filter_map(Value::as_table) {
-                    if is_clients(listener) {
-                        merge_listener(&mut clients, listener);
-                    } else {
-                        other_listeners.push(listener_settings(listener));
-                    }
-                }
-            }
+            Value::Array(listeners) if name == "listeners" => user_listeners = listeners.as_slice(),
             value => replace(&mut settings, name, value.clone()),
         }
     }
+    let clients = clients_listener(definition, host_name, secrets.has_keytab);
+    let listeners = merge_listeners(clients, user_listeners);
 
     let mut text = HEADER.to_owned();
     append_settings(&mut text, &settings);
-    for listener in other_listeners.iter().chain([&clients]) {
+    for listener in &listeners {
         text.push_str("\n[[listeners]]\n");
         append_settings(&mut text, listener);
     }
@@ -239,11 +232,20 @@ fn append_settings(text: &mut String, settings: &Settings) {
     }
 }
 
-/// Overrides or extends the settings of a listener with those that the user has given for it.
-fn merge_listener(settings: &mut Settings, user_listener: &Table) {
-    for (name, value) in listener_settings(user_listener) {
-        replace(settings, name, value);
+/// Returns all listeners, with `clients` last. A user's listener of that name overrides or extends its settings.
+fn merge_listeners(mut clients: Settings, user_listeners: &[Value]) -> Vec<Settings> {
+    let mut listeners = Vec::new();
+    for listener in user_listeners.iter().filter_map(Value::as_table) {
+        if is_clients(listener) {
+            for (name, value) in listener_settings(listener) {
+                replace(&mut clients, name, value);
+            }
+        } else {
+            listeners.push(listener_settings(listener));
+        }
     }
+    listeners.push(clients);
+    listeners
 }
 
 fn listener_settings(listener: &Table) -> Settings {
@@ -292,8 +294,8 @@ fn fleet_settings(definition: &FleetDefinition, host_name: &str, secrets: HostSe
 }
 
 /// The settings of the listener that every broker has.
-fn clients_listener(definition: &FleetDefinition, name: &str, has_keytab: bool) -> Settings {
-    let advertised = definition.hosts[name].advertised_host(name);
+fn clients_listener(definition: &FleetDefinition, host_name: &str, has_keytab: bool) -> Settings {
+    let advertised = definition.hosts[host_name].advertised_host(host_name);
     let all_addresses = all_addresses(&advertised);
     let mut clients = vec![
         ("name".to_owned(), CLIENTS.into()),
@@ -302,10 +304,7 @@ fn clients_listener(definition: &FleetDefinition, name: &str, has_keytab: bool) 
         ("protocol".to_owned(), "SASL_SSL".into()),
     ];
 
-    // Token issuers enable OAUTHBEARER on this listener, unless the user's `config` mentions that mechanism: the issuers
-    // may then be meant only for another listener, or for the schema registry.
-    let enables_oauth =
-        definition.config.contains_key("issuers") && !definition.config.to_string().contains("OAUTHBEARER");
+    let enables_oauth = enables_oauth_for_clients(&definition.config);
     if has_keytab || enables_oauth {
         let mut mechanisms = PASSWORD_MECHANISMS.to_vec();
         if has_keytab {
@@ -317,6 +316,16 @@ fn clients_listener(definition: &FleetDefinition, name: &str, has_keytab: bool) 
         clients.push(("mechanisms".to_owned(), mechanisms.into()));
     }
     clients
+}
+
+/// Token issuers enable OAUTHBEARER on the listener `clients`, unless the user's config mentions that mechanism: the
+/// issuers may then be meant only for another listener, or for the schema registry.
+fn enables_oauth_for_clients(user_config: &Table) -> bool {
+    if !user_config.contains_key("issuers") {
+        return false;
+    }
+    let mentions_mechanism = user_config.to_string().contains("OAUTHBEARER");
+    !mentions_mechanism
 }
 
 /// Explains why the settings of a definition cannot be written together, such as a section that is also a number.

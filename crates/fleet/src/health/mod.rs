@@ -3,6 +3,10 @@
 //! 1. every running broker is ready, unless it is drained;
 //! 2. in a cluster, each of these brokers appears in the cluster's status;
 //! 3. the cluster's shards are balanced.
+//!
+//! A *shard* is a set of partitions that one broker serves, and a *drained* broker has handed its shards to the others.
+//! A [`Run`] is one operation on the fleet, a [`Member`] is one of its hosts, and an [`Inspection`] is the state that was
+//! read from a host. A call to many hosts returns the `results` of those that succeeded and the `problems` of the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +22,8 @@ use crate::rollout::REPORT_INTERVAL;
 use crate::run::{Member, Run, StatusAnswer};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A time limit that asks for the present state, instead of waiting for a better one.
+const NO_WAIT: Duration = Duration::ZERO;
 
 type Inspections<'a> = BTreeMap<&'a str, Inspection>;
 
@@ -56,9 +62,11 @@ impl<'a> Run<'a> {
             }
         }
 
+        // Can the running brokers connect to each other?
         let connections = self.test_running_peers(&inspections.results).await;
         problems.extend(connections.problems);
-        match self.health(&running_members, &inspections.results, Duration::ZERO).await {
+
+        match self.health(&running_members, &inspections.results, NO_WAIT).await {
             Health::Good => {}
             Health::Unbalanced(problem) => problems.push(problem),
             Health::Bad(health_problems) | Health::Unknown(health_problems) => problems.extend(health_problems),
@@ -80,13 +88,12 @@ impl<'a> Run<'a> {
         loop {
             let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
             let health = self.health(running_members, inspections, wait_time).await;
-            // A check that finds unbalanced shards has already waited for `wait_time`, and needs no further pause.
-            let needs_pause = matches!(health, Health::Bad(_));
-            let problems = match health {
+            let (problems, pause) = match health {
                 Health::Good => break,
                 Health::Unknown(problems) => return Err(FleetError::Failed(problems)),
-                Health::Unbalanced(problem) => vec![problem],
-                Health::Bad(problems) => problems,
+                // This check has already waited for `wait_time`.
+                Health::Unbalanced(problem) => (vec![problem], None),
+                Health::Bad(problems) => (problems, Some(POLL_INTERVAL)),
             };
 
             if Instant::now() >= deadline {
@@ -98,8 +105,8 @@ impl<'a> Run<'a> {
                 self.report(member, Step::WaitingUntilBalanced { reason: message });
                 reported_as_waiting.insert(host, member);
             }
-            if needs_pause {
-                sleep(POLL_INTERVAL).await;
+            if let Some(pause) = pause {
+                sleep(pause).await;
             }
         }
 
@@ -123,40 +130,52 @@ impl<'a> Run<'a> {
 
     /// Checks the running brokers. If nothing else is wrong, it waits up to `at_most` for the shards to be balanced.
     async fn health(&self, running_members: &[&'a Member], inspections: &Inspections<'a>, at_most: Duration) -> Health {
-        let readiness =
-            self.call_each(running_members.iter().copied(), |member| member.host.readiness(Duration::ZERO)).await;
+        let readiness = self.call_each(running_members.iter().copied(), |member| member.host.readiness(NO_WAIT)).await;
         if !readiness.problems.is_empty() {
             return Health::Unknown(readiness.problems);
         }
 
-        let mut problems = Vec::new();
-        let mut status_answer = None;
-        if self.is_cluster
-            && let Some(first_member) = running_members.first()
-        {
-            match self.first_status(ready_members_first(running_members, &readiness.results)).await {
-                Ok(answer) => status_answer = Some(answer),
-                Err(error) => problems.push(first_member.problem(format!("the cluster's status is unknown: {error}"))),
-            }
+        let has_running_cluster = self.is_cluster && !running_members.is_empty();
+        if !has_running_cluster {
+            let problems = self.broker_problems(&readiness.results, inspections, None);
+            return if problems.is_empty() { Health::Good } else { Health::Bad(problems) };
         }
 
-        let status = status_answer.as_ref().map(|answer| &answer.status);
-        for (name, state) in &readiness.results {
-            let member = &self.members[*name];
-            let addresses = member.peer_addresses(inspections.get(name));
-            if let Some(reason) = broker_problem(state, &addresses, status) {
-                problems.push(member.problem(reason));
+        let members_to_ask = ready_members_first(running_members, &readiness.results);
+        let StatusAnswer { member: answering_member, status } = match self.first_status(members_to_ask).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                let mut problems =
+                    vec![running_members[0].problem(format!("the cluster's status is unknown: {error}"))];
+                problems.extend(self.broker_problems(&readiness.results, inspections, None));
+                return Health::Bad(problems);
             }
-        }
+        };
+
+        let problems = self.broker_problems(&readiness.results, inspections, Some(&status));
         if !problems.is_empty() {
             return Health::Bad(problems);
         }
+        shard_health(answering_member, &status, at_most).await
+    }
 
-        match status_answer {
-            Some(StatusAnswer { member, status }) => shard_health(member, &status, at_most).await,
-            // Without a running cluster, there are no shards to balance.
-            None => Health::Good,
+    /// One problem for each running broker that does not serve clients. Without a `status`, only readiness counts.
+    fn broker_problems(
+        &self,
+        readiness_by_host: &BTreeMap<&'a str, Readiness>,
+        inspections: &Inspections<'a>,
+        status: Option<&ClusterStatus>,
+    ) -> Vec<HostProblem> {
+        let mut problems = Vec::new();
+        for (name, readiness) in readiness_by_host {
+            let member = &self.members[*name];
+            // The cluster may know the broker by the address in its new config, or by that in its current one.
+            let addresses = member.peer_addresses(inspections.get(name));
+            if let Some(reason) = broker_problem(readiness, &addresses, status) {
+                problems.push(member.problem(reason));
+            }
         }
+        problems
     }
 }
 
@@ -195,7 +214,7 @@ fn broker_problem(readiness: &Readiness, addresses: &[String], status: Option<&C
     match readiness {
         Readiness::Waiting(reason) | Readiness::Failed(reason) => Some(format!("the broker is not ready: {reason}")),
         Readiness::Ready if is_missing_from_cluster => {
-            Some(format!("the cluster has no broker at {}", addresses.first()?))
+            addresses.first().map(|address| format!("the cluster has no broker at {address}"))
         }
         Readiness::Ready => None,
     }

@@ -109,18 +109,32 @@ pub(crate) fn plan_host(
     }
 
     if scope == Scope::Everything {
-        add_files(&mut work, wanted, payload, inspection);
-        let runs_and_is_enabled = inspection.service.has_process && inspection.service.is_enabled;
-        if !runs_and_is_enabled {
-            work.start = !inspection.service.has_process;
-            work.plan.changes.push(Change::Start);
+        add_files(&mut work, wanted, inspection);
+        // An installation writes the service files itself, and a package owns them.
+        let are_service_files_provided = work.install || payload.is_package() || inspection.package.is_some();
+        if !are_service_files_provided {
+            add_service_file_repairs(&mut work, inspection);
         }
+        add_start(&mut work, inspection);
+
         problems.extend(port_problems(&wanted.config, inspection));
+        // The service's systemd unit restricts the folders and ports that a config can use.
         problems.extend(sandbox::problems(&wanted.config, inspection));
     }
 
     work.plan.restart = needs_restart(&work, inspection, scope);
     if problems.is_empty() { Ok(work) } else { Err(problems) }
+}
+
+/// Adds a start to `work` if the service is stopped or disabled.
+fn add_start(work: &mut HostWork, inspection: &Inspection) {
+    if !inspection.service.has_process {
+        work.start = true;
+        work.plan.changes.push(Change::Start);
+    } else if !inspection.service.is_enabled {
+        // Starting also enables the service. The broker keeps its process, so `work.start` stays unset.
+        work.plan.changes.push(Change::Start);
+    }
 }
 
 /// Whether a running broker has to be restarted, because of this work or because of an earlier run.
@@ -129,8 +143,7 @@ fn needs_restart(work: &HostWork, inspection: &Inspection, scope: Scope) -> bool
         return false;
     }
 
-    let changes_startup_files =
-        work.files.iter().any(|file| READ_AT_START.contains(&&*file.path) || is_unit(&file.path));
+    let changes_startup_files = work.files.iter().any(|file| takes_effect_at_start(&file.path));
     // An earlier run may have replaced the program or files without restarting the broker.
     let is_outdated =
         inspection.service.runs_replaced_program || (scope == Scope::Everything && has_unread_files(inspection));
@@ -150,6 +163,10 @@ pub(crate) fn state(inspection: &Inspection) -> HostState {
     } else {
         HostState::New
     }
+}
+
+fn takes_effect_at_start(path: &str) -> bool {
+    READ_AT_START.contains(&path) || is_unit(path)
 }
 
 fn is_unit(path: &str) -> bool {
@@ -303,7 +320,7 @@ pub fn is_older(wanted: &str, installed: &str) -> bool {
 }
 
 /// Adds the files that have to be written or removed to `work`.
-fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, inspection: &Inspection) {
+fn add_files(work: &mut HostWork, wanted: &HostFiles, inspection: &Inspection) {
     for file in &wanted.files {
         let changes = file_changes(file, &wanted.config, inspection);
         if !changes.is_empty() {
@@ -317,11 +334,10 @@ fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, inspect
             work.add_file(HostFile::absent(path.clone()), vec![Change::File { path: path.clone() }]);
         }
     }
+}
 
-    // An installation writes the service files itself, and a package owns them. In all other cases they are repaired here.
-    if work.install || payload.is_package() || inspection.package.is_some() {
-        return;
-    }
+/// Adds the service files that are missing or altered to `work`. The plan lists them whatever the host's state is.
+fn add_service_file_repairs(work: &mut HostWork, inspection: &Inspection) {
     for file in service_files(inspection) {
         if !has_content(&file, inspection) {
             work.plan.changes.push(Change::File { path: file.path.to_string() });
@@ -336,7 +352,7 @@ fn file_changes(file: &HostFile, config: &Table, inspection: &Inspection) -> Vec
         return config_changes(file, config, inspection);
     }
 
-    // A stopped timer counts as changed, because writing its file is what starts it.
+    // The systemd timer of the scheduled backup counts as changed if it is stopped, because writing its file starts it.
     let is_stopped_timer = file.path == schedule::TIMER && inspection.has_stopped_timer;
     let is_current = has_content(file, inspection) && has_permissions(file, inspection) && !is_stopped_timer;
     if is_current { Vec::new() } else { vec![Change::File { path: file.path.to_string() }] }
@@ -346,8 +362,9 @@ fn file_changes(file: &HostFile, config: &Table, inspection: &Inspection) -> Vec
 /// differs only in its permissions.
 fn config_changes(file: &HostFile, config: &Table, inspection: &Inspection) -> Vec<Change> {
     let whole_file = Change::File { path: file.path.to_string() };
-    let Some(changed_settings) = setting_changes(config, inspection.config.as_deref()) else { return vec![whole_file] };
+    let Some(current_config) = inspection.parsed_config() else { return vec![whole_file] };
 
+    let changed_settings = setting_changes(config, &current_config);
     let only_permissions_differ = changed_settings.is_empty() && !has_permissions(file, inspection);
     if only_permissions_differ { vec![whole_file] } else { changed_settings }
 }
@@ -374,11 +391,10 @@ fn service_files(inspection: &Inspection) -> Vec<HostFile> {
     wanted.into_iter().map(|(path, content)| HostFile::public(path, content)).collect()
 }
 
-/// Compares two configurations. Returns `None` if the present one is missing or cannot be read.
-fn setting_changes(wanted_config: &Table, current_text: Option<&str>) -> Option<Vec<Change>> {
-    let current_config: Table = current_text?.parse().ok()?;
+/// One change for each setting that differs between two configurations.
+fn setting_changes(wanted_config: &Table, current_config: &Table) -> Vec<Change> {
     let wanted_settings = single_settings(wanted_config);
-    let current_settings = single_settings(&current_config);
+    let current_settings = single_settings(current_config);
     let names: BTreeSet<_> = wanted_settings.keys().chain(current_settings.keys()).collect();
 
     let mut changes = Vec::new();
@@ -393,7 +409,7 @@ fn setting_changes(wanted_config: &Table, current_text: Option<&str>) -> Option<
             });
         }
     }
-    Some(changes)
+    changes
 }
 
 /// Flattens a config to dotted names. Lists of sections are flattened too, by index: `listeners.0.bind`.

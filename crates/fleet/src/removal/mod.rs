@@ -1,4 +1,10 @@
 //! Stops brokers permanently, waits for new machines, and reports the status of hosts.
+//!
+//! A [`Run`] is one operation on the fleet, and a [`Member`] is one of its hosts. An operation is *refused* if a problem
+//! appears before it has changed anything, and has *failed* otherwise.
+//!
+//! A *shard* is a set of partitions that one broker serves. Other brokers keep its latest writes as *journal records*
+//! until these are in the bucket.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,7 +113,8 @@ impl<'a> Run<'a> {
     pub(crate) async fn stop(&self) -> Result<(), FleetError> {
         let _locks = self.lock().await.or_refused()?;
         // All brokers are stopped at the same time, so that no broker waits for others to take its shards.
-        self.on_each(self.members.values(), self.members.len(), |member| self.stop_broker(member)).await.or_failed()
+        let concurrency = self.members.len();
+        self.on_each(self.members.values(), concurrency, |member| self.stop_broker(member)).await.or_failed()
     }
 
     async fn stop_broker(&self, member: &Member) -> Result<(), HostProblem> {
@@ -139,6 +146,7 @@ impl<'a> Run<'a> {
 
     pub(crate) async fn status(&self) -> BTreeMap<String, HostStatus> {
         let inspections = self.inspect(self.members.values()).await;
+        // Without an answer from a cluster, the status is empty, and the hosts are shown without broker ids and shards.
         let status = self.cluster_status(&inspections.results).await.unwrap_or_default();
 
         let running_members = inspections

@@ -1,5 +1,5 @@
 //! Applies a plan to the hosts. Brokers that serve clients are restarted one after the other; everything else happens on
-//! many hosts at once. A run leaves [`Mark`]s on the hosts, so that the next run can continue after an interruption.
+//! many hosts at once. A [`Run`] is one such operation, and a [`Member`] is one of its hosts.
 //!
 //! The steps of [`Run::apply`], in which the *payload* is the program or package to install:
 //!
@@ -8,6 +8,12 @@
 //! 3. Do all work that interrupts no client, in parallel (`bring_up`).
 //! 4. Change and restart the remaining brokers one by one (`replace`).
 //! 5. Wait until the fleet is healthy.
+//!
+//! A run leaves marker files on the hosts, so that the next run can continue after an interruption:
+//!
+//! - [`Mark::Restart`]: this broker is still to be restarted.
+//! - [`Mark::Roll`]: all hosts have received `Restart`, so a host without it is done.
+//! - [`Mark::Drain`]: a run has *drained* this broker, that is, moved its partitions to the others, to restart it.
 
 mod rolling_restart;
 
@@ -24,7 +30,7 @@ use crate::payload::Payload;
 use crate::plan::{Change, FleetPlan};
 use crate::planning::{self, HostWork, Scope};
 use crate::progress::Step;
-use crate::run::{FleetState, Member, PARALLEL_INSTALLATIONS, Run};
+use crate::run::{FleetState, HostResults, Member, PARALLEL_INSTALLATIONS, Run};
 
 /// How often a waiting run reports why it is still waiting.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -44,9 +50,10 @@ impl<'a> Run<'a> {
     }
 
     pub(crate) async fn apply(&self, payload: &Payload, scope: Scope) -> Result<FleetPlan, FleetError> {
-        let locks = self.lock().await;
-        let inspections = self.inspect(locks.results.keys().map(|name| &self.members[*name])).await;
-        let problems = [locks.problems, inspections.problems].concat();
+        // The hosts stay locked until `locks` is dropped at the end.
+        let HostResults { results: locks, problems: lock_problems } = self.lock().await;
+        let inspections = self.inspect(locks.keys().map(|name| &self.members[*name])).await;
+        let problems = [lock_problems, inspections.problems].concat();
         let (work, mut state) = self.examine(inspections.results, problems, payload, scope).await?;
 
         let connection_warnings = self.require_connections(&state.inspections, scope).await?;
@@ -60,9 +67,9 @@ impl<'a> Run<'a> {
 
     /// Restarts all brokers. After an interrupted run, it restarts only those that still need it.
     pub(crate) async fn restart(&self) -> Result<(), FleetError> {
-        let locks = self.lock().await;
-        let inspections = self.inspect(locks.results.keys().map(|name| &self.members[*name])).await;
-        let mut problems = [locks.problems, inspections.problems].concat();
+        let HostResults { results: locks, problems: lock_problems } = self.lock().await;
+        let inspections = self.inspect(locks.keys().map(|name| &self.members[*name])).await;
+        let mut problems = [lock_problems, inspections.problems].concat();
         for (name, inspection) in &inspections.results {
             if inspection.version.is_none() {
                 problems.push(self.members[*name].problem("has no broker yet, so there is nothing to restart"));
@@ -72,23 +79,19 @@ impl<'a> Run<'a> {
             return Err(FleetError::Refused(problems));
         }
 
+        // A run that was killed during its connection test may have left listeners on the brokers' ports.
         self.stop_left_listeners(&inspections.results).await?;
         let status = self.cluster_status(&inspections.results).await.ok();
         let state = FleetState { status, inspections: inspections.results, warnings: Vec::new() };
 
         // `Roll` shows that an earlier run has marked all brokers, and `Restart` that it has not restarted all of them.
         let continues_earlier_run = state.any_host_has(Mark::Restart) && state.any_host_has(Mark::Roll);
-        if !continues_earlier_run {
+        let work = if continues_earlier_run {
+            remaining_restarts(&state)
+        } else {
             self.mark_restarts().await?;
-        }
-
-        let mut work = Work::new();
-        for (name, inspection) in &state.inspections {
-            let is_pending = inspection.marks.contains(&Mark::Restart) || planning::has_unread_files(inspection);
-            if is_pending || !continues_earlier_run {
-                work.insert(name, HostWork::restart(inspection));
-            }
-        }
+            all_restarts(&state)
+        };
 
         // A restart installs nothing, so there is no payload.
         self.carry_out(None, &work, &state).await
@@ -124,6 +127,7 @@ impl<'a> Run<'a> {
 
         let warnings = match scope {
             Scope::Everything => {
+                // Do the host names that the brokers advertise resolve?
                 let name_report = self.check_names(&inspections).await;
                 problems.extend(name_report.problems);
                 for (name, inspection) in &inspections {
@@ -145,8 +149,8 @@ impl<'a> Run<'a> {
         Ok((plans.results, FleetState { inspections, status, warnings }))
     }
 
-    /// Returns a problem if the new config would move a broker away from its records. This is checked locally so that a
-    /// preview finds it too: a preview runs no config check on the host.
+    /// Returns a problem if the new config would move a broker away from its *home*, the place of its records. This is
+    /// checked locally so that a preview finds it too: a preview runs no config check on the host.
     fn moved_home(&self, member: &Member, inspection: &Inspection) -> Option<HostProblem> {
         let current_home = BrokerHome::of(&inspection.parsed_config()?);
         let new_home = BrokerHome::of(&member.files.config);
@@ -162,15 +166,7 @@ impl<'a> Run<'a> {
         let to_install = work.iter().filter(|(_, work)| work.install).map(|(name, _)| &self.members[*name]);
         let uploads = self.on_each(to_install, PARALLEL_INSTALLATIONS, |member| self.upload(member, payload)).await;
 
-        let mut to_check = Vec::new();
-        for (name, host_work) in work {
-            // On a host that gets a new program, that program runs the check, so its upload must have succeeded.
-            let needs_check =
-                if host_work.install { uploads.results.contains_key(name) } else { !host_work.files.is_empty() };
-            if needs_check {
-                to_check.push(&self.members[*name]);
-            }
-        }
+        let to_check = self.members_to_check(work, &uploads);
         let checks = self
             .call_each(to_check, |member| self.check_config(member, payload, &work[member.name.as_str()], scope))
             .await;
@@ -182,6 +178,20 @@ impl<'a> Run<'a> {
             warnings.extend(report.warnings.iter().map(|warning| format!("{name}: {warning}")));
         }
         if problems.is_empty() { Ok(warnings) } else { Err(FleetError::Refused(problems)) }
+    }
+
+    /// The hosts whose config has to be checked, because they get a new program or new files.
+    fn members_to_check(&self, work: &Work<'a>, uploads: &HostResults<'a, ()>) -> Vec<&'a Member> {
+        let mut to_check = Vec::new();
+        for (name, host_work) in work {
+            // On a host that gets a new program, that program runs the check, so its upload must have succeeded.
+            let needs_check =
+                if host_work.install { uploads.results.contains_key(name) } else { !host_work.files.is_empty() };
+            if needs_check {
+                to_check.push(&self.members[*name]);
+            }
+        }
+        to_check
     }
 
     async fn upload(&self, member: &Member, payload: &Payload) -> MemberResult {
@@ -238,17 +248,22 @@ impl<'a> Run<'a> {
             }
         }
 
-        // These hosts will have a running broker at the end.
+        let running_members = self.members_running_after(work, state);
+        self.bring_up(payload, &parallel_work, state).await?;
+        // The rolling restart.
+        self.replace(payload, &rolling_work, state, running_members.len()).await?;
+        self.wait_until_healthy(&running_members, &state.inspections).await
+    }
+
+    /// The hosts that will have a running broker when the work is done.
+    fn members_running_after(&self, work: &Work<'a>, state: &FleetState<'a>) -> Vec<&'a Member> {
         let mut running_members = Vec::new();
         for (name, inspection) in &state.inspections {
             if inspection.service.has_process || work.get(name).is_some_and(|work| work.start) {
                 running_members.push(&self.members[*name]);
             }
         }
-
-        self.bring_up(payload, &parallel_work, state).await?;
-        self.replace(payload, &rolling_work, state, running_members.len()).await?;
-        self.wait_until_healthy(&running_members, &state.inspections).await
+        running_members
     }
 
     /// Does the work that interrupts no client. Also waits for brokers that an interrupted run has started.
@@ -268,8 +283,11 @@ impl<'a> Run<'a> {
             Ok(())
         });
         starts.await.or_failed()?;
+        self.finish_starts(work, state).await
+    }
 
-        // All brokers are awaited at once, because a broker may need the others to become ready.
+    /// Waits for all starting brokers at once, because a broker may need the others to become ready.
+    async fn finish_starts(&self, work: &SelectedWork<'a, '_>, state: &FleetState<'a>) -> Result<(), FleetError> {
         let starting_members: Vec<_> = state
             .inspections
             .keys()
@@ -278,19 +296,18 @@ impl<'a> Run<'a> {
             .collect();
         let concurrency = starting_members.len().max(1);
         self.on_each(starting_members, concurrency, |member| {
-            let is_restarted = gets_new_process(&member.name, work);
-            self.finish_start(member, is_restarted, state)
+            let obsolete_marks: &'static [Mark] =
+                if gets_new_process(&member.name, work) { &[Mark::Drain, Mark::Restart] } else { &[Mark::Drain] };
+            self.finish_start(member, obsolete_marks, state)
         })
         .await
         .or_failed()
     }
 
-    /// Waits until a broker is ready, and removes its `Drain` mark. If this run has given it a new process
-    /// (`is_restarted`), the `Restart` mark is removed too.
-    async fn finish_start(&self, member: &Member, is_restarted: bool, state: &FleetState<'a>) -> MemberResult {
+    /// Waits until a broker is ready, and then removes `obsolete_marks` from its host.
+    async fn finish_start(&self, member: &Member, obsolete_marks: &[Mark], state: &FleetState<'a>) -> MemberResult {
         self.wait_until_ready(member).await?;
-        let marks: &[Mark] = if is_restarted { &[Mark::Drain, Mark::Restart] } else { &[Mark::Drain] };
-        self.clear_marks(member, &state.inspections[member.name.as_str()], marks).await?;
+        self.clear_marks(member, &state.inspections[member.name.as_str()], obsolete_marks).await?;
         self.report(member, Step::Done);
         Ok(())
     }
@@ -363,6 +380,21 @@ impl<'a> Run<'a> {
             self.report(member, Step::WaitingUntilReady { reason });
         }
     }
+}
+
+fn all_restarts<'a>(state: &FleetState<'a>) -> Work<'a> {
+    state.inspections.iter().map(|(name, inspection)| (*name, HostWork::restart(inspection))).collect()
+}
+
+/// The restarts that an interrupted run has not done, and those of brokers whose files have changed since their start.
+fn remaining_restarts<'a>(state: &FleetState<'a>) -> Work<'a> {
+    let mut work = Work::new();
+    for (name, inspection) in &state.inspections {
+        if inspection.marks.contains(&Mark::Restart) || planning::has_unread_files(inspection) {
+            work.insert(name, HostWork::restart(inspection));
+        }
+    }
+    work
 }
 
 /// Whether the work starts or restarts the broker on this host.

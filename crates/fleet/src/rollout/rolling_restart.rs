@@ -1,9 +1,13 @@
 //! Restarts the brokers that serve clients one after the other, and waits for balanced shards in between.
 //!
-//! A broker is *away* if it takes no shards: it is draining, or its cluster does not know it.
+//! A *shard* is a set of partitions that one broker serves. *Draining* a broker moves its shards to the others. A broker
+//! is *away* if it takes no shards: it is draining, or its cluster does not know it.
 //!
 //! Shards also look balanced while a restarted broker has not rejoined yet. So each wait names the number of brokers
 //! that have to take shards, `expected_brokers`.
+//!
+//! A [`Member`] is a host of the fleet. A [`Mark`] is a file on it that tells the next run, if this one is interrupted,
+//! that the broker was drained (`Drain`) or is still to be restarted (`Restart`).
 
 use tokio::time::Instant;
 
@@ -47,6 +51,10 @@ impl Restart<'_, '_> {
         }
     }
 
+    fn is_of(&self, broker_id: i32) -> bool {
+        self.broker.as_ref().is_some_and(|broker| broker.id == broker_id)
+    }
+
     /// Whether the broker takes no shards, for example because an interrupted run has left it drained.
     fn is_away(&self) -> bool {
         self.broker.as_ref().is_none_or(|broker| broker.draining)
@@ -70,6 +78,7 @@ impl<'a> Run<'a> {
             return Ok(());
         }
 
+        // The status is empty for single brokers, and if no broker answers. All brokers then count as away.
         let status = self.cluster_status(&state.inspections).await.unwrap_or_default();
         let mut restarts = Vec::new();
         for (name, work) in work {
@@ -79,18 +88,22 @@ impl<'a> Run<'a> {
         }
         restarts.sort_by_key(|restart| restart.turn(&status));
 
-        let has_other_brokers = status.brokers.len() > 1;
         let mut expected_brokers = self.brokers_taking_shards(&status, state, running_count, &restarts);
-        for (index, restart) in restarts.iter().enumerate() {
+        // A broker gives up its shards only in a balanced cluster. Each restart ends with one, so only the first has to wait.
+        let first_restart = &restarts[0];
+        if !first_restart.is_away() {
+            self.wait_until_balanced(first_restart.member, expected_brokers).await.map_err(failed)?;
+        }
+
+        // Draining needs another broker that takes the shards.
+        let can_drain = status.brokers.len() > 1;
+        for restart in &restarts {
             if restart.is_away() {
                 // This broker takes shards again after its restart.
                 expected_brokers += 1;
-            } else if index == 0 {
-                // Only the first restart has to wait here: each one ends with balanced shards.
-                self.wait_until_balanced(restart.member, expected_brokers).await.map_err(failed)?;
             }
 
-            if let Err(problem) = self.renew(payload, restart, has_other_brokers, expected_brokers).await {
+            if let Err(problem) = self.renew(payload, restart, can_drain, expected_brokers).await {
                 self.report(restart.member, Step::Failed { message: problem.message.clone() });
                 return Err(failed(problem));
             }
@@ -109,23 +122,17 @@ impl<'a> Run<'a> {
         running_count: usize,
         restarts: &[Restart<'a, '_>],
     ) -> usize {
-        let addresses = self.listed_addresses(state);
-        let mut serving_outside_fleet = 0;
-        let mut staying_drained = 0;
-        for broker in &status.brokers {
-            let is_in_fleet = broker.address.as_ref().is_some_and(|address| addresses.contains(address));
-            let will_restart = restarts
-                .iter()
-                .filter_map(|restart| restart.broker.as_ref())
-                .any(|candidate| candidate.id == broker.id);
-            if !is_in_fleet && !broker.draining {
-                serving_outside_fleet += 1;
-            } else if is_in_fleet && broker.draining && !will_restart {
-                staying_drained += 1;
-            }
-        }
+        let fleet_addresses = self.listed_addresses(state);
+        let is_in_fleet =
+            |broker: &BrokerStatus| broker.address.as_ref().is_some_and(|address| fleet_addresses.contains(address));
+        let will_restart = |broker: &BrokerStatus| restarts.iter().any(|restart| restart.is_of(broker.id));
 
+        let serving_brokers = status.brokers.iter().filter(|broker| !broker.draining);
+        let serving_outside_fleet = serving_brokers.filter(|broker| !is_in_fleet(broker)).count();
+        let drained_brokers = status.brokers.iter().filter(|broker| broker.draining);
+        let staying_drained = drained_brokers.filter(|broker| is_in_fleet(broker) && !will_restart(broker)).count();
         let away_until_restart = restarts.iter().filter(|restart| restart.is_away()).count();
+
         let broker_count = running_count + serving_outside_fleet;
         let away_count = staying_drained + away_until_restart;
         broker_count.saturating_sub(away_count)
@@ -137,14 +144,15 @@ impl<'a> Run<'a> {
         &self,
         payload: Option<&Payload>,
         restart: &Restart<'a, '_>,
-        has_other_brokers: bool,
+        can_drain: bool,
         expected_brokers: usize,
     ) -> MemberResult {
         let Restart { member, work, broker } = restart;
         let to_problem = |error: HostError| member.problem(error);
+        // Install the new program or package, and write the new files.
         self.put_in_place(member, payload, work).await?;
 
-        if has_other_brokers && let Some(broker) = broker {
+        if can_drain && let Some(broker) = broker {
             self.report(member, Step::Draining);
             member.set_mark(Mark::Drain).await.map_err(to_problem)?;
             member.host.drain(broker.id, self.ready_limit).await.map_err(to_problem)?;

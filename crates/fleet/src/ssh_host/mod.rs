@@ -1,7 +1,7 @@
 //! Implements [`Host`] over SSH. Each step is a shell script that runs as root, and needs coreutils, util-linux and systemd.
 //!
 //! All scripts of a host share one connection, which is opened on first use. A script gets its arguments as shell
-//! variables, and the content of files on its standard input.
+//! variables (`Script::set`), and the content of files on its standard input, which is `empty()` for most scripts.
 //!
 //! The host's lock is a script too, which keeps running while it receives heartbeats. So the lock is released when the
 //! run ends or loses its connection.
@@ -49,6 +49,8 @@ const LONG: Duration = Duration::from_secs(1800);
 const STOP: Duration = Duration::from_secs(240);
 /// The interval of a lock's heartbeats. The host waits for four intervals before it releases the lock.
 const LOCK_INTERVAL: Duration = Duration::from_secs(15);
+/// The capacity of the pipe for heartbeats. With one byte, the writer notices when the script's session starts to read.
+const HEARTBEAT_PIPE_BYTES: usize = 1;
 /// Interval of checks in `readiness.sh`.
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit for one connection to another host, with its greeting.
@@ -99,6 +101,7 @@ impl Connection {
             #[cfg(test)]
             Self::Shell(shell) => shell.run(&script.text(setup), input).await?,
         };
+        // Keep only the script's own output, without that of the user's shell and the warnings of sudo.
         Ok(script_output(output))
     }
 
@@ -210,15 +213,7 @@ impl SshHost {
         let text = failure_text(output);
         if text.starts_with("sudo: ") || text.contains("sudo: not found") {
             let reason = text.lines().next().unwrap_or_default();
-            let advice = if reason.contains("must have a tty") {
-                "terminal: `Defaults:USER !requiretty`"
-            } else {
-                "password: NOPASSWD"
-            };
-            return HostError::Failed(format!(
-                "root permissions are needed, and `sudo -n` refuses them ({reason}). Log in as root, or allow the user sudo without a \
-                 {advice} in /etc/sudoers.d"
-            ));
+            return sudo_refusal(reason);
         }
         HostError::Failed(text.trim_start_matches("lockgate: ").to_owned())
     }
@@ -255,6 +250,19 @@ impl SshHost {
         let script = Script::new(include_str!("../scripts/lockgate.sh"));
         self.run(script.set("url", &self.cluster_url).set("arguments", arguments), empty(), wait_time + SHORT).await
     }
+}
+
+/// The error for a refusal by sudo, with the entry for sudoers that avoids it.
+fn sudo_refusal(reason: &str) -> HostError {
+    let (obstacle, sudoers_entry) = if reason.contains("must have a tty") {
+        ("terminal", "`Defaults:USER !requiretty`")
+    } else {
+        ("password", "NOPASSWD")
+    };
+    HostError::Failed(format!(
+        "root permissions are needed, and `sudo -n` refuses them ({reason}). Log in as root, or allow the user sudo without a \
+         {obstacle}: {sudoers_entry} in /etc/sudoers.d"
+    ))
 }
 
 /// The message of a failed script: its standard error, or else its output, or else how it has ended.
@@ -323,20 +331,19 @@ impl Host for SshHost {
         let token = format!("{:016x}", rand::random::<u64>());
         let script = Script::new(include_str!("../scripts/lock.sh")).set("holder", holder).set("token", &token);
         let setup = self.setup.clone();
-        let (heartbeat_pipe, input) = tokio::io::duplex(1);
-        let mut lock_script = tokio::spawn(async move { connection.run(&script, &setup, input).await });
-
-        let (started_sender, started_receiver) = oneshot::channel();
-        let heartbeat = LockHeartbeat(tokio::spawn(send_heartbeats(heartbeat_pipe, started_sender)));
+        let (heartbeat_writer, script_input) = tokio::io::duplex(HEARTBEAT_PIPE_BYTES);
+        let mut lock_script = tokio::spawn(async move { connection.run(&script, &setup, script_input).await });
+        let (heartbeat, lock_script_started) = LockHeartbeat::start(heartbeat_writer);
 
         tokio::select! {
-            task_result = &mut lock_script => {
-                let script_result = task_result.map_err(|error| HostError::Failed(error.to_string()))?;
-                let output = script_result.map_err(unreachable)?;
-                Err(self.lock_failure(&output))
-            }
-            result = self.confirm_lock(&token, started_receiver) => {
-                result?;
+            // `lock.sh` has ended, so it does not hold the lock.
+            ended = &mut lock_script => match ended {
+                Ok(Ok(output)) => Err(self.lock_failure(&output)),
+                Ok(Err(ssh_error)) => Err(unreachable(ssh_error)),
+                Err(task_error) => Err(HostError::Failed(task_error.to_string())),
+            },
+            confirmation = self.confirm_lock(&token, lock_script_started) => {
+                confirmation?;
                 self.is_locked.store(true, Ordering::Relaxed);
                 Ok(Box::new(SshLock { _heartbeat: heartbeat, is_locked: self.is_locked.clone() }))
             }
@@ -551,6 +558,15 @@ async fn send_heartbeats(mut pipe: DuplexStream, started: oneshot::Sender<()>) {
 
 /// The task that sends a lock's heartbeats. Dropping this aborts the task, so that the host releases the lock.
 struct LockHeartbeat(tokio::task::JoinHandle<()>);
+
+impl LockHeartbeat {
+    /// Starts the task. The receiver completes once `lock.sh`, which reads from the pipe, has its SSH session.
+    fn start(pipe: DuplexStream) -> (Self, oneshot::Receiver<()>) {
+        let (started_sender, started_receiver) = oneshot::channel();
+        let task = tokio::spawn(send_heartbeats(pipe, started_sender));
+        (Self(task), started_receiver)
+    }
+}
 
 impl Drop for LockHeartbeat {
     fn drop(&mut self) {

@@ -1,5 +1,8 @@
 //! Aliases as Avro's Java library applies them: it renames the writer's types and fields before it resolves the schema. So an alias
 //! wins over a name, and the aliases of fields count only for a record with the same full name.
+//!
+//! A [`Budget`] limits the cost: `spend` counts work in *steps*, and `reserve` counts memory, [`ENTRY_BYTES`] for each
+//! entry of a map. An exhausted budget is an `Err`. Aliases that Java cannot apply are no error, but a `failure`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -36,7 +39,8 @@ impl<'a> ReaderAliases<'a> {
         let mut aliases = Self::default();
         for reader_type in &reader.types {
             let Some(name) = &reader_type.name else { continue };
-            budget.spend(reader_type.steps + reader_type.aliases.iter().map(Name::steps).sum::<usize>())?;
+            let alias_steps: usize = reader_type.aliases.iter().map(Name::steps).sum();
+            budget.spend(reader_type.steps + alias_steps)?;
             aliases.types.extend(reader_type.aliases.iter().map(|alias| (alias, name)));
 
             let mut field_aliases = HashMap::new();
@@ -71,19 +75,29 @@ impl<'a> Renamed<'a> {
         renamed.names = reader_aliases.types;
         for id in 0..writer.types.len() {
             budget.spend(writer.types[id].steps)?;
-            if let Some(aliases) = renamed.name(id).and_then(|name| reader_aliases.fields.get(name)) {
-                renamed.rename_fields(id, aliases, budget)?;
+            if let Some(new_name) = renamed.name(id)
+                && let Some(field_aliases) = reader_aliases.fields.get(new_name)
+            {
+                renamed.rename_fields(id, field_aliases, budget)?;
             }
             renamed.check_union(id, budget)?;
         }
+        renamed.check_defaults(budget)?;
+        Ok(renamed)
+    }
 
-        // Java renames by copying the writer's schema, and checks each default while it copies.
-        if let Some(path) = Defaults::new(&writer.types, Purpose::Copying, budget).first_unusable()? {
+    /// Sets `failure` if a default of the writer has the wrong type. Java renames by copying the writer's schema, and
+    /// checks each default while it copies.
+    fn check_defaults(&mut self, budget: &'a Budget) -> Result<(), SchemaError> {
+        let field_with_bad_default = Defaults::new(self.types, Purpose::Copying, budget).first_unusable()?;
+        if let Some(path) = field_with_bad_default
+            && self.failure.is_none()
+        {
             let reason = "the writer's default has the wrong type, so Java cannot apply aliases to its schema; remove the \
                           reader's aliases";
-            renamed.failure.get_or_insert_with(|| Incompatibility::new(&path, reason));
+            self.failure = Some(Incompatibility::new(&path, reason));
         }
-        Ok(renamed)
+        Ok(())
     }
 
     /// Stores the fields of the writer's record under their new names. Sets `failure` if two fields get the same name.
@@ -114,7 +128,9 @@ impl<'a> Renamed<'a> {
         let mut seen = HashSet::new();
         for branch in self.types[id].branches() {
             let Some(name) = self.name(*branch) else { continue };
-            budget.spend(name.steps() + self.types[*branch].name.as_ref().map_or(0, Name::steps))?;
+            let old_name_steps = self.types[*branch].name.as_ref().map_or(0, Name::steps);
+            budget.spend(name.steps() + old_name_steps)?;
+
             let is_duplicate = !seen.insert(name);
             if is_duplicate && self.failure.is_none() {
                 let reason =
@@ -145,7 +161,10 @@ fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: 
     if reader.types.len() != writer.types.len() {
         return Ok(false);
     }
+
+    // The budget gets the memory of the parsed JSON back afterwards.
     budget.temporarily(|| {
+        // `resolved` is a schema's text, including the definitions of the types that it refers to.
         let reader_json = Json::parse_within(&reader.resolved, budget);
         let writer_json = Json::parse_within(&writer.resolved, budget);
         match (reader_json, writer_json) {
