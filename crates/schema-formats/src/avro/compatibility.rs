@@ -30,6 +30,7 @@ pub(crate) fn compare(
     writer: &AvroSchema,
     budget: &Budget,
 ) -> Result<Vec<Incompatibility>, SchemaError> {
+    // `resolved` is a schema's text with the definitions of all referenced types.
     if reader.resolved == writer.resolved {
         return Ok(Vec::new());
     }
@@ -44,6 +45,7 @@ pub(crate) fn compare(
 
     let mut java = JavaRules::new(reader, writer, budget)?;
     let problems = walk(reader, writer, &mut java, budget)?;
+    // Java may also throw an exception while it resolves the schemas, which its rules note as `failure`.
     match java.failure {
         Some(failure) if problems.is_empty() => Ok(vec![failure]),
         _ => Ok(problems),
@@ -103,11 +105,16 @@ type Path = Option<usize>;
 
 const ROOT_PATH: Path = None;
 
-/// One step of a path: `.name` for a field, `[]` for the items of an array, or `{}` for the values of a map.
+/// One step of a path, linked to the steps before it.
 struct Segment<'a> {
     parent: Path,
-    separator: &'static str,
-    name: &'a str,
+    step: Step<'a>,
+}
+
+enum Step<'a> {
+    Field(&'a str),
+    ArrayItems,
+    MapValues,
 }
 
 /// Two types that are still to be compared.
@@ -152,9 +159,9 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     }
 
     /// Returns a path that is one segment longer.
-    fn extend(&mut self, path: Path, separator: &'static str, name: &'a str) -> Result<Path, SchemaError> {
+    fn extend(&mut self, path: Path, step: Step<'a>) -> Result<Path, SchemaError> {
         self.budget.reserve(SEGMENT_BYTES)?;
-        self.segments.push(Segment { parent: path, separator, name });
+        self.segments.push(Segment { parent: path, step });
         Ok(Some(self.segments.len() - 1))
     }
 
@@ -167,9 +174,13 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
         let indexes: Vec<_> = std::iter::successors(path, |index| self.segments[*index].parent).collect();
         let mut text = self.root.clone();
         for index in indexes.into_iter().rev() {
-            let Segment { separator, name, .. } = self.segments[index];
-            if text.len() < PATH_BYTES {
-                text.extend([separator, name]);
+            if text.len() >= PATH_BYTES {
+                break;
+            }
+            match self.segments[index].step {
+                Step::Field(name) => text.extend([".", name]),
+                Step::ArrayItems => text.push_str("[]"),
+                Step::MapValues => text.push_str("{}"),
             }
         }
         self.problems.push(Incompatibility::new(&text, reason));
@@ -201,11 +212,11 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
                 self.report(path, &format!("the writer's type {actual} cannot be read as {expected}{}", R::NOTE));
             }
             (Kind::Array(reader_item), Kind::Array(writer_item)) => {
-                let path = self.extend(path, "[]", "")?;
+                let path = self.extend(path, Step::ArrayItems)?;
                 self.enqueue(*reader_item, *writer_item, path)?;
             }
             (Kind::Map(reader_value), Kind::Map(writer_value)) => {
-                let path = self.extend(path, "{}", "")?;
+                let path = self.extend(path, Step::MapValues)?;
                 self.enqueue(*reader_value, *writer_value, path)?;
             }
             (Kind::Record(_), _) => self.compare_fields(reader_type, writer, path)?,
@@ -229,21 +240,19 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
         self.budget.spend(record.steps)?;
         for (name, field) in record.fields() {
             if let Some(writer_field) = self.rules.source(name, field, writer) {
-                let path = self.extend(path, ".", name)?;
+                let path = self.extend(path, Step::Field(name))?;
                 self.enqueue(field.kind, writer_field.kind, path)?;
                 continue;
             }
 
             // The writer lacks the field, so the reader needs a default that it can use.
-            if field.default.is_some() && self.rules.can_use_default(field)? {
-                continue;
-            }
             let reason = match field.default {
-                None => format!("the reader has no default for it{}", R::NOTE),
+                Some(_) if self.rules.can_use_default(field)? => continue,
                 Some(_) => unusable_default(&self.readers[field.kind]),
+                None => format!("the reader has no default for it{}", R::NOTE),
             };
 
-            let path = self.extend(path, ".", name)?;
+            let path = self.extend(path, Step::Field(name))?;
             self.report(path, &format!("the writer lacks this field, and {reason}"));
             if self.problems.len() == MAX_INCOMPATIBILITIES {
                 break;

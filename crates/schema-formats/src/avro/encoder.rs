@@ -105,6 +105,18 @@ struct LossyChoice<'a> {
     loss: Loss,
 }
 
+/// The outcome of trying the branches of a union.
+enum Trial<'a> {
+    /// The branch is named or exact, and the value has been written with it.
+    Written {
+        choice: Choice<'a>,
+        loss: Loss,
+    },
+    /// No branch is exact, and nothing has been written. This one loses least.
+    Closest(Choice<'a>),
+    NoneFits(SchemaError),
+}
+
 struct Encoder<'a> {
     types: &'a Types,
     out: Vec<u8>,
@@ -124,7 +136,8 @@ impl<'a> Encoder<'a> {
         if place.depth > MAX_RECORD_DEPTH {
             return Err(SchemaError::new(format!("the record has more than {MAX_RECORD_DEPTH} levels")));
         }
-        let too_large = self.out.len() > self.limit || self.types[id].size().is_some_and(|size| size > self.limit);
+        let fixed_size = self.types[id].size();
+        let too_large = self.out.len() > self.limit || fixed_size.is_some_and(|size| size > self.limit);
         if self.steps_left == 0 || too_large {
             return Err(SchemaError::new(
                 "the record is too large or too complex; name the branches of its unions, or give more fields",
@@ -223,6 +236,29 @@ impl<'a> Encoder<'a> {
             return self.branch(branches, cached_choice.clone()?, place);
         }
 
+        match self.try_branches(branches, json, place)? {
+            Trial::Written { choice, loss } => {
+                self.cache_choice(id, json, Ok(choice));
+                Ok(loss)
+            }
+            Trial::Closest(choice) => {
+                self.cache_choice(id, json, Ok(choice));
+                self.branch(branches, choice, place)
+            }
+            Trial::NoneFits(error) => {
+                self.cache_choice(id, json, Err(&error));
+                Err(error)
+            }
+        }
+    }
+
+    /// Writes the value with one branch after the other. Fails only if the encoder runs out of steps.
+    fn try_branches(
+        &mut self,
+        branches: &[TypeId],
+        json: &'a Json<'a>,
+        place: &Place<'_>,
+    ) -> Result<Trial<'a>, SchemaError> {
         let named_choice = self.named_choice(branches, json);
         let plain_choices = (0..branches.len()).map(|position| Choice { position, value: json, is_named: false });
 
@@ -238,10 +274,7 @@ impl<'a> Encoder<'a> {
             }
 
             match self.branch(branches, choice, place) {
-                Ok(loss) if loss == Loss::None || choice.is_named => {
-                    self.cache_choice(id, json, &Ok(choice));
-                    return Ok(loss);
-                }
+                Ok(loss) if loss == Loss::None || choice.is_named => return Ok(Trial::Written { choice, loss }),
                 Ok(loss) => {
                     if closest.is_none_or(|closest| loss < closest.loss) {
                         closest = Some(LossyChoice { choice, loss });
@@ -262,21 +295,18 @@ impl<'a> Encoder<'a> {
             }
         }
 
-        // No branch holds the value exactly, so the closest one is written again.
         reasons.dedup();
-        let choice = match closest {
-            Some(closest) => Ok(closest.choice),
-            None if reasons.is_empty() => Err(place.error("has a union without branches")),
-            None => Err(SchemaError::new(reasons.join(", and "))),
-        };
-        self.cache_choice(id, json, &choice);
-        self.branch(branches, choice?, place)
+        Ok(match closest {
+            Some(closest) => Trial::Closest(closest.choice),
+            None if reasons.is_empty() => Trial::NoneFits(place.error("has a union without branches")),
+            None => Trial::NoneFits(SchemaError::new(reasons.join(", and "))),
+        })
     }
 
     /// Caches the choice for an array or object. Other values need no cache, because they cannot contain further unions.
-    fn cache_choice(&mut self, union: TypeId, json: &'a Json<'a>, choice: &Result<Choice<'a>, SchemaError>) {
+    fn cache_choice(&mut self, union: TypeId, json: &'a Json<'a>, choice: Result<Choice<'a>, &SchemaError>) {
         if matches!(json, Json::Array(_) | Json::Object(_)) {
-            self.choices.insert((union, std::ptr::from_ref(json)), choice.clone());
+            self.choices.insert((union, std::ptr::from_ref(json)), choice.map_err(SchemaError::clone));
         }
     }
 

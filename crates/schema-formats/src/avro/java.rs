@@ -138,24 +138,24 @@ impl<'a> JavaRules<'a> {
         let writer_type = &self.writer.types[writer];
         self.budget.spend(writer_type.name.as_ref().map_or(1, |name| name.steps()))?;
 
-        // Pairs of a reader's and a writer's type that are nested in these two.
-        let mut parts = Vec::new();
         let resolves = match (&self.readers[reader].kind, &writer_type.kind) {
             (_, Kind::Union(branches)) => {
                 if self.has_unusable_default && !self.needs_no_resolution(reader, writer)? {
-                    parts.extend(branches.iter().map(|branch| (reader, *branch)));
+                    for branch in branches {
+                        self.probe_defaults(reader, *branch)?;
+                    }
                 }
                 true
             }
             (Kind::Union(_), _) => match self.branch(reader, writer)? {
                 Some(branch) => {
-                    parts.push((branch, writer));
+                    self.probe_defaults(branch, writer)?;
                     true
                 }
                 None => false,
             },
             (Kind::Array(reader_item), Kind::Array(writer_item)) | (Kind::Map(reader_item), Kind::Map(writer_item)) => {
-                parts.push((*reader_item, *writer_item));
+                self.probe_defaults(*reader_item, *writer_item)?;
                 true
             }
             // Nested records fit even if the types of their fields differ.
@@ -163,14 +163,16 @@ impl<'a> JavaRules<'a> {
             _ => self.has_kind_and_name(reader, writer),
         };
 
-        // The parts do not change the result. They are visited only to find a default at which Java fails.
-        if self.has_unusable_default {
-            for (reader_part, writer_part) in parts {
-                self.resolves(reader_part, writer_part)?;
-            }
-        }
         self.depth -= 1;
         Ok(resolves)
+    }
+
+    /// Visits two nested types that do not affect the choice of a branch. Sets `failure` if Java meets an unusable default there.
+    fn probe_defaults(&mut self, reader: TypeId, writer: TypeId) -> Result<(), SchemaError> {
+        if self.has_unusable_default {
+            self.resolves(reader, writer)?;
+        }
+        Ok(())
     }
 
     /// Whether the reader's kind reads the writer's, and their short names are equal. Java ignores the names of records here.
@@ -268,11 +270,9 @@ impl<'a> Rules<'a> for JavaRules<'a> {
             return Ok(self.unnamed_branch(&branches, writer_kind));
         };
 
-        let full_name_match = branches
-            .positions
-            .get(name)
-            .map(|position| readers[union].branches()[*position])
-            .filter(|branch| readers[*branch].kind.name() == writer_kind.name());
+        let position_of_name = branches.positions.get(name);
+        let branch_with_name = position_of_name.map(|position| readers[union].branches()[*position]);
+        let full_name_match = branch_with_name.filter(|branch| readers[*branch].kind.name() == writer_kind.name());
         if matches!(writer_kind, Kind::Record(_)) {
             self.record_branch(&branches, writer, name, full_name_match)
         } else {
@@ -280,10 +280,12 @@ impl<'a> Rules<'a> for JavaRules<'a> {
         }
     }
 
+    /// The writer's field for the reader's field `name`. The reader's aliases have been applied to the writer already.
     fn source(&self, name: &str, _: &Field, writer: TypeId) -> Option<&'a Field> {
         self.writer.field(writer, name)
     }
 
+    /// Whether the two types differ at most in namespaces, so that Java pairs their branches by position.
     fn needs_no_resolution(&mut self, reader: TypeId, union: TypeId) -> Result<bool, SchemaError> {
         self.layouts.are_equal((reader, union), self.readers, &self.writer, self.budget)
     }

@@ -26,6 +26,7 @@ const PAIR_STEPS: usize = 2;
 /// Caches the result for each pair of types, so that all calls together take linear time.
 #[derive(Default)]
 pub(super) struct Layouts {
+    /// During step 1, `true` only means that no difference is known yet.
     is_equal: HashMap<Pair, bool>,
 }
 
@@ -33,6 +34,16 @@ struct PendingPair {
     pair: Pair,
     /// The pair that contains this one. `None` for the pair at which the comparison starts.
     parent: Option<Pair>,
+}
+
+/// What step 1 finds out about one pair.
+enum Visit {
+    SamePrimitive,
+    KindsDiffer,
+    CachedAsEqual,
+    CachedAsUnequal,
+    /// The pair is new, and is cached as equal for now.
+    First(Parts),
 }
 
 impl Layouts {
@@ -51,46 +62,54 @@ impl Layouts {
         let mut parents = HashMap::<Pair, Vec<Pair>>::new();
 
         while let Some(PendingPair { pair, parent }) = pending.pop() {
-            budget.spend(PAIR_STEPS)?;
-            let (reader_id, writer_id) = pair;
-            let reader_type = &readers[reader_id];
-            let writer_type = &writer.types[writer_id];
-            if reader_type.kind.name() != writer_type.kind.name() {
-                // Comparing kinds is too cheap to cache, so the parent is marked instead, unless this is the root.
-                unequal_pairs.push(parent.unwrap_or(root));
-                continue;
-            }
-
-            if is_primitive(reader_type) {
-                continue;
-            }
-
-            budget.reserve(ENTRY_BYTES)?;
-            if let Some(parent) = parent {
+            let visit = self.visit(pair, readers, writer, budget)?;
+            let is_in_cache = matches!(visit, Visit::CachedAsEqual | Visit::CachedAsUnequal | Visit::First(_));
+            if is_in_cache && let Some(parent) = parent {
                 parents.entry(pair).or_default().push(parent);
             }
 
-            // A cached pair is not visited again. If an earlier call found it unequal, its parent is unequal too.
-            if let Some(&is_equal) = self.is_equal.get(&pair) {
-                if !is_equal && let Some(parent) = parent {
-                    unequal_pairs.push(parent);
-                }
-                continue;
-            }
-
-            self.is_equal.insert(pair, true);
-            budget.spend(writer_type.steps)?;
-            match parts(pair, readers, writer) {
-                Parts::Paired(parts) => {
+            match visit {
+                Visit::SamePrimitive | Visit::CachedAsEqual => {}
+                // The difference is either too cheap to cache or cached already, so step 2 starts at the parent, if there is one.
+                Visit::KindsDiffer | Visit::CachedAsUnequal => unequal_pairs.push(parent.unwrap_or(root)),
+                Visit::First(Parts::TypesDiffer) => unequal_pairs.push(pair),
+                Visit::First(Parts::Paired(parts)) => {
                     pending.extend(parts.into_iter().map(|part| PendingPair { pair: part, parent: Some(pair) }))
                 }
-                Parts::TypesDiffer => unequal_pairs.push(pair),
             }
         }
 
         self.mark_unequal(unequal_pairs, parents);
         // Equal primitive types have no entry.
         Ok(self.is_equal.get(&root).copied().unwrap_or(true))
+    }
+
+    fn visit(
+        &mut self,
+        pair: Pair,
+        readers: &Types,
+        writer: &Renamed<'_>,
+        budget: &Budget,
+    ) -> Result<Visit, SchemaError> {
+        budget.spend(PAIR_STEPS)?;
+        let (reader_id, writer_id) = pair;
+        let reader_type = &readers[reader_id];
+        let writer_type = &writer.types[writer_id];
+        if reader_type.kind.name() != writer_type.kind.name() {
+            return Ok(Visit::KindsDiffer);
+        }
+        if is_primitive(reader_type) {
+            return Ok(Visit::SamePrimitive);
+        }
+
+        budget.reserve(ENTRY_BYTES)?;
+        if let Some(&is_equal) = self.is_equal.get(&pair) {
+            return Ok(if is_equal { Visit::CachedAsEqual } else { Visit::CachedAsUnequal });
+        }
+
+        self.is_equal.insert(pair, true);
+        budget.spend(writer_type.steps)?;
+        Ok(Visit::First(parts(pair, readers, writer)))
     }
 
     /// Caches these pairs as unequal, and also their parents at all levels.

@@ -109,32 +109,41 @@ impl<'a> Definitions<'a> {
     }
 }
 
-/// Sibling schemas that [`by_name`] has yet to visit. It takes them from the back, one at a time.
+/// Sibling schemas that [`by_name`] has yet to visit.
 struct Siblings<'a> {
     schemas: &'a [Json<'a>],
     /// The namespace that encloses them.
     namespace: &'a str,
 }
 
+/// Takes the last schema from the stack, and returns it with its enclosing namespace.
+fn pop_schema<'a>(pending: &mut Vec<Siblings<'a>>) -> Option<(&'a Json<'a>, &'a str)> {
+    while let Some(Siblings { schemas, namespace }) = pending.pop() {
+        if let Some((schema, earlier_schemas)) = schemas.split_last() {
+            pending.push(Siblings { schemas: earlier_schemas, namespace });
+            return Some((schema, namespace));
+        }
+    }
+    None
+}
+
 /// Collects the definitions of all named types, at any depth.
 fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, SchemaError> {
     let mut definitions = ByName::new();
     let mut pending = vec![Siblings { schemas, namespace: NO_NAMESPACE }];
-    while let Some(Siblings { schemas, mut namespace }) = pending.pop() {
-        let Some((schema, earlier_schemas)) = schemas.split_last() else { continue };
+    while let Some((schema, enclosing)) = pop_schema(&mut pending) {
         budget.spend(2)?;
-        pending.push(Siblings { schemas: earlier_schemas, namespace });
 
-        if schema.text("type").is_some_and(|kind| NAMED.contains(&kind))
-            && let Ok(name) = TypeName::of(schema, namespace)
-        {
+        let is_definition = schema.text("type").is_some_and(|kind| NAMED.contains(&kind));
+        let declared_name = if is_definition { TypeName::of(schema, enclosing).ok() } else { None };
+        if let Some(name) = declared_name {
             budget.spend(steps_for(name.len()))?;
             budget.reserve(ENTRY_BYTES)?;
             definitions.insert(name, schema);
-            namespace = name.namespace;
         }
 
         // Descend into the items of a JSON array, which are branches or fields, and into the keys that hold nested types.
+        let namespace = declared_name.map_or(enclosing, |name| name.namespace);
         pending.push(Siblings { schemas: schema.items(), namespace });
         for key in ["fields", "type", "items", "values"] {
             if let Some(child) = schema.get(key) {

@@ -104,6 +104,7 @@ impl<'a> Parser<'a> {
 
     fn schema(&mut self, schema: &'a Json<'a>, namespace: &'a str) -> Result<TypeId, SchemaError> {
         self.depth += 1;
+        // Checks the depth, and charges the budget for the type.
         enter(self.depth, namespace, self.budget)?;
         let id = match schema {
             Json::String(name) => self.by_name(name, schema, namespace),
@@ -189,18 +190,9 @@ impl<'a> Parser<'a> {
 
     /// Defines a record, enum or fixed type. A name may be defined again, if both definitions agree.
     fn named(&mut self, object: &'a Json<'a>, name: TypeName<'a>) -> Result<TypeId, SchemaError> {
-        if let Some(&DefinedType { id, first_definition }) = self.defined.get(&name) {
-            // The parser meets one definition twice if the type was used before it. Types of referenced schemas are not compared.
-            if std::ptr::eq(first_definition, object) || self.definitions.is_referenced(name) {
-                return Ok(id);
-            }
-
-            let redefinition = self.contents(object, name)?;
-            return if self.is_same(&self.types[id], &redefinition) {
-                Ok(id)
-            } else {
-                Err(SchemaError::new(format!("type {name} is defined twice, in different ways")))
-            };
+        if let Some(&defined) = self.defined.get(&name) {
+            self.check_redefinition(defined, object, name)?;
+            return Ok(defined.id);
         }
 
         // The type is defined before its fields are parsed, because they may refer to it.
@@ -210,6 +202,25 @@ impl<'a> Parser<'a> {
         let contents = self.contents(object, name)?;
         self.types[id] = Type { name: self.types[id].name.take(), ..contents };
         Ok(id)
+    }
+
+    /// Fails if `object` defines a known type in another way.
+    fn check_redefinition(
+        &mut self,
+        defined: DefinedType<'a>,
+        object: &'a Json<'a>,
+        name: TypeName<'a>,
+    ) -> Result<(), SchemaError> {
+        // The parser meets one definition twice if the type was used before it. Types of referenced schemas are not compared.
+        if std::ptr::eq(defined.first_definition, object) || self.definitions.is_referenced(name) {
+            return Ok(());
+        }
+
+        let redefinition = self.contents(object, name)?;
+        if !self.is_same(&self.types[defined.id], &redefinition) {
+            return Err(SchemaError::new(format!("type {name} is defined twice, in different ways")));
+        }
+        Ok(())
     }
 
     /// Parses the definition of a record, enum or fixed type. The caller fills in the result's `name`.
@@ -230,9 +241,7 @@ impl<'a> Parser<'a> {
             self.invalid_name = definition.check_names(&declared_names).err();
         }
 
-        let name_steps: usize = declared_names.iter().map(|name| 2 * steps_for(name.len())).sum();
-        let steps = steps_for(name.len()) + name_steps + field_alias_steps(&kind);
-
+        let steps = lookup_steps(name, &declared_names) + field_alias_steps(&kind);
         let aliases = aliases(object)
             .map(|alias| TypeName::parse(alias, name.namespace))
             .filter(|alias| alias.len() <= MAX_NAME_BYTES)
@@ -276,6 +285,7 @@ impl<'a> Parser<'a> {
         let incomplete = || SchemaError::new(format!("a field of {record} lacks \"name\" or \"type\""));
         let name = field.text("name").ok_or_else(incomplete)?;
         let schema = field.get("type").ok_or_else(incomplete)?;
+        // `described` extends the message about an invalid schema, and leaves errors of the budget as they are.
         let kind = self
             .schema(schema, record.namespace)
             .map_err(|error| described(error, |reason| format!("{reason}, in field {name}")))?;
@@ -363,6 +373,12 @@ fn declared_names<'a>(short_name: &'a str, kind: &'a Kind) -> Vec<&'a str> {
         _ => {}
     }
     names
+}
+
+/// The work of looking up a type's full name and the names that it declares.
+fn lookup_steps(full_name: TypeName<'_>, declared_names: &[&str]) -> usize {
+    let name_steps: usize = declared_names.iter().map(|name| 2 * steps_for(name.len())).sum();
+    steps_for(full_name.len()) + name_steps
 }
 
 /// The work of looking up all aliases of a record's fields.

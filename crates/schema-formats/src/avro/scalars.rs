@@ -81,9 +81,11 @@ fn integer_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<i64,
 fn write_binary(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Written, String> {
     let (bytes, written) = bytes_of(scalar, json, notation)?;
 
-    match scalar.size() {
+    let fixed_size = scalar.size();
+    match fixed_size {
         None => write_bytes(out, &bytes),
         Some(size) if scalar.decimal().is_some() => {
+            // A decimal is a two's complement, so it is padded on the left with bytes that repeat its sign.
             let digits = shortest(&bytes);
             let padding = size.checked_sub(digits.len()).ok_or_else(|| format!("does not fit into {size} bytes"))?;
             out.extend(std::iter::repeat_n(sign_byte(digits), padding));
@@ -205,21 +207,26 @@ fn big_decimal_bytes(number: &Decimal) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
+/// Whether the two's complement in `bytes` has at most `precision` decimal digits.
+fn fits_precision(bytes: &[u8], precision: usize) -> bool {
+    let scale = 0;
+    match Decimal::from_bytes(bytes, scale) {
+        Some(number) => number.precision() <= precision,
+        // The number is too long to convert, so its digits are estimated as two for each byte.
+        None => precision > MAX_DECIMAL_DIGITS && 2 * shortest(bytes).len() <= precision,
+    }
+}
+
 /// Catches a common mistake: in Avro's JSON encoding, the string for a decimal has its bytes, but people write its digits.
 /// Fails if the bytes exceed the decimal's precision, and returns a warning if they fit but look like digits.
 fn check_decimal(scalar: &Type, text: &str, bytes: &[u8]) -> Result<Written, String> {
-    if let Some((precision, scale)) = scalar.decimal() {
-        let fits = match Decimal::from_bytes(bytes, 0) {
-            Some(number) => number.precision() <= precision,
-            // The number is too long to convert, so its digits are estimated as two for each byte.
-            None => precision > MAX_DECIMAL_DIGITS && 2 * shortest(bytes).len() <= precision,
-        };
-        if !fits {
-            return Err(format!(
-                "exceeds the precision of decimal({precision}, {scale}): a string has the bytes of a decimal, not its digits; \
-                 write a number without quotes, or use --logical-types"
-            ));
-        }
+    if let Some((precision, scale)) = scalar.decimal()
+        && !fits_precision(bytes, precision)
+    {
+        return Err(format!(
+            "exceeds the precision of decimal({precision}, {scale}): a string has the bytes of a decimal, not its digits; \
+             write a number without quotes, or use --logical-types"
+        ));
     }
 
     // Warn about a string that looks like a number, unless it has only one or two bytes: those are often digits by chance.

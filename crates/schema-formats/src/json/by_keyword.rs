@@ -18,6 +18,8 @@
 //! | `new_pair`        | one constraint   | one constraint that is not in the cache  |
 //! | `keywords`        | its own keywords | its own keywords                         |
 //!
+//! A [`Node`] is a subschema. Its `keyword` returns a keyword's JSON or null, `child` and `list` return a keyword's subschemas,
+//! `with` makes a node of nested JSON, and `anything` is the schema `true`.
 //! `spend`, `reserve` and `release` only account for work and memory in the budget of the request.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -41,13 +43,23 @@ use crate::{Budget, SchemaError};
 const REGEX_BYTES: usize = 4 * NFA_BYTES;
 const REGEX_BYTES_PER_PATTERN_BYTE: usize = 256;
 
+/// Where the search among the reader's branches starts if none is more likely than the others.
+const FIRST_BRANCH: usize = 0;
+
 /// Whether a check has passed. An error ends the whole comparison.
 type Verdict = Result<bool, SchemaError>;
 
 #[derive(Clone, Copy)]
 struct Constraint<'a> {
     node: Node<'a>,
+    /// `Keywords` for the node's own keywords, or `Choice` for its `anyOf` or `oneOf`.
     kind: ConstraintKind,
+}
+
+struct ConstraintList<'a> {
+    constraints: Vec<Constraint<'a>>,
+    /// The memory to release when the list is no longer needed.
+    reserved_bytes: usize,
 }
 
 /// Identifies a reader's and a writer's constraint, each by its schema's address and its kind.
@@ -57,6 +69,17 @@ struct Pair {
     reader_kind: ConstraintKind,
     writer: usize,
     writer_kind: ConstraintKind,
+}
+
+impl Pair {
+    fn of(reader: Constraint<'_>, writer: Constraint<'_>) -> Self {
+        Self {
+            reader: address(reader.node.value),
+            reader_kind: reader.kind,
+            writer: address(writer.node.value),
+            writer_kind: writer.kind,
+        }
+    }
 }
 
 pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Verdict {
@@ -122,13 +145,20 @@ impl<'a> KeywordComparison<'a> {
         any(writer_constraints, |writer| self.pair(reader, *writer))
     }
 
-    /// Calls `check` with the constraints of a schema, including those of its `allOf` and `$ref`.
-    /// Their memory stays reserved until `check` returns.
+    /// Calls `check` with the constraints of a schema. Their memory stays reserved until `check` returns.
     fn with_constraints(
         &mut self,
         schema: Node<'a>,
         check: impl FnOnce(&mut Self, &[Constraint<'a>]) -> Verdict,
     ) -> Verdict {
+        let ConstraintList { constraints, reserved_bytes } = self.list_constraints(schema)?;
+        let verdict = check(self, &constraints);
+        self.budget.release(reserved_bytes);
+        verdict
+    }
+
+    /// Lists the constraints of a schema, including those of its `allOf` and `$ref`.
+    fn list_constraints(&self, schema: Node<'a>) -> Result<ConstraintList<'a>, SchemaError> {
         let mut constraints = Vec::new();
         let mut pending = vec![schema];
         let mut seen = HashSet::new();
@@ -156,10 +186,7 @@ impl<'a> KeywordComparison<'a> {
         if constraints.is_empty() {
             constraints.push(Constraint { node: schema.anything(), kind: ConstraintKind::Keywords(Types::ALL) });
         }
-
-        let verdict = check(self, &constraints);
-        self.budget.release(seen.len() * ENTRY_BYTES);
-        verdict
+        Ok(ConstraintList { constraints, reserved_bytes: seen.len() * ENTRY_BYTES })
     }
 
     /// The schema's reference keywords that these rules do not follow, and whose URLs they compare as text instead: an unresolved
@@ -177,12 +204,7 @@ impl<'a> KeywordComparison<'a> {
             return Err(too_deep());
         }
 
-        let pair = Pair {
-            reader: address(reader.node.value),
-            reader_kind: reader.kind,
-            writer: address(writer.node.value),
-            writer_kind: writer.kind,
-        };
+        let pair = Pair::of(reader, writer);
         if self.failed.contains(&pair) {
             return Ok(false);
         }
@@ -229,7 +251,7 @@ impl<'a> KeywordComparison<'a> {
             // Each type that the writer allows may be accepted by another branch of the reader.
             (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => all(types.each(), |json_type| {
                 let writer_of_type = Constraint { kind: ConstraintKind::Keywords(json_type), ..writer };
-                self.any_branch(reader.node, keyword, 0, &[writer_of_type])
+                self.any_branch(reader.node, keyword, FIRST_BRANCH, &[writer_of_type])
             }),
             // A writer that allows no value is compatible with every reader.
             (ConstraintKind::Keywords(_), ConstraintKind::Keywords(Types::NONE)) => Ok(true),
@@ -346,8 +368,10 @@ impl<'a> KeywordComparison<'a> {
 
     /// All schemas that the property has to satisfy.
     fn of_property(&mut self, object: Node<'a>, name: &str) -> Result<Vec<Node<'a>>, SchemaError> {
-        let mut schemas =
-            Vec::from_iter(object.keyword("properties").get(name).map(|subschema| object.with(subschema)));
+        let mut schemas = Vec::new();
+        if let Some(declared_schema) = object.keyword("properties").get(name) {
+            schemas.push(object.with(declared_schema));
+        }
         self.budget.spend(4 + name.len() / BYTES_PER_LOOKUP_STEP)?;
 
         for (pattern, schema) in object.entries("patternProperties") {

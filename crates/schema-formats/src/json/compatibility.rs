@@ -22,6 +22,9 @@
 //!
 //! `implies` and `follows` are strict forms of `schemas` and `schema_from` that answer only yes or no.
 //! `spend`, `reserve`, `hold` and `scoped` only account for work and memory.
+//!
+//! A [`Node`] is a subschema. Its `keyword` returns a keyword's JSON or null, `child` and `list` return a keyword's subschemas,
+//! `with` makes a node of nested JSON, and `anything` is the schema `true`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -53,6 +56,10 @@ const BUILT_BYTES_PER_STEP: usize = 32;
 const PROBLEM_BYTES: usize = 96;
 /// Memory (bytes) for an entry of the lists and tables of a comparison.
 pub(super) const ENTRY_BYTES: usize = 256;
+/// The path of the whole schema in messages.
+const ROOT_PATH: &str = "#";
+/// Where the search among the reader's branches starts if none is more likely than the others.
+const FIRST_BRANCH: usize = 0;
 
 pub(super) type Problems = Vec<Incompatibility>;
 /// The problems that a check has found. An error, such as an exhausted budget, ends the whole comparison.
@@ -82,10 +89,10 @@ fn depends_on_draft(schema: &JsonSchema) -> bool {
 fn compare_as(default_dialect: Dialect, reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
     let reader = reader.documents.root(default_dialect);
     let writer = writer.documents.root(default_dialect);
-    let problems = match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, "#")) {
+    let problems = match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, ROOT_PATH)) {
         Ok(problems) => problems,
         // Schemas that cannot be compared, for example because they are nested too deeply, count as incompatible.
-        Err(SchemaError::Invalid(reason)) => return problem("#", reason),
+        Err(SchemaError::Invalid(reason)) => return problem(ROOT_PATH, reason),
         Err(error) => return Err(error),
     };
 
@@ -161,6 +168,19 @@ struct Pair {
     is_exact: bool,
 }
 
+impl Pair {
+    fn of(reader: Constraint<'_>, writer: Constraint<'_>, is_exact: bool) -> Self {
+        Self {
+            reader: address(reader.node.value),
+            reader_kind: reader.kind,
+            writer: address(writer.node.value),
+            writer_kind: writer.kind,
+            writer_closing: writer.closing.map(|closing| address(closing.value)),
+            is_exact,
+        }
+    }
+}
+
 pub(super) struct Comparison<'a> {
     /// Pairs that are compatible, or are still being compared. Assuming that the latter are compatible ends recursion.
     assumed: IndexSet<Pair>,
@@ -223,7 +243,7 @@ impl<'a> Comparison<'a> {
     /// Whether all values with these constraints satisfy `conclusion`, without any leniency.
     pub(super) fn follows(&mut self, conclusion: Node<'a>, premises: &[Constraint<'a>]) -> Result<bool, SchemaError> {
         let was_exact = std::mem::replace(&mut self.is_exact, true);
-        let problems = self.schema_from(conclusion, premises, "#");
+        let problems = self.schema_from(conclusion, premises, ROOT_PATH);
         self.is_exact = was_exact;
         Ok(problems?.is_empty())
     }
@@ -242,16 +262,16 @@ impl<'a> Comparison<'a> {
     }
 
     /// Lists the constraints of a schema, including those of its `allOf` and of its references.
-    /// `closing` is the [`Constraint::closing`] of the schema around it.
+    /// `outer_closing` is the [`Constraint::closing`] of the schema around it.
     pub(super) fn constraints(
         &mut self,
-        node: Node<'a>,
-        closing: Option<Node<'a>>,
+        schema: Node<'a>,
+        outer_closing: Option<Node<'a>>,
     ) -> Result<Vec<Constraint<'a>>, SchemaError> {
         let mut constraints = Vec::new();
-        let mut pending = vec![(node, closing)];
+        let mut pending = vec![(schema, outer_closing)];
         let mut seen = HashSet::new();
-        while let Some((node, closing)) = pending.pop() {
+        while let Some((node, inherited_closing)) = pending.pop() {
             self.budget.spend(NODE_STEPS + node.type_steps())?;
             let is_new = seen.insert(address(node.value));
             if !is_new {
@@ -259,18 +279,18 @@ impl<'a> Comparison<'a> {
             }
             self.hold(1 + node.items_of("allOf").len())?;
 
-            let closing = if unevaluated::is_closing(node) { Some(node) } else { closing };
-            let mut has_keywords = scalars::has_assertions(node);
+            let closing = if unevaluated::is_closing(node) { Some(node) } else { inherited_closing };
             pending.extend(node.list("allOf").map(|part| (part, closing)));
+            let mut has_open_reference = false;
             for keyword in node.reference_keywords() {
                 match node.targets(keyword, self.budget)?.as_slice() {
                     [target] => pending.push((*target, closing)),
                     // A reference without exactly one target is compared like a keyword, in `open_reference`.
-                    _ => has_keywords = true,
+                    _ => has_open_reference = true,
                 }
             }
 
-            if has_keywords {
+            if scalars::has_assertions(node) || has_open_reference {
                 constraints.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)), closing });
             }
             for keyword in ["anyOf", "oneOf"] {
@@ -282,7 +302,8 @@ impl<'a> Comparison<'a> {
 
         // A schema without constraints allows every value.
         if constraints.is_empty() {
-            constraints.push(Constraint { node: node.anything(), kind: ConstraintKind::Keywords(Types::ALL), closing });
+            let kind = ConstraintKind::Keywords(Types::ALL);
+            constraints.push(Constraint { node: schema.anything(), kind, closing: outer_closing });
         }
         Ok(constraints)
     }
@@ -320,14 +341,7 @@ impl<'a> Comparison<'a> {
             return Err(too_deep());
         }
 
-        let pair = Pair {
-            reader: address(reader.node.value),
-            reader_kind: reader.kind,
-            writer: address(writer.node.value),
-            writer_kind: writer.kind,
-            writer_closing: writer.closing.map(|closing| address(closing.value)),
-            is_exact: self.is_exact,
-        };
+        let pair = Pair::of(reader, writer, self.is_exact);
         if let Some(problems) = self.failed.get(&pair) {
             self.budget.spend(size_of_problems(problems) / COPIED_BYTES_PER_STEP)?;
             return Ok(problems.clone());
@@ -390,7 +404,7 @@ impl<'a> Comparison<'a> {
             (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => {
                 all_of(types.each().map(|json_type| {
                     let writer_of_type = Constraint { kind: ConstraintKind::Keywords(json_type), ..writer };
-                    self.any_branch(reader.node, keyword, 0, &[writer_of_type], path)
+                    self.any_branch(reader.node, keyword, FIRST_BRANCH, &[writer_of_type], path)
                 }))
             }
             (ConstraintKind::Keywords(reader_types), ConstraintKind::Keywords(writer_types)) => {

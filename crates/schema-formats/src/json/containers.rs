@@ -8,6 +8,8 @@
 //! has `unevaluatedProperties` or `unevaluatedItems`, called `closing`. These methods come from other files:
 //! - `applying` finds the subschemas that a schema has for a member.
 //! - `member` checks that every value that the writer allows for a member satisfies one subschema of the reader.
+//! - `schemas` compares two subschemas, `children` the two under a keyword, and `schema_from` a subschema with a list of constraints.
+//! - `implies(a, b)` says whether every value that satisfies `a` also satisfies `b`.
 //! - `hold` and `scoped` charge the budget for temporary memory, and give it back.
 
 use std::collections::{BTreeSet, HashSet};
@@ -100,7 +102,8 @@ impl<'a> Comparison<'a> {
         let name = Name { text: Some(text), ..Name::default() };
         let writer_schemas = self.applying(writer.node, Member::Property(name))?;
         // There is one case for each alternative set of subschemas. A case has a pattern if it depends on one that may match.
-        let writer_cases = writer_schemas.cases(None);
+        let fallback_schema = None;
+        let writer_cases = writer_schemas.cases(fallback_schema);
 
         let has_uncertain_pattern =
             !reader_schemas.possible.is_empty() || writer_cases.iter().any(|case| case.pattern.is_some());
@@ -125,7 +128,8 @@ impl<'a> Comparison<'a> {
 
     fn required(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         let mut missing_names = self.missing_names(reader.keyword("required"), writer.keyword("required"))?;
-        if !self.is_exact {
+        let accepts_defaults = !self.is_exact;
+        if accepts_defaults {
             // As in Confluent's registry, the writer need not require a property for which the reader has a default.
             missing_names.retain(|name| !has_default(reader, name));
         }
@@ -239,12 +243,13 @@ impl<'a> Comparison<'a> {
         }
 
         // The writer's own `contains` may guarantee enough such items.
-        let mut writer_min_count = 0.0;
-        if let Some(writer_contains) = writer.node.child("contains") {
-            writer_min_count = writer.node.number_or("minContains", 1.0);
-            if writer_min_count >= min_count && self.schemas(reader_contains, writer_contains, path)?.is_empty() {
-                return Ok(true);
-            }
+        let writer_contains = writer.node.child("contains");
+        let writer_min_count = if writer_contains.is_some() { writer.node.number_or("minContains", 1.0) } else { 0.0 };
+        if let Some(writer_contains) = writer_contains
+            && writer_min_count >= min_count
+            && self.schemas(reader_contains, writer_contains, path)?.is_empty()
+        {
+            return Ok(true);
         }
 
         // Otherwise the array has to be long enough, and all its items have to satisfy the schema.

@@ -95,15 +95,14 @@ impl Documents {
         let mut values = vec![root];
         let mut names = vec![String::new()];
         for reference in references {
-            let value =
-                parse(reference.text.trim_start_matches(BYTE_ORDER_MARK), budget).map_err(|error| match error {
-                    SchemaError::Invalid(reason) => SchemaError::new(format!("reference {}: {reason}", reference.name)),
-                    other => other,
-                })?;
-            values.push(value);
+            values.push(parse_reference(reference, budget)?);
             names.push(reference.name.clone());
         }
+        Self::indexed(values, names, budget)
+    }
 
+    /// Builds the index of URLs and anchors for these documents.
+    fn indexed(values: Vec<Value>, names: Vec<String>, budget: &Budget) -> Result<Self, SchemaError> {
         // Nodes borrow the documents, so the index is built in a second value, and the two are merged at the end.
         let unindexed = Self { values, names, ..Self::default() };
         let mut index = Self::default();
@@ -124,15 +123,8 @@ impl Documents {
         let schema = node.value;
         let place = || Place { document: node.document, pointer: pointer.to_owned() };
 
-        // Draft 4 writes `id` for `$id`. An id is either a URL or, with `#` in front, an anchor.
-        let id = schema["$id"].as_str().or(schema["id"].as_str());
-        let id_anchor = id.and_then(|id| id.strip_prefix('#'));
-        let recursive_anchor = (schema["$recursiveAnchor"] == true).then_some(RECURSIVE_ANCHOR);
-        let dynamic_anchors = [schema["$dynamicAnchor"].as_str(), recursive_anchor];
-        let static_anchors = [schema["$anchor"].as_str(), id_anchor];
-        let anchors = static_anchors.into_iter().chain(dynamic_anchors).flatten();
-
-        for name in id.into_iter().chain(anchors.clone()) {
+        let id = id_of(schema);
+        for name in id.into_iter().chain(anchors_of(schema)) {
             budget.reserve(ENTRIES_PER_NAME * (INDEX_ENTRY_BYTES + pointer.len() + name.len()))?;
         }
 
@@ -141,13 +133,13 @@ impl Documents {
         {
             self.add_url(url.trim_end_matches('#'), place());
         }
-        for anchor in anchors {
+        for anchor in anchors_of(schema) {
             self.anchors.insert(AnchorKey::new(node.resource, anchor), place());
             // The anchor is also usable in the whole document: generated schemas often give ids to subschemas, and still
             // mean the whole document by `#`.
             self.anchors.entry(AnchorKey::new(root.value, anchor)).or_insert_with(place);
         }
-        for anchor in dynamic_anchors.into_iter().flatten() {
+        for anchor in dynamic_anchors_of(schema) {
             self.dynamic_anchors.entry(anchor.to_owned()).or_default().push(place());
         }
         self.depends_on_draft |= node.depends_on_draft();
@@ -191,6 +183,22 @@ impl Documents {
     }
 }
 
+/// A subschema's id: either a URL or, with `#` in front, an anchor. Draft 4 writes `id` for `$id`.
+fn id_of(schema: &Value) -> Option<&str> {
+    schema["$id"].as_str().or(schema["id"].as_str())
+}
+
+/// All anchors that a subschema declares, including the dynamic ones.
+fn anchors_of(schema: &Value) -> impl Iterator<Item = &str> {
+    let id_anchor = id_of(schema).and_then(|id| id.strip_prefix('#'));
+    schema["$anchor"].as_str().into_iter().chain(id_anchor).chain(dynamic_anchors_of(schema))
+}
+
+fn dynamic_anchors_of(schema: &Value) -> impl Iterator<Item = &str> {
+    let recursive_anchor = (schema["$recursiveAnchor"] == true).then_some(RECURSIVE_ANCHOR);
+    schema["$dynamicAnchor"].as_str().into_iter().chain(recursive_anchor)
+}
+
 /// Identifies a subschema by its place in memory.
 pub(super) fn address(value: &Value) -> usize {
     std::ptr::from_ref(value).addr()
@@ -198,6 +206,13 @@ pub(super) fn address(value: &Value) -> usize {
 
 fn file_name(url: &str) -> &str {
     url.rsplit('/').next().unwrap_or(url)
+}
+
+fn parse_reference(reference: &ReferencedText, budget: &Budget) -> Result<Value, SchemaError> {
+    parse(reference.text.trim_start_matches(BYTE_ORDER_MARK), budget).map_err(|error| match error {
+        SchemaError::Invalid(reason) => SchemaError::new(format!("reference {}: {reason}", reference.name)),
+        other => other,
+    })
 }
 
 /// Charges the budget for parsing JSON, and then parses it.

@@ -7,11 +7,11 @@
 //! - `change` is the frame around both, which skips needless work and enforces the limits.
 //! - `disturb` changes a value blindly, without a schema.
 //!
-//! `one_in(n)` is true with a chance of 1 in n, `below(n)` is a random number under n, and `choose` picks a random item.
+//! `choose` picks a random item, `hold` charges the budget for new values, and `copy` is a clone that does so too.
 
 use serde_json::{Value, json};
 
-use super::validator::{Evaluation, Key, contains_limits, members, size, size_limits};
+use super::validator::{CountLimits, Evaluation, Key, contains_limits, members, size, size_limits};
 use super::{Search, Validity};
 use crate::SchemaError;
 use crate::budget::BYTES_PER_HASH_STEP;
@@ -87,7 +87,7 @@ impl<'a> Search<'a> {
         value: &mut Value,
         edit: impl FnOnce(&mut Self, &mut Value) -> Changed,
     ) -> Changed {
-        let is_attempt_used_up = self.remaining == 0;
+        let is_attempt_used_up = self.current_attempt.remaining == 0;
         let is_too_deep = self.validator.scope.len() >= MAX_NESTING;
         if is_attempt_used_up || is_too_deep {
             return Ok(());
@@ -98,7 +98,7 @@ impl<'a> Search<'a> {
             return Ok(());
         }
 
-        self.remaining -= 1;
+        self.current_attempt.remaining -= 1;
         // The schema has to be in the validator's scope, by which dynamic references are resolved.
         let held_bytes = self.validator.enter(schema, NO_VALUE_ADDRESS)?;
         let result = edit(self, value);
@@ -122,7 +122,8 @@ impl<'a> Search<'a> {
     /// Tries to make the value valid. It repairs the value's type and bounds, then its size, and then satisfies the subschemas.
     pub(super) fn satisfy(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
         self.change(schema, Validity::Valid, value, |this, value| {
-            if !this.validator.accepts_kind(schema, value)? {
+            let fits_type_and_bounds = this.validator.accepts_kind(schema, value)?;
+            if !fits_type_and_bounds {
                 this.replace(schema, value, Validity::Valid)?;
             }
 
@@ -163,7 +164,7 @@ impl<'a> Search<'a> {
         }
 
         // Sometimes the condition is flipped, so that this consequence no longer applies.
-        if self.one_in(4) {
+        if self.random.one_in(4) {
             self.make(condition, value, Validity::of(!holds))
         } else {
             self.satisfy(consequence, value)
@@ -208,8 +209,7 @@ impl<'a> Search<'a> {
         if value.is_array()
             && let Some(contained) = schema.child("contains")
         {
-            let limits = contains_limits(schema);
-            self.set_contained(contained, value, |count| limits.nearest_to(count))?;
+            self.set_contained(contained, value, contains_limits(schema))?;
         }
         Ok(())
     }
@@ -225,18 +225,19 @@ impl<'a> Search<'a> {
 
     /// Repairs the member at `key`, or removes it.
     fn satisfy_member(&mut self, schema: Node<'a>, value: &mut Value, key: &Key, evaluation: Evaluation) -> Changed {
-        let mut is_kept = self.validator.accepts_name(schema, key)?;
+        let has_valid_name = self.validator.accepts_name(schema, key)?;
+        let mut gives_up_repair = false;
         for subschema in self.validator.applying(schema, key, evaluation)? {
             let Some(member) = member_at(value, key) else { break };
             if !self.validator.accepts(subschema, member)? {
                 self.satisfy(subschema, member)?;
                 // No value satisfies `false`. Sometimes the member is dropped anyway, in case another schema keeps undoing the repair.
-                if *subschema.value == false || self.one_in(16) {
-                    is_kept = false;
+                if *subschema.value == false || self.random.one_in(16) {
+                    gives_up_repair = true;
                 }
             }
         }
-        if is_kept {
+        if has_valid_name && !gives_up_repair {
             return Ok(());
         }
 
@@ -250,7 +251,7 @@ impl<'a> Search<'a> {
     /// Sometimes satisfies `if` or a branch of `anyOf`, which may then exempt the member from `unevaluatedProperties` or
     /// `unevaluatedItems`. Returns whether it has tried that.
     fn let_evaluate(&mut self, schema: Node<'a>, value: &mut Value, key: &Key) -> Result<bool, SchemaError> {
-        if schema.get(key.unevaluated_keyword()).is_none() || self.one_in(2) {
+        if schema.get(key.unevaluated_keyword()).is_none() || self.random.one_in(2) {
             return Ok(false);
         }
         let Some(subschema) = self.choose(schema.list("anyOf").chain(schema.child("if")))? else { return Ok(false) };
@@ -258,13 +259,8 @@ impl<'a> Search<'a> {
         Ok(true)
     }
 
-    /// Changes the number of items that satisfy the schema `contained`. `new_count` maps their current number to the wanted one.
-    pub(super) fn set_contained(
-        &mut self,
-        contained: Node<'a>,
-        array: &mut Value,
-        new_count: impl Fn(usize) -> usize,
-    ) -> Changed {
+    /// Tries to bring the number of items that satisfy the schema `contained` within the limits.
+    pub(super) fn set_contained(&mut self, contained: Node<'a>, array: &mut Value, limits: CountLimits) -> Changed {
         let mut matching_indexes = Vec::new();
         let mut other_indexes = Vec::new();
         for (index, item) in array.as_array().into_iter().flatten().enumerate() {
@@ -276,7 +272,7 @@ impl<'a> Search<'a> {
         }
 
         let count = matching_indexes.len();
-        let wanted_count = new_count(count);
+        let wanted_count = limits.nearest_to(count);
         let change_count = count.abs_diff(wanted_count).min(MAX_ADDED_MEMBERS);
         if wanted_count < count {
             self.violate_items(contained, array, matching_indexes, change_count)
@@ -287,7 +283,7 @@ impl<'a> Search<'a> {
 
     /// Makes `count` random items among those at `indexes` fail the schema.
     fn violate_items(&mut self, schema: Node<'a>, array: &mut Value, mut indexes: Vec<usize>, count: usize) -> Changed {
-        self.shuffle(&mut indexes);
+        self.random.shuffle(&mut indexes);
         for index in indexes.into_iter().rev().take(count) {
             if let Some(item) = self.insert(array, &Key::Index(index))? {
                 self.violate_anywhere(schema, item)?;
@@ -298,9 +294,9 @@ impl<'a> Search<'a> {
 
     /// Makes `count` more items satisfy the schema. About half are taken from those at `indexes`, and the others are appended.
     fn satisfy_items(&mut self, schema: Node<'a>, array: &mut Value, mut indexes: Vec<usize>, count: usize) -> Changed {
-        self.shuffle(&mut indexes);
+        self.random.shuffle(&mut indexes);
         for _ in 0..count {
-            let changes_existing = !indexes.is_empty() && self.one_in(2);
+            let changes_existing = !indexes.is_empty() && self.random.one_in(2);
             let existing_index = if changes_existing { indexes.pop() } else { None };
             let index = existing_index.unwrap_or(size(array));
             if let Some(item) = self.insert(array, &Key::Index(index))? {
@@ -327,6 +323,7 @@ impl<'a> Search<'a> {
                     items.push(self.new_member(items.last())?);
                 }
             }
+            // The value cannot have such a member, so it is replaced by an empty one that can.
             _ => {
                 *value = if matches!(key, Key::Name(_)) { json!({}) } else { json!([]) };
                 return self.insert(value, key);
@@ -338,7 +335,7 @@ impl<'a> Search<'a> {
     /// A value for a new member. Sometimes it is a copy of a sibling, because often all members have to be of one kind.
     fn new_member(&mut self, sibling: Option<&Value>) -> Result<Value, SchemaError> {
         match sibling {
-            Some(sibling) if self.one_in(3) => self.copy(sibling),
+            Some(sibling) if self.random.one_in(3) => self.copy(sibling),
             _ => Ok(self.any_value()),
         }
     }
@@ -348,7 +345,7 @@ impl<'a> Search<'a> {
         match value {
             Value::Array(_) => true,
             Value::Object(_) => false,
-            _ => self.one_in(2),
+            _ => self.random.one_in(2),
         }
     }
 
@@ -356,7 +353,7 @@ impl<'a> Search<'a> {
     pub(super) fn disturb(&mut self, value: &mut Value) -> Changed {
         let existing_key = self.choose(members(value).map(|(key, _)| key))?;
         let is_array = self.treats_as_array(value);
-        let disturbance = DISTURBANCES[self.below(DISTURBANCES.len())];
+        let disturbance = DISTURBANCES[self.random.below(DISTURBANCES.len())];
 
         match (existing_key, disturbance) {
             (Some(key), Disturbance::Remove) => remove(value, &key),
@@ -396,7 +393,7 @@ impl<'a> Search<'a> {
     /// A name for a new property: a declared one, one that satisfies `propertyNames`, or any.
     pub(super) fn name_for(&mut self, schema: Node<'a>) -> Result<String, SchemaError> {
         let mut name = Value::from(self.any_name()?);
-        let source = NAME_SOURCES[self.below(NAME_SOURCES.len())];
+        let source = NAME_SOURCES[self.random.below(NAME_SOURCES.len())];
         let declared_property = self.choose(schema.entries("properties"))?;
 
         // If the schema lacks the chosen source, the random name stays.

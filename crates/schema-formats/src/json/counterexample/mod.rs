@@ -1,8 +1,11 @@
 //! Searches for a document that a writer's schema accepts and a reader's refuses.
 //!
 //! First [`exhaustive`] tries to build a document from its formulas, which suits small schemas. If that fails, a random search
-//! follows. Each attempt alternates between two changes: one that makes the writer accept the document, and one that makes the
-//! reader refuse it. The second usually follows a *route* to the place where the comparison has found a problem.
+//! follows. Each attempt starts from a random document, and changes it repeatedly in one of three ways:
+//! - `satisfy` tries to make the writer accept it.
+//! - `violate` tries to make the reader refuse it, usually along a *route* to the place where the comparison has found a problem.
+//! - `disturb` changes it blindly.
+//!
 //! Choices are pseudo-random from a fixed seed, so all brokers give the same answer.
 
 mod changes;
@@ -66,14 +69,23 @@ enum Step {
 
 pub(super) struct Search<'a> {
     validator: Validator<'a>,
-    /// The state of the pseudo-random generator.
-    random: u64,
+    random: Random,
+    vocabulary: Vocabulary<'a>,
+    current_attempt: AttemptState<'a>,
+}
+
+#[derive(Default)]
+struct AttemptState<'a> {
     /// How many more subschemas this attempt may work on. It is limited, because recursive schemas can ask for endless documents.
     remaining: usize,
     /// Memory of this attempt's values.
     held_bytes: usize,
     /// The schema against which a value was last replaced by an invalid one. Later replacements prefer values that fail it too.
     violated: Option<Node<'a>>,
+}
+
+/// The material for new property names and strings. It grows over all attempts.
+struct Vocabulary<'a> {
     /// The parts of new property names: names that the schemas mention, and texts that match their patterns.
     words: IndexSet<String>,
     /// The words that were used last, as indexes in `words`.
@@ -88,6 +100,32 @@ struct ExampleKey<'a> {
     least_length: usize,
     /// Selects one of several texts for the same pattern and length.
     variant: usize,
+}
+
+/// The pseudo-random generator SplitMix64.
+struct Random {
+    state: u64,
+}
+
+impl Random {
+    /// A number in `0..limit`. `limit` must not be 0.
+    fn below(&mut self, limit: usize) -> usize {
+        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((mixed ^ (mixed >> 31)) % limit as u64) as usize
+    }
+
+    /// Returns true for one of this many calls, on average.
+    fn one_in(&mut self, calls: usize) -> bool {
+        self.below(calls) == 0
+    }
+
+    fn shuffle<T>(&mut self, items: &mut [T]) {
+        for index in 1..items.len() {
+            items.swap(index, self.below(index + 1));
+        }
+    }
 }
 
 /// Returns a counterexample, if one is found. It may rest on a guess about a pattern that cannot be evaluated.
@@ -124,16 +162,14 @@ pub(super) fn by_changes<'a>(
         }
 
         // The factors are 1, 2, 1, 4, 1, 2, 1, 8 and so on.
-        search.remaining = SHORTEST_ATTEMPT << attempt.trailing_zeros();
-        search.violated = None;
-        // For variety, some attempts assume that unknown patterns do not match, and some follow only the start of their route.
-        search.validator.assumes_match = !search.one_in(4);
-        let route = &routes[search.below(routes.len())];
-        let length = if search.one_in(4) { search.below(route.len() + 1) } else { route.len() };
+        let subschema_limit = SHORTEST_ATTEMPT << attempt.trailing_zeros();
+        search.current_attempt = AttemptState { remaining: subschema_limit, held_bytes: 0, violated: None };
+        // For variety, some attempts assume that the patterns which cannot be evaluated do not match.
+        search.validator.assumes_match = !search.random.one_in(4);
+        let route = search.choose_route(&routes);
 
-        let outcome = search.attempt(reader, writer, &route[..length]);
-        budget.release(search.held_bytes);
-        search.held_bytes = 0;
+        let outcome = search.attempt(reader, writer, route);
+        budget.release(search.current_attempt.held_bytes);
         if let Some(document) = outcome? {
             return Ok(Some(document));
         }
@@ -145,13 +181,13 @@ impl<'a> Search<'a> {
     pub(super) fn new(budget: &'a Budget) -> Self {
         Self {
             validator: Validator { patterns: Patterns::new(budget), budget, assumes_match: true, scope: Vec::new() },
-            random: 0,
-            remaining: 0,
-            held_bytes: 0,
-            violated: None,
-            words: FIRST_WORDS.map(str::to_owned).into(),
-            recent_words: [0; RECENT_WORDS],
-            examples: HashMap::new(),
+            random: Random { state: 0 },
+            vocabulary: Vocabulary {
+                words: FIRST_WORDS.map(str::to_owned).into(),
+                recent_words: [0; RECENT_WORDS],
+                examples: HashMap::new(),
+            },
+            current_attempt: AttemptState::default(),
         }
     }
 
@@ -174,27 +210,34 @@ impl<'a> Search<'a> {
 
     /// A short attempt to give the value this validity.
     pub(super) fn repair(&mut self, schema: Node<'a>, value: &mut Value, wants_valid: bool) -> Result<(), SchemaError> {
-        self.remaining = SHORTEST_ATTEMPT;
+        self.current_attempt.remaining = SHORTEST_ATTEMPT;
         self.make(schema, value, Validity::of(wants_valid))
+    }
+
+    /// A random one of the routes, or sometimes only its start.
+    fn choose_route<'r>(&mut self, routes: &'r [Vec<Step>]) -> &'r [Step] {
+        let route = &routes[self.random.below(routes.len())];
+        let length = if self.random.one_in(4) { self.random.below(route.len() + 1) } else { route.len() };
+        &route[..length]
     }
 
     /// Changes a random value until only the writer accepts it. `None` if that takes more than [`TURNS`] changes.
     fn attempt(&mut self, reader: Node<'a>, writer: Node<'a>, route: &[Step]) -> Result<Option<Value>, SchemaError> {
         let mut document = self.any_value();
-        if self.one_in(3) {
+        if self.random.one_in(3) {
             // Violating the writer can add members that only the writer mentions. The turns below repair the violation.
             self.satisfy(writer, &mut document)?;
             self.violate(writer, &mut document, route)?;
         }
 
-        let makes_random_changes = self.one_in(2);
+        let makes_random_changes = self.random.one_in(2);
         for _ in 0..TURNS {
             let writer_accepts = self.validator.accepts(writer, &document)?;
             if writer_accepts && !self.validator.accepts(reader, &document)? {
                 return Ok(Some(document));
             }
 
-            if makes_random_changes && !self.one_in(3) {
+            if makes_random_changes && !self.random.one_in(3) {
                 self.disturb(&mut document)?;
             } else if writer_accepts {
                 self.violate(reader, &mut document, route)?;
@@ -205,19 +248,6 @@ impl<'a> Search<'a> {
         Ok(None)
     }
 
-    /// A pseudo-random number in `0..limit`, from the generator SplitMix64. `limit` must not be 0.
-    fn below(&mut self, limit: usize) -> usize {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % limit as u64) as usize
-    }
-
-    /// Returns true for one of this many calls, on average.
-    fn one_in(&mut self, calls: usize) -> bool {
-        self.below(calls) == 0
-    }
-
     /// A random one of the items. `None` if there are none.
     fn choose<T>(&mut self, items: impl IntoIterator<Item = T>) -> Result<Option<T>, SchemaError> {
         let mut items: Vec<_> = items.into_iter().collect();
@@ -225,19 +255,13 @@ impl<'a> Search<'a> {
         if items.is_empty() {
             return Ok(None);
         }
-        Ok(Some(items.swap_remove(self.below(items.len()))))
-    }
-
-    fn shuffle<T>(&mut self, items: &mut [T]) {
-        for index in 1..items.len() {
-            items.swap(index, self.below(index + 1));
-        }
+        Ok(Some(items.swap_remove(self.random.below(items.len()))))
     }
 
     /// Charges the budget for new values of this total [`weight`]. Their memory is released when the attempt ends.
     fn hold(&mut self, weight: usize) -> Result<(), SchemaError> {
         self.validator.budget.spend(2 * weight)?;
-        self.held_bytes += weight * VALUE_BYTES;
+        self.current_attempt.held_bytes += weight * VALUE_BYTES;
         self.validator.budget.reserve(weight * VALUE_BYTES)
     }
 
@@ -265,19 +289,25 @@ fn route(path: &str) -> Vec<Step> {
             argument.push(segment);
         }
 
-        match keyword {
-            "properties" => steps.push(Step::Property(argument.join("/"))),
-            "patternProperties" => steps.push(Step::Matching(argument.join("/"))),
-            "additionalProperties" | "unevaluatedProperties" => steps.push(Step::OtherProperty),
-            "items" | "unevaluatedItems" => match argument.concat().parse() {
-                Ok(index) => steps.push(Step::Item(index)),
-                Err(_) => steps.push(Step::AnyItem),
-            },
-            // The other keywords add no step.
-            _ => {}
+        if let Some(step) = step_for(keyword, &argument) {
+            steps.push(step);
         }
     }
     steps
+}
+
+/// The step for a keyword and the segments that follow it in a path. `None` if the keyword selects no property or item.
+fn step_for(keyword: &str, argument: &[&str]) -> Option<Step> {
+    match keyword {
+        "properties" => Some(Step::Property(argument.join("/"))),
+        "patternProperties" => Some(Step::Matching(argument.join("/"))),
+        "additionalProperties" | "unevaluatedProperties" => Some(Step::OtherProperty),
+        "items" | "unevaluatedItems" => match argument.concat().parse() {
+            Ok(index) => Some(Step::Item(index)),
+            Err(_) => Some(Step::AnyItem),
+        },
+        _ => None,
+    }
 }
 
 fn is_keyword(segment: &str) -> bool {

@@ -17,7 +17,7 @@ use crate::budget::{BYTES_PER_HASH_STEP, BYTES_PER_LOOKUP_STEP};
 use crate::json::by_keyword::all;
 use crate::json::compatibility::{ENTRY_BYTES, KEYWORDS_STEPS, too_deep};
 use crate::json::documents::address;
-use crate::json::members::item_keywords;
+use crate::json::members::item_schema;
 use crate::json::node::{DEPENDENCIES, Node, REFERENCE_KEYWORDS};
 use crate::json::patterns::{Match, Patterns};
 use crate::json::scalars::{self, Types, weight};
@@ -44,6 +44,10 @@ pub(super) struct CountLimits {
 }
 
 impl CountLimits {
+    pub(super) fn exactly(count: usize) -> Self {
+        Self { min: count, max: count }
+    }
+
     fn allow(self, count: usize) -> bool {
         (self.min..=self.max).contains(&count)
     }
@@ -133,7 +137,8 @@ pub(super) struct ScopeEntry<'a> {
 
 impl<'a> Validator<'a> {
     pub(super) fn accepts(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
-        self.accepts_and_marks(schema, value, &mut [])
+        let no_marks: &mut [Evaluation] = &mut [];
+        self.accepts_and_marks(schema, value, no_marks)
     }
 
     /// Adds a schema to the scope, and reserves memory for lists of its subschemas. Returns these bytes, for [`Self::leave`].
@@ -195,17 +200,14 @@ impl<'a> Validator<'a> {
 
     /// Checks the keywords without subschemas.
     fn accepts_itself(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
-        let items_to_compare = match value {
-            Value::Array(items) if *schema.keyword("uniqueItems") == true => items.as_slice(),
-            _ => &[],
-        };
+        let unique_items = if *schema.keyword("uniqueItems") == true { value.as_array() } else { None };
         // The search for duplicates compares each item with the rest of the array.
-        let duplicate_steps = if items_to_compare.is_empty() { 0 } else { items_to_compare.len() * weight(value) };
+        let duplicate_steps = unique_items.map_or(0, |items| items.len() * weight(value));
         self.budget.spend(duplicate_steps)?;
 
         Ok(self.accepts_kind(schema, value)?
             && size_limits(schema, value).allow(size(value))
-            && !has_duplicates(items_to_compare)
+            && unique_items.is_none_or(|items| !has_duplicates(items))
             && self.missing_names(schema, value)?.is_empty())
     }
 
@@ -383,33 +385,38 @@ impl<'a> Validator<'a> {
         key: &Key,
         evaluation: Evaluation,
     ) -> Result<Vec<Node<'a>>, SchemaError> {
-        let (declared_schema, rest_keyword) = match key {
-            Key::Name(name) => (schema.keyword("properties").get(name), "additionalProperties"),
-            Key::Index(index) => {
-                let (prefix_keyword, rest_keyword) = item_keywords(schema);
-                (schema.items_of(prefix_keyword).get(*index), rest_keyword)
-            }
-        };
-        let mut subschemas = Vec::from_iter(declared_schema.map(|declared_schema| schema.with(declared_schema)));
-
         self.budget.spend(MEMBER_STEPS)?;
-        if let Key::Name(name) = key {
-            self.budget.spend(name.len() / BYTES_PER_LOOKUP_STEP)?;
-            for (pattern, subschema) in schema.entries("patternProperties") {
-                if self.matches(pattern, name)? {
-                    subschemas.push(subschema);
-                }
+        let mut subschemas = match key {
+            Key::Name(name) => self.property_schemas(schema, name)?,
+            Key::Index(index) => Vec::from_iter(item_schema(schema, *index)),
+        };
+
+        if subschemas.is_empty()
+            && evaluation == Evaluation::Unevaluated
+            && let Some(unevaluated) = schema.child(key.unevaluated_keyword())
+        {
+            subschemas.push(unevaluated);
+        }
+        Ok(subschemas)
+    }
+
+    /// The subschemas for a property from `properties` and `patternProperties`, or else from `additionalProperties`.
+    fn property_schemas(&mut self, schema: Node<'a>, name: &str) -> Result<Vec<Node<'a>>, SchemaError> {
+        self.budget.spend(name.len() / BYTES_PER_LOOKUP_STEP)?;
+        let mut subschemas = Vec::new();
+        if let Some(declared_schema) = schema.keyword("properties").get(name) {
+            subschemas.push(schema.with(declared_schema));
+        }
+        for (pattern, subschema) in schema.entries("patternProperties") {
+            if self.matches(pattern, name)? {
+                subschemas.push(subschema);
             }
         }
 
-        if subschemas.is_empty() {
-            if let Some(additional) = schema.child(rest_keyword) {
-                subschemas.push(additional);
-            } else if evaluation == Evaluation::Unevaluated
-                && let Some(unevaluated) = schema.child(key.unevaluated_keyword())
-            {
-                subschemas.push(unevaluated);
-            }
+        if subschemas.is_empty()
+            && let Some(additional) = schema.child("additionalProperties")
+        {
+            subschemas.push(additional);
         }
         Ok(subschemas)
     }

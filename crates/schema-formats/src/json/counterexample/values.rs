@@ -6,8 +6,8 @@
 //! For example, `"maximum": 10` suggests numbers such as 9, 10, 10.001 and 11. The patterns `^id` and `_ms$` suggest the words `id`
 //! and `_ms`, from which the name `id_ms` is built that matches both.
 //!
-//! `one_in(n)` is true with a chance of 1 in n, and `below(n)` is a random number under n. `spend` and `reserve` charge the request's
-//! budget for work and memory, and `copy` is a clone that does so too.
+//! `spend` and `reserve` charge the request's budget for work and memory, and `copy` is a clone that does so too.
+//! `accepts_kind` checks only the keywords about a value as a whole, such as `type`, bounds and `pattern`.
 
 use indexmap::IndexSet;
 use serde_json::{Value, json};
@@ -19,6 +19,8 @@ use crate::json::by_keyword::all;
 use crate::json::node::{DEPENDENCIES, Node};
 use crate::json::scalars::{Types, listed_values};
 
+/// The minimum length of a text whose length does not matter.
+pub(super) const ANY_LENGTH: usize = 0;
 /// At most this many listed values of a schema become candidates.
 const MAX_LISTED: usize = 256;
 /// Longest text that is built (bytes).
@@ -102,45 +104,64 @@ fn word_triple(words: &IndexSet<String>, position: usize) -> String {
 impl<'a> Search<'a> {
     pub(super) fn any_value(&mut self) -> Value {
         let mut values = simple_values();
-        values.swap_remove(self.below(values.len()))
+        values.swap_remove(self.random.below(values.len()))
     }
 
     /// Replaces a value by one with the validity `goal`, judged by the keywords without subschemas. The value stays if none is found.
     pub(super) fn replace(&mut self, schema: Node<'a>, value: &mut Value, goal: Validity) -> Result<(), SchemaError> {
         let mut generated_values = simple_values();
         generated_values.extend(self.near_limits(schema, value)?);
-        let enum_values = match goal {
-            Validity::Valid => listed_values(schema).unwrap_or_default(),
-            Validity::Invalid => &[],
-        };
-        let mut candidates: Vec<_> = self.random_window(enum_values).iter().chain(&generated_values).collect();
-        self.shuffle(&mut candidates);
-
         match goal {
-            Validity::Valid => {
-                // The search wants a value that satisfies one schema and fails another. So three out of four repairs prefer a
-                // value that still fails the schema that was violated last.
-                if let Some(violated_schema) = self.violated
-                    && !self.one_in(4)
-                {
-                    self.replace_keeping_violation(schema, violated_schema, value, &candidates)
-                } else {
-                    self.replace_by_first(schema, goal, value, &candidates)
-                }
-            }
-            Validity::Invalid => {
-                self.replace_by_first(schema, goal, value, &candidates)?;
-                self.violated = Some(schema);
-                Ok(())
-            }
+            Validity::Valid => self.replace_by_valid(schema, value, &generated_values),
+            Validity::Invalid => self.replace_by_invalid(schema, value, &generated_values),
         }
+    }
+
+    fn replace_by_valid(
+        &mut self,
+        schema: Node<'a>,
+        value: &mut Value,
+        generated_values: &[Value],
+    ) -> Result<(), SchemaError> {
+        let enum_values = listed_values(schema).unwrap_or_default();
+        let candidates = self.shuffled_candidates(enum_values, generated_values);
+
+        // The search wants a value that satisfies one schema and fails another. So three out of four repairs prefer a
+        // value that still fails the schema that was violated last.
+        if let Some(violated_schema) = self.current_attempt.violated
+            && !self.random.one_in(4)
+        {
+            self.replace_keeping_violation(schema, violated_schema, value, &candidates)
+        } else {
+            self.replace_by_first(schema, Validity::Valid, value, &candidates)
+        }
+    }
+
+    fn replace_by_invalid(
+        &mut self,
+        schema: Node<'a>,
+        value: &mut Value,
+        generated_values: &[Value],
+    ) -> Result<(), SchemaError> {
+        let no_enum_values: &[Value] = &[];
+        let candidates = self.shuffled_candidates(no_enum_values, generated_values);
+        self.replace_by_first(schema, Validity::Invalid, value, &candidates)?;
+        self.current_attempt.violated = Some(schema);
+        Ok(())
+    }
+
+    /// Up to [`MAX_LISTED`] of the `enum_values`, and all `generated_values`, in random order.
+    fn shuffled_candidates<'v>(&mut self, enum_values: &'v [Value], generated_values: &'v [Value]) -> Vec<&'v Value> {
+        let mut candidates: Vec<_> = self.random_window(enum_values).iter().chain(generated_values).collect();
+        self.random.shuffle(&mut candidates);
+        candidates
     }
 
     /// [`MAX_LISTED`] consecutive values from a random position, or all values if there are no more than that.
     fn random_window<'v>(&mut self, values: &'v [Value]) -> &'v [Value] {
         let length = values.len().min(MAX_LISTED);
         let last_start = values.len() - length;
-        let start = self.below(last_start + 1);
+        let start = self.random.below(last_start + 1);
         &values[start..start + length]
     }
 
@@ -197,7 +218,8 @@ impl<'a> Search<'a> {
         let mut candidates: IndexSet<_> = simple_values().into_iter().filter(is_wanted).collect();
         for schema in schemas {
             let enum_values = listed_values(*schema).unwrap_or_default();
-            let boundary_values = self.near_limits(*schema, &Value::Null)?;
+            let no_current_value = Value::Null;
+            let boundary_values = self.near_limits(*schema, &no_current_value)?;
             self.validator.budget.spend(enum_values.len() / LISTED_VALUES_PER_STEP + 2 * boundary_values.len())?;
             for value in enum_values.iter().filter(|value| is_wanted(value)).take(MAX_LISTED) {
                 candidates.insert(self.copy(value)?);
@@ -218,7 +240,7 @@ impl<'a> Search<'a> {
     ) -> Result<Vec<String>, SchemaError> {
         let mut words = IndexSet::from(FIRST_WORDS.map(str::to_owned));
         for (pattern, _) in patterns.iter().filter(|(_, must_match)| *must_match) {
-            words.insert(self.text_for(pattern, 0)?);
+            words.insert(self.text_for(pattern, ANY_LENGTH)?);
         }
         for (pattern, _) in patterns {
             self.validator.budget.spend(1 + pattern.len())?;
@@ -261,15 +283,9 @@ impl<'a> Search<'a> {
 
     /// A text that probably matches the pattern, with at least this length. The text is also remembered as a word.
     pub(super) fn text_for(&mut self, pattern: &'a str, min_length: usize) -> Result<String, SchemaError> {
-        let key = ExampleKey { pattern, least_length: min_length, variant: self.below(VARIANTS) };
+        let key = ExampleKey { pattern, least_length: min_length, variant: self.random.below(VARIANTS) };
         self.validator.budget.spend(5 + (pattern.len() + min_length) / TEXT_BYTES_PER_STEP)?;
-        if !self.examples.contains_key(&key) {
-            let example = self.validator.patterns.example(pattern, min_length, key.variant)?;
-            self.validator.budget.reserve(TEXT_ENTRY_BYTES + example.as_ref().map_or(0, String::len))?;
-            self.examples.insert(key, example);
-        }
-
-        let text = match self.examples[&key].clone() {
+        let text = match self.cached_example(key)? {
             Some(example) => example,
             // Without an example, a random half of the pattern's words may match.
             None => self.random_words_of(pattern),
@@ -278,10 +294,20 @@ impl<'a> Search<'a> {
         Ok(text)
     }
 
+    /// A text that matches the key's pattern. `None` if none was found.
+    fn cached_example(&mut self, key: ExampleKey<'a>) -> Result<Option<String>, SchemaError> {
+        if !self.vocabulary.examples.contains_key(&key) {
+            let example = self.validator.patterns.example(key.pattern, key.least_length, key.variant)?;
+            self.validator.budget.reserve(TEXT_ENTRY_BYTES + example.as_ref().map_or(0, String::len))?;
+            self.vocabulary.examples.insert(key, example);
+        }
+        Ok(self.vocabulary.examples[&key].clone())
+    }
+
     fn random_words_of(&mut self, pattern: &str) -> String {
         let mut text = String::new();
         for word in words_of(pattern) {
-            if self.one_in(2) {
+            if self.random.one_in(2) {
                 text.push_str(word);
             }
         }
@@ -298,7 +324,7 @@ impl<'a> Search<'a> {
             }
             if let Some((pattern, _)) = self.choose(schema.entries("patternProperties"))? {
                 // `text_for` remembers the text that it builds.
-                self.text_for(pattern, 0)?;
+                self.text_for(pattern, ANY_LENGTH)?;
             }
         }
         Ok(())
@@ -307,28 +333,33 @@ impl<'a> Search<'a> {
     /// Adds a word for later names. It also replaces a random one of the recent words.
     fn remember(&mut self, word: &str) -> Result<(), SchemaError> {
         self.validator.budget.spend(2 + word.len() / BYTES_PER_LOOKUP_STEP)?;
-        if !self.words.contains(word) {
+        if !self.vocabulary.words.contains(word) {
             self.validator.budget.reserve(TEXT_ENTRY_BYTES + word.len())?;
         }
 
-        let slot = self.below(RECENT_WORDS);
-        let (word_index, _) = self.words.insert_full(word.to_owned());
-        self.recent_words[slot] = word_index;
+        let slot = self.random.below(RECENT_WORDS);
+        let (word_index, _) = self.vocabulary.words.insert_full(word.to_owned());
+        self.vocabulary.recent_words[slot] = word_index;
         Ok(())
     }
 
     /// Joins one to three random words. A name may need several words to match two patterns, or one and not another.
     pub(super) fn any_name(&mut self) -> Result<String, SchemaError> {
         let mut name = String::new();
-        let word_count = WORD_COUNTS[self.below(WORD_COUNTS.len())];
+        let word_count = WORD_COUNTS[self.random.below(WORD_COUNTS.len())];
         for _ in 0..word_count {
-            // Half of the words are recent ones.
-            let any_index = self.below(self.words.len());
-            let slot = self.below(2 * RECENT_WORDS);
-            let index = if slot < RECENT_WORDS { self.recent_words[slot] } else { any_index };
-            name.push_str(&self.words[index]);
+            let index = self.random_word_index();
+            name.push_str(&self.vocabulary.words[index]);
         }
         self.validator.budget.spend(name.len() / TEXT_BYTES_PER_STEP)?;
         Ok(name)
+    }
+
+    /// The index of a random word. Half of the time, it is a recent one.
+    fn random_word_index(&mut self) -> usize {
+        let any_index = self.random.below(self.vocabulary.words.len());
+        // Only half of these slots exist.
+        let slot = self.random.below(2 * RECENT_WORDS);
+        self.vocabulary.recent_words.get(slot).copied().unwrap_or(any_index)
     }
 }

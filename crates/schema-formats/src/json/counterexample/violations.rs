@@ -2,11 +2,17 @@
 //!
 //! A *member* is a property or an item. A *route* is a list of steps from a value to the nested member that should fail. Until the
 //! route ends, the search only tries violations that descend into a subschema, and hands the route on to them.
+//!
+//! These methods of the search come from other files:
+//! - `satisfy` tries to make a value valid, and `make` to give it a chosen validity.
+//! - `insert` adds a member unless it exists, and `resize` adds or removes members.
+//! - `choose` picks a random item, and `copy` is a clone that charges the budget.
 
 use serde_json::{Value, json};
 
 use super::changes::{Changed, MAX_ADDED_MEMBERS, member_at, remove};
 use super::validator::{CountLimits, Evaluation, Key, contains_limits, size, size_limits};
+use super::values::ANY_LENGTH;
 use super::{Search, Step, Validity};
 use crate::SchemaError;
 use crate::json::documents::address;
@@ -41,9 +47,10 @@ enum Violation<'a> {
 impl<'a> Search<'a> {
     /// Tries violations in random order until the schema refuses the value. `route` leads to the member that should fail.
     pub(super) fn violate(&mut self, schema: Node<'a>, value: &mut Value, route: &[Step]) -> Changed {
+        // `change` skips the closure if the value is invalid already, or if the attempt has reached its limits.
         self.change(schema, Validity::Invalid, value, |this, value| {
             let mut violations = this.violations(schema, value, route.is_empty())?;
-            this.shuffle(&mut violations);
+            this.random.shuffle(&mut violations);
 
             for violation in violations {
                 let mut candidate = this.copy(value)?;
@@ -52,8 +59,8 @@ impl<'a> Search<'a> {
                     *value = candidate;
                     break;
                 }
-                // The attempt may work on no more subschemas.
-                if this.remaining == 0 {
+                let is_attempt_used_up = this.current_attempt.remaining == 0;
+                if is_attempt_used_up {
                     break;
                 }
             }
@@ -136,13 +143,13 @@ impl<'a> Search<'a> {
             *value = json!([]);
         }
         let Some(wanted_count) = self.number_outside(contains_limits(schema))? else { return Ok(()) };
-        self.set_contained(contained, value, |_| wanted_count)
+        self.set_contained(contained, value, CountLimits::exactly(wanted_count))
     }
 
     /// Gives the value too few or too many members, and a repeated item if the schema forbids that.
     fn violate_size(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
         if !value.is_array() && !value.is_object() {
-            *value = if self.one_in(2) { json!([]) } else { json!({}) };
+            *value = if self.random.one_in(2) { json!([]) } else { json!({}) };
         }
 
         if *schema.keyword("uniqueItems") == true
@@ -180,7 +187,7 @@ impl<'a> Search<'a> {
     fn next_key(&mut self, schema: Node<'a>, value: &Value, route: &[Step]) -> Result<Option<Key>, SchemaError> {
         /// A random index may also lie this far behind the items that exist or have their own subschemas.
         const EXTRA_INDEXES: usize = 3;
-        let any_index = self.below(prefix_length(schema).max(size(value)) + EXTRA_INDEXES);
+        let any_index = self.random.below(prefix_length(schema).max(size(value)) + EXTRA_INDEXES);
         let key = match route.first() {
             Some(Step::Property(name)) => Key::Name(name.clone()),
             Some(Step::Matching(step_pattern)) => {
@@ -198,11 +205,11 @@ impl<'a> Search<'a> {
 
     /// A text for the pattern. Half of the time it gets a random prefix or suffix, so that it may match other patterns too.
     fn name_for_pattern(&mut self, pattern: &'a str) -> Result<String, SchemaError> {
-        let mut pieces = vec![self.text_for(pattern, 0)?];
-        if self.one_in(2) {
+        let mut pieces = vec![self.text_for(pattern, ANY_LENGTH)?];
+        if self.random.one_in(2) {
             pieces.push(self.any_name()?);
         }
-        self.shuffle(&mut pieces);
+        self.random.shuffle(&mut pieces);
         Ok(pieces.concat())
     }
 
@@ -211,12 +218,14 @@ impl<'a> Search<'a> {
         let Some(key) = self.next_key(schema, value, route)? else { return Ok(()) };
         self.insert(value, &key)?;
 
+        // The member counts as unevaluated, so that `unevaluatedProperties` or `unevaluatedItems` can be its subschema.
         let subschemas = self.validator.applying(schema, &key, Evaluation::Unevaluated)?;
         let Some(subschema) = self.choose(subschemas)? else { return Ok(()) };
         let Some(member) = member_at(value, &key) else { return Ok(()) };
 
         // The member is made valid first, so that it has its required properties and fails only where the route ends.
         self.satisfy(subschema, member)?;
-        self.violate(subschema, member, route.get(1..).unwrap_or_default())
+        let rest_of_route = route.get(1..).unwrap_or_default();
+        self.violate(subschema, member, rest_of_route)
     }
 }

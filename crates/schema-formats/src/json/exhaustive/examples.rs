@@ -15,8 +15,8 @@
 //! `a` has a member that fails `integer`, and none that fails `number`. The query for that member yields 0.5, so the document is
 //! `{"a": 0.5}`.
 //!
-//! The methods call each other in this order: `value`, `value_as` (one type), `container` (an object or array), `contents` (all its
-//! groups), `members` (one group), `member`, and then `value` again.
+//! The main methods call each other in this order: `value`, `value_as` (one type), `container` (an object or array), `contents` (all
+//! its groups), `members` (one group), `member`, and then `value` again.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, HashMap};
 use indexmap::IndexMap;
 use serde_json::Value;
 
-use super::formulas::{AtomValue, Term, Verdict};
+use super::formulas::{AtomValue, Solution, Term, Verdict};
 use super::translation::{Atom, Group, Translation};
 use super::{BYTES_PER_STEP, Literal, MAX_LEVELS, Query, Search, Statement};
 use crate::json::counterexample;
@@ -84,9 +84,9 @@ pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget
 }
 
 enum QueryState {
+    InProgress,
     Solved(Value),
-    /// The query has failed or is in progress. Treating both alike ends recursion.
-    Unsolved,
+    Failed,
 }
 
 struct Builder<'a> {
@@ -106,34 +106,41 @@ impl<'a> Builder<'a> {
         query.normalize(self.search.comparison.budget)?;
         match self.known.get(&query) {
             Some(QueryState::Solved(cached_value)) => return Ok(Some(self.values.copy(cached_value)?)),
-            Some(QueryState::Unsolved) => return Ok(None),
+            // Giving up on a query that recurs inside itself ends the recursion.
+            Some(QueryState::InProgress | QueryState::Failed) => return Ok(None),
             None => {}
         }
         if self.levels == MAX_LEVELS {
             return Ok(None);
         }
 
-        let (cache_index, _) = self.known.insert_full(query.clone(), QueryState::Unsolved);
+        let (cache_index, _) = self.known.insert_full(query.clone(), QueryState::InProgress);
+        let Some(value) = self.uncached_value(&query)? else {
+            self.known.insert(query, QueryState::Failed);
+            return Ok(None);
+        };
+
+        self.forget_unsolved_from(cache_index)?;
+        self.known.insert(query, QueryState::Solved(self.values.copy(&value)?));
+        Ok(Some(value))
+    }
+
+    fn uncached_value(&mut self, query: &Query) -> Built<Value> {
         // A query may contradict itself, by asking for a value that satisfies A and fails B although A implies B.
         let is_member = self.levels > 0;
-        if is_member && self.search.has_implied_failure(&query)? {
+        if is_member && self.search.has_implied_failure(query)? {
             return Ok(None);
         }
 
         self.levels += 1;
         let mut example = None;
         for json_type in Types::ALL.each() {
-            example = self.value_as(json_type, &query)?;
+            example = self.value_as(json_type, query)?;
             if example.is_some() {
                 break;
             }
         }
         self.levels -= 1;
-
-        if let Some(value) = &example {
-            self.forget_unsolved_from(cache_index)?;
-            self.known.insert(query, QueryState::Solved(self.values.copy(value)?));
-        }
         Ok(example)
     }
 
@@ -183,13 +190,13 @@ impl<'a> Builder<'a> {
 
         // The solver proposes solutions. `Reject` makes it try another one. `Accept` makes it extend a partial solution, or stop at a
         // complete one. Its own result is of no interest: the closure leaves the value in `example`.
-        translation.formulas.is_satisfiable(goal, budget, |atom_values, is_complete| {
+        translation.formulas.is_satisfiable(goal, budget, |atom_values, solution| {
             budget.spend(atom_values.len())?;
             let Some(groups) = statements_by_group(translation, atom_values) else { return Ok(Verdict::Reject) };
             let Some(contents) = self.contents(json_type, groups, translation, &mut name_cache)? else {
                 return Ok(Verdict::Reject);
             };
-            if !is_complete {
+            if solution == Solution::Partial {
                 return Ok(Verdict::Accept);
             }
 
@@ -242,11 +249,12 @@ impl<'a> Builder<'a> {
         // The query for one member that counts towards all lower bounds at once.
         let mut combined_query = base_query.clone();
         combined_query.holding.extend(lower_bounds.iter().flat_map(|bound| bound.literals));
-        if matches!(group, Group::One(_)) {
+        let is_single_member = matches!(group, Group::One(_));
+        if is_single_member {
             return Ok(self.value(combined_query)?.map(|value| vec![value]));
         }
 
-        // Such a member is the best way to stay below upper bounds, so it is tried first. The upper bounds with a count of 1 are
+        // Such a member is the best way to stay below upper bounds, so it is tried first. An upper bound that allows no member is
         // already part of `base_query`.
         let upper_bounds: Vec<_> = false_statements.iter().filter(|statement| statement.count > 1).collect();
         let mut members = Vec::new();

@@ -68,6 +68,15 @@ pub(super) struct AtomValue {
     pub(super) is_true: bool,
 }
 
+/// How far the values that the search proposes have got.
+#[derive(PartialEq, Eq)]
+pub(super) enum Solution {
+    /// More guesses are needed.
+    Partial,
+    /// The values are enough to make the goal true.
+    Complete,
+}
+
 /// The caller's answer to the values that the search proposes.
 #[derive(PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -135,12 +144,12 @@ impl Formulas {
 
     /// Whether some values of the atoms make `goal` true and are accepted by `judge`.
     ///
-    /// `judge` gets the atoms that are decided so far, and whether they are *complete*: enough to make `goal` true.
+    /// `judge` gets the atoms that are decided so far: before each guess, and when they are complete.
     pub(super) fn is_satisfiable(
         &self,
         goal: Term,
         budget: &Budget,
-        mut judge: impl FnMut(&[AtomValue], bool) -> Result<Verdict, SchemaError>,
+        mut judge: impl FnMut(&[AtomValue], Solution) -> Result<Verdict, SchemaError>,
     ) -> Result<bool, SchemaError> {
         let mut initial_values = vec![None; self.gates.len()];
         goal.set(&mut initial_values, true);
@@ -154,8 +163,8 @@ impl Formulas {
             }
 
             let next_guess = self.undecided(&values);
-            let is_complete = next_guess.is_none();
-            let verdict = judge(&self.decided_atoms(&values), is_complete)?;
+            let solution = if next_guess.is_some() { Solution::Partial } else { Solution::Complete };
+            let verdict = judge(&self.decided_atoms(&values), solution)?;
             if verdict == Verdict::Reject {
                 continue;
             }
@@ -202,8 +211,9 @@ impl Formulas {
             budget.spend(2 + self.size / SIZE_PER_STEP)?;
             let decided_before = decided_count(values);
 
-            // One pass goes from the outputs to the inputs, and one goes back.
-            for index in (0..self.gates.len()).rev().chain(0..self.gates.len()) {
+            let towards_inputs = (0..self.gates.len()).rev();
+            let towards_outputs = 0..self.gates.len();
+            for index in towards_inputs.chain(towards_outputs) {
                 let propagation = self.propagate_gate(index, values);
                 if propagation == Propagation::Contradiction {
                     return Ok(Propagation::Contradiction);

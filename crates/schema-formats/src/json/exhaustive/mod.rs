@@ -64,6 +64,13 @@ struct Statement<'l> {
     is_true: bool,
 }
 
+impl Statement<'_> {
+    /// Whether this says that not even one member has the literals.
+    fn allows_no_member(&self) -> bool {
+        !self.is_true && self.count == 1
+    }
+}
+
 /// Says whether a value satisfies those keywords of a schema that have no subschemas.
 struct KeywordStatement<'a> {
     schema: Node<'a>,
@@ -125,7 +132,7 @@ impl Query {
     /// The conditions on every member of a group. If "at least one member has these literals" is false, each member excludes them.
     fn for_each_member(statements: &[Statement<'_>]) -> Self {
         let mut query = Self::default();
-        for statement in statements.iter().filter(|statement| !statement.is_true && statement.count == 1) {
+        for statement in statements.iter().filter(|statement| statement.allows_no_member()) {
             query.exclude(statement.literals);
         }
         query
@@ -196,17 +203,19 @@ impl<'a> Search<'a> {
         }
 
         self.comparison.budget.spend(NUMBERING_STEPS + 2 * scalars::weight(schema.value))?;
-        let new_number = self.schemas.len();
-        let first_with_same_json = *self.by_text.entry(schema.value).or_insert(new_number);
-        let is_json_known = first_with_same_json != new_number;
-
         // Equal JSON is not enough, because its references may have different targets.
-        let number = if is_json_known && self.are_equivalent(schema, self.schemas[first_with_same_json])? {
-            first_with_same_json
-        } else {
-            self.schemas.push(schema);
-            new_number
+        let first_with_same_json = self.by_text.get(&schema.value).copied();
+        let number = match first_with_same_json {
+            Some(first) if self.are_equivalent(schema, self.schemas[first])? => first,
+            _ => {
+                self.schemas.push(schema);
+                self.schemas.len() - 1
+            }
         };
+
+        if first_with_same_json.is_none() {
+            self.by_text.insert(schema.value, number);
+        }
         self.numbers.insert(address(schema.value), number);
         Ok(number)
     }
@@ -234,15 +243,18 @@ impl<'a> Search<'a> {
         }
 
         self.open.push(query.clone());
-        let mut is_possible = false;
-        for json_type in Types::ALL.each() {
-            if self.is_possible_as(json_type, &query)? {
-                is_possible = true;
-                break;
-            }
-        }
+        let is_possible = self.is_possible_as_any_type(&query)?;
         self.open.pop();
         Ok(is_possible)
+    }
+
+    fn is_possible_as_any_type(&mut self, query: &Query) -> Result<bool, SchemaError> {
+        for json_type in Types::ALL.each() {
+            if self.is_possible_as(json_type, query)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the query contradicts itself: the value has to satisfy a schema A and fail a schema B, although A implies B.
@@ -262,10 +274,12 @@ impl<'a> Search<'a> {
     /// Solves the query's formula for one type, and rejects the solutions whose statements no real value can meet.
     fn is_possible_as(&mut self, json_type: Types, query: &Query) -> Result<bool, SchemaError> {
         let budget = self.comparison.budget;
+        // `goal` is the formula for "a value of this type fits the query". `translation` says what its atoms (variables) mean.
         let (goal, translation) = Translation::of(self, json_type, query)?;
 
         let mut group_results = HashMap::new();
-        translation.formulas.is_satisfiable(goal, budget, |values, _is_complete| {
+        // The solver calls the closure for partial and for complete solutions, which are checked alike.
+        translation.formulas.is_satisfiable(goal, budget, |values, _| {
             budget.spend(values.len())?;
             let Statements { keywords, groups } = Statements::of(&translation, values);
             let is_possible =
@@ -353,13 +367,11 @@ impl<'a> Search<'a> {
 /// Whether a value of this type may meet all statements about the keywords without subschemas.
 fn keywords_fit(statements: &[KeywordStatement<'_>], json_type: Types, budget: &Budget) -> Result<bool, SchemaError> {
     let steps: usize = statements.iter().map(|statement| STATEMENT_STEPS + scalars::steps(statement.schema)).sum();
-    let satisfied_schemas =
-        statements.iter().filter(|statement| statement.is_satisfied).map(|statement| statement.schema);
     // Each statement is read once, and compared with each satisfied schema.
-    budget.spend(steps * (1 + satisfied_schemas.clone().count()))?;
+    budget.spend(steps * (1 + satisfied_schemas(statements).count()))?;
 
     // Null, the booleans and an `enum` have only a few values. One of those has to meet all statements.
-    let only_values = json_type.values().or_else(|| satisfied_schemas.clone().find_map(scalars::listed_values));
+    let only_values = json_type.values().or_else(|| satisfied_schemas(statements).find_map(scalars::listed_values));
     if let Some(values) = only_values {
         budget.spend(steps * values.len() / VALUE_CHECKS_PER_COMPARISON)?;
         let mut candidates = values.iter().filter(|value| json_type.has(Types::of_value(value)));
@@ -370,11 +382,15 @@ fn keywords_fit(statements: &[KeywordStatement<'_>], json_type: Types, budget: &
 
     // No failed schema may follow from a satisfied one: a number cannot satisfy `minimum: 5` and fail `minimum: 3`.
     for failure in statements.iter().filter(|statement| !statement.is_satisfied) {
-        if satisfied_schemas.clone().any(|premise| scalars::is_compatible(failure.schema, premise, json_type)) {
+        if satisfied_schemas(statements).any(|premise| scalars::is_compatible(failure.schema, premise, json_type)) {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+fn satisfied_schemas<'a>(statements: &[KeywordStatement<'a>]) -> impl Iterator<Item = Node<'a>> {
+    statements.iter().filter(|statement| statement.is_satisfied).map(|statement| statement.schema)
 }
 
 /// Whether the value meets each of the statements that can be decided.

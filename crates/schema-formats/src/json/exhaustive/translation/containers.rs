@@ -2,7 +2,8 @@
 //!
 //! A [`Term`] is a formula that is true or false for a value. `self.all` is AND, `self.any` is OR, and `!` is NOT. The basic term is
 //! `self.members(group, conditions, n)`: "the group has at least n members that meet the conditions". `self.only` is the type of the
-//! value, and `self.spend` charges the budget for work.
+//! value, and `self.spend` charges the budget for work. `self.schema` builds the term for "the value satisfies this schema".
+//! `self.result` has the tables of names and patterns that groups refer to by index, and `self.prefix` is the prefix's length.
 //!
 //! - A *member* is a property or an item. The *prefix* of an array is the items with subschemas of their own.
 //! - A [`Group`] is a set of members that all schemas treat alike: `One` named property or item of the prefix, or the `Others` that
@@ -251,7 +252,7 @@ impl<'a> Translator<'_, 'a> {
         for (index, evaluator) in evaluators.iter().enumerate() {
             // The first evaluator is the schema itself. A nested one with the same keyword evaluates every member.
             let is_nested = index > 0;
-            let evaluates_all = Term::constant(is_nested && evaluator.schema.get(keyword).is_some());
+            let evaluates_all = is_nested && evaluator.schema.get(keyword).is_some();
             ways_to_evaluate.push(self.evaluates_group(*evaluator, group, evaluates_all)?);
 
             // `contains` evaluates single items and not a whole group, so it needs a distinction of cases.
@@ -278,10 +279,10 @@ impl<'a> Translator<'_, 'a> {
         &mut self,
         evaluator: GuardedSchema<'a>,
         group: Group,
-        evaluates_all: Term,
+        evaluates_all: bool,
     ) -> Result<Term, SchemaError> {
         let subschema_guards = self.applying(evaluator.schema, group)?.into_iter().map(|subschema| subschema.guard);
-        let covers_group = self.any(subschema_guards.chain([evaluates_all]));
+        let covers_group = if evaluates_all { Term::TRUE } else { self.any(subschema_guards) };
         Ok(self.all([evaluator.guard, covers_group]))
     }
 

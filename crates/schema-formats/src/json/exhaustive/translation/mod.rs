@@ -136,22 +136,29 @@ impl<'a> Translation<'a> {
             terms: HashMap::new(),
             nesting: 0,
         };
-
-        let mut parts = Vec::new();
-        if only == Types::OBJECT || only == Types::ARRAY {
-            translator.find_groups(query)?;
-            parts.push(translator.rules_of_groups()?);
-        }
-        // The query demands that no list in `excluded` is true as a whole, and that all literals in `holding` are true.
-        for literals in &query.excluded {
-            parts.push(!translator.literals(literals)?);
-        }
-        parts.push(translator.literals(&query.holding)?);
-        Ok((translator.all(parts), translator.result))
+        let goal = translator.fits_query(query)?;
+        Ok((goal, translator.result))
     }
 }
 
 impl<'a> Translator<'_, 'a> {
+    /// The term for "the value fits the query".
+    fn fits_query(&mut self, query: &Query) -> Result<Term, SchemaError> {
+        let mut parts = Vec::new();
+        if self.only == Types::OBJECT || self.only == Types::ARRAY {
+            self.collect_mentioned_members(query)?;
+            self.groups = self.find_groups()?;
+            parts.push(self.rules_of_groups()?);
+        }
+
+        // The query demands that no list in `excluded` is true as a whole, and that all literals in `holding` are true.
+        for literals in &query.excluded {
+            parts.push(!self.literals(literals)?);
+        }
+        parts.push(self.literals(&query.holding)?);
+        Ok(self.all(parts))
+    }
+
     fn spend(&self, steps: usize) -> Result<(), SchemaError> {
         self.search.comparison.budget.spend(steps)
     }
@@ -193,8 +200,8 @@ impl<'a> Translator<'_, 'a> {
         Ok(parts)
     }
 
-    /// Divides the members into groups, by all names, patterns and first items that the query's schemas mention.
-    fn find_groups(&mut self, query: &Query) -> Result<(), SchemaError> {
+    /// Notes what the query's schemas mention: names and patterns in `result`, and the number of first items in `prefix`.
+    fn collect_mentioned_members(&mut self, query: &Query) -> Result<(), SchemaError> {
         let literals = query.holding.iter().chain(query.excluded.iter().flatten());
         let mut pending: Vec<_> = literals.map(|literal| self.search.schemas[literal.schema]).collect();
         let mut seen = HashSet::new();
@@ -214,7 +221,11 @@ impl<'a> Translator<'_, 'a> {
                 self.collect_names_and_patterns(schema)?;
             }
         }
+        Ok(())
+    }
 
+    /// Divides the members into groups, by the collected names, patterns and first items. Also fills in `result.combinations`.
+    fn find_groups(&mut self) -> Result<Vec<Group>, SchemaError> {
         self.spend(self.prefix)?;
         let patterns: Vec<_> = self.result.patterns.iter().copied().collect();
         self.result.combinations = self.search.comparison.patterns.combinations(&patterns)?;
@@ -223,8 +234,7 @@ impl<'a> Translator<'_, 'a> {
         let single_member_count = if self.only == Types::ARRAY { self.prefix } else { self.result.names.len() };
         let single_members = (0..single_member_count).map(Group::One);
         let other_members = (0..self.result.combinations.len()).map(Group::Others);
-        self.groups = single_members.chain(other_members).collect();
-        Ok(())
+        Ok(single_members.chain(other_members).collect())
     }
 
     fn collect_names_and_patterns(&mut self, schema: Node<'a>) -> Result<(), SchemaError> {
@@ -327,10 +337,10 @@ impl<'a> Translator<'_, 'a> {
 
         self.spend(NODE_STEPS + scalars::steps(schema))?;
         // An object or an array that has to equal a value of `enum` or `const` also has that value's size.
-        if !self.groups.is_empty()
-            && let Some(values) = scalars::listed_values(schema)
-        {
-            terms.push(self.size_of_one(values)?);
+        let is_container = !self.groups.is_empty();
+        if is_container && let Some(values) = scalars::listed_values(schema) {
+            let has_size_of_a_value = self.size_of_one(values)?;
+            terms.push(has_size_of_a_value);
         }
 
         // The keywords that were not translated above share one atom, which refers to the schema by its index in `own`.
