@@ -91,7 +91,7 @@ fn table(limits: &[LimitUsage]) -> Table {
 }
 
 async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
-    let mut request = FreeRequest {
+    let preview_request = FreeRequest {
         holder: args.holder.map(|name| if name.starts_with("User:") { name } else { format!("User:{name}") }),
         prefix: args.prefix.unwrap_or_default(),
         idle_ms: i64::from(args.idle_minutes) * MILLIS_PER_MINUTE,
@@ -101,7 +101,7 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
     };
 
     // A dry run comes first, so that the question can say what will be deleted.
-    let preview = admin.free(&request).await?;
+    let preview = admin.free(&preview_request).await?;
     let freed = if args.dry_run || preview.total() == 0 {
         preview
     } else {
@@ -110,14 +110,18 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
         confirm(&question, args.yes)?;
 
         // Spare the groups that reached the idle time while the question was open: the user has not seen them.
-        request.idle_ms += asked_at.elapsed().as_millis() as i64;
-        request.dry_run = false;
+        let idle_ms = preview_request.idle_ms + asked_at.elapsed().as_millis() as i64;
+        let request = FreeRequest { idle_ms, dry_run: false, ..preview_request };
         free_in_parts(admin, &request, &preview).await?
     };
 
     let verb = if args.dry_run { "Would delete" } else { "Deleted" };
     output.print_line(&freed, &format!("{}{verb} {}.", group_lines(&freed), counts_text(&freed, args.keep_offsets)))?;
+    require_complete(&freed)
+}
 
+/// Fails if items were left out, for lack of rights or because of a broker's error.
+fn require_complete(freed: &Freed) -> CliResult {
     if freed.denied > 0 {
         return Err(CliError::Text(format!("{} more match, but you may not delete them.", freed.denied)));
     }
@@ -130,6 +134,8 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
     require_all_brokers(&freed.errors)
 }
 
+/// One request deletes only a limited number of items: groups, transactional ids and groups' configs.
+///
 /// Repeats the request until nothing is left, or until it has deleted as much as the dry run has counted. Without that
 /// limit, a client that keeps creating groups would keep this command running.
 async fn free_in_parts(admin: &Admin, request: &FreeRequest, dry_run_counts: &Freed) -> CliResult<Freed> {
@@ -139,8 +145,10 @@ async fn free_in_parts(admin: &Admin, request: &FreeRequest, dry_run_counts: &Fr
         let is_last = part.total() == 0 || !part.errors.is_empty();
 
         // Each response counts the same denied items again, so only the last count is kept.
-        freed.denied = 0;
+        let last_denied = part.denied;
         freed.add(part);
+        freed.denied = last_denied;
+
         if is_last || freed.total() >= dry_run_counts.total() {
             return Ok(freed);
         }

@@ -126,6 +126,7 @@ struct ProduceResult {
     bytes: u64,
     /// Lines that lack the separator.
     without_separator: u64,
+    /// The lines that failed or were never sent, so that the user can send those again.
     #[serde(skip)]
     missing: MissingLines,
 }
@@ -219,7 +220,7 @@ fn start_error(admin: &Admin, topic: &str, error: &KrafkaError) -> CliError {
 }
 
 pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
-    let (lines, input_bytes) = read_lines(args.file.as_deref())?;
+    let (lines, input_size) = read_lines(args.file.as_deref())?;
     let admin = connection.admin().await?;
     // This also fails at once if the topic is missing, whereas the producer would wait a minute for the topic.
     let partition_count = partitions(&admin, std::slice::from_ref(&args.topic), ALL_PARTITIONS).await?.len() as i32;
@@ -233,7 +234,7 @@ pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: 
 
     // No progress bar between lines that the user types.
     let is_interactive = args.file.is_none() && std::io::IsTerminal::is_terminal(&std::io::stdin());
-    let progress = Progress::bytes(input_bytes, is_interactive);
+    let progress = Progress::bytes(input_size, is_interactive);
     let sender = LineSender {
         args: &args,
         partition_count,
@@ -309,7 +310,6 @@ impl LineSender<'_> {
     async fn send_lines(&self, mut lines: Lines, pending: mpsc::Sender<PendingRecord>) -> CliResult<SendEnd> {
         let args = self.args;
         let format = args.line_format();
-        let uses_default_partitioner = args.partition.is_none() && args.partitioner.is_none() && !args.keep_partitions;
         let mut warnings = LineWarnings::default();
 
         for line_number in 1.. {
@@ -320,7 +320,9 @@ impl LineSender<'_> {
             };
             let Some(read_result) = next_line else { break };
             let line = read_result?;
-            if format.skips(&line, args.encoding.has_value_schema()) {
+            let values_are_json = args.encoding.has_value_schema();
+            // A blank line is no record where JSON is expected.
+            if format.skips(&line, values_are_json) {
                 self.advance_progress(line.len() as u64);
                 continue;
             }
@@ -330,20 +332,32 @@ impl LineSender<'_> {
                 .and_then(|content| self.encoder.encode(content, line_number))
                 .map_err(|reason| CliError::Text(format!("Line {line_number}: {reason}.")))?;
             check_line(args, &content, line_number, self.partition_count)?;
-
-            warnings.check_timestamp(line_number, &content);
-            if uses_default_partitioner {
-                warnings.check_partition(line_number, &content, self.partition_count);
-            }
+            self.warn_of_likely_mistakes(&mut warnings, &content, line_number);
 
             let sent = SentLine { line: line_number, bytes: line.len() as u64, unseparated: content.unseparated };
-            let delivery = match self.producer.enqueue(record(args, content)).await {
-                Ok(delivery) => delivery,
-                Err(error) => return Err(self.send_error(&sent, &error).await),
-            };
-            pending.send(PendingRecord { delivery, sent }).await.expect("the receiver waits for all records");
+            let pending_record = self.enqueue(content, sent).await?;
+            pending.send(pending_record).await.expect("the receiver waits for all records");
         }
         Ok(SendEnd::EndOfInput)
+    }
+
+    /// Warns, once each, of an implausible timestamp and of a key that may end up in another partition than before.
+    fn warn_of_likely_mistakes(&self, warnings: &mut LineWarnings, content: &RecordContent, line_number: u64) {
+        warnings.check_timestamp(line_number, content);
+
+        let args = self.args;
+        let uses_default_partitioner = args.partition.is_none() && args.partitioner.is_none() && !args.keep_partitions;
+        if uses_default_partitioner {
+            warnings.check_partition(line_number, content, self.partition_count);
+        }
+    }
+
+    /// Hands a record to the producer, without waiting for its acknowledgement.
+    async fn enqueue(&self, content: RecordContent, sent: SentLine) -> CliResult<PendingRecord> {
+        match self.producer.enqueue(record(self.args, content)).await {
+            Ok(delivery) => Ok(PendingRecord { delivery, sent }),
+            Err(error) => Err(self.send_error(&sent, &error).await),
+        }
     }
 
     /// Counts the acknowledged records, and keeps the first error. It goes on after an error, because later records may
@@ -418,6 +432,7 @@ impl ProduceArgs {
 }
 
 fn record(args: &ProduceArgs, content: RecordContent) -> Record {
+    // The constructor needs a value. The real one, which may be null, replaces it below.
     let mut record = Record::new(args.topic.clone(), "");
     record.key = content.key;
     record.value = content.value;

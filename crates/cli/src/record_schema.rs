@@ -103,18 +103,18 @@ impl RecordEncoder<'_> {
             Part::Value => (&self.value, &self.args.value_message),
         };
         let Some(SchemaWithId { id, schema }) = schema else { return Ok(()) };
-        let part = part.name();
+        let name = part.name();
 
         // Check the syntax separately, because its errors get their own advice.
         let json = json_text(data)?;
         serde_json::from_str::<IgnoredAny>(json)
-            .map_err(|error| format!("the {part} is not valid JSON: {}", describe_syntax_error(&error)))?;
+            .map_err(|error| format!("the {name} is not valid JSON: {}", describe_syntax_error(&error)))?;
 
         let encoded = schema
             .encode_text(json, message.as_deref(), notation(self.args.logical_types))
-            .map_err(|error| format!("the {part} does not match its schema: {error}"))?;
+            .map_err(|error| format!("the {name} does not match its schema: {error}"))?;
         if let Some(warning) = encoded.warning {
-            self.warn_once(line, part, warning);
+            self.warn_once(line, name, warning);
         }
         *data = framing::frame(*id, &encoded.bytes).into();
         Ok(())
@@ -252,12 +252,12 @@ impl RecordDecoder<'_> {
         data: &[u8],
     ) -> CliResult<Option<Bytes>> {
         let header = part.schema_header(record);
-        let Some((id, bytes)) = framing::unframe(data, header) else { return Ok(None) };
+        let Some((id, data_without_id)) = framing::unframe(data, header) else { return Ok(None) };
 
         let notation = notation(self.args.logical_types);
         let subject = part.subject(&record.topic);
         let Some(schema) = self.schema(id, subject).await? else { return Ok(None) };
-        let decode_result = schema.decode_text(&bytes, notation);
+        let decode_result = schema.decode_text(&data_without_id, notation);
 
         // Exactly eight bytes without a schema header could also be a `long`.
         if let Some(number) = numbers::framed_lookalike(data, header) {
@@ -291,24 +291,28 @@ impl RecordDecoder<'_> {
     }
 
     /// The schema from the cache, or else from the registry. `None` if the registry does not know the id.
-    async fn schema(&mut self, id: SchemaId, subject: String) -> CliResult<&Option<Schema>> {
+    async fn schema(&mut self, id: SchemaId, subject: String) -> CliResult<Option<&Schema>> {
         if self.schemas.len() > MAX_CACHED_IDS {
             self.schemas.clear();
         }
 
-        match self.schemas.entry((id, subject)) {
-            Entry::Occupied(cached) => Ok(cached.into_mut()),
-            Entry::Vacant(slot) => {
-                let (_, subject) = slot.key();
-                // `optional` turns the error "not found" into `None`.
-                let schema = match optional(self.registry.by_id(id, subject).await)? {
-                    Some(registered) => Some(self.registry.parse(&registered).await?),
-                    None => None,
-                };
-                Ok(slot.insert(schema))
+        let cached_schema = match self.schemas.entry((id, subject)) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let (_id, subject) = entry.key();
+                let schema = fetch_schema_by_id(&self.registry, id, subject).await?;
+                entry.insert(schema)
             }
-        }
+        };
+        Ok(cached_schema.as_ref())
     }
+}
+
+/// `None` if the registry does not know the id.
+async fn fetch_schema_by_id(registry: &Registry, id: SchemaId, subject: &str) -> CliResult<Option<Schema>> {
+    // `optional` turns the error "not found" into `None`.
+    let Some(registered) = optional(registry.by_id(id, subject).await)? else { return Ok(None) };
+    Ok(Some(registry.parse(&registered).await?))
 }
 
 /// The number in `data` as text. If it is none, this warns and returns `None`.

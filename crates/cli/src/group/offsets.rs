@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use lockgate_client::Admin;
-use lockgate_client::admin::{GroupKind, OffsetTarget};
+use lockgate_client::admin::{GroupKind, OffsetTarget, TopicPartition};
 use lockgate_client::time_argument::RecordTime;
 use serde::Serialize;
 
@@ -87,10 +87,13 @@ struct DeletedOffsets<'a> {
     topics: &'a [&'a str],
 }
 
+fn requested_kind(is_share: bool) -> GroupKind {
+    if is_share { GroupKind::Share } else { GroupKind::Consumer }
+}
+
 /// The kind of a group, or `None` if it does not exist. With `is_share` (`--share`), a consumer group is an error.
 pub(crate) async fn group_kind(admin: &Admin, group: &str, is_share: bool) -> CliResult<Option<GroupKind>> {
-    let assumed_kind = if is_share { GroupKind::Share } else { GroupKind::Consumer };
-    let kind = look_up_kind_or_assume(admin, group, assumed_kind).await;
+    let kind = look_up_kind_or_assume(admin, group, requested_kind(is_share)).await;
     if is_share && kind == Some(GroupKind::Consumer) {
         return Err(CliError::Text(format!(
             "The group {group} is a consumer group; leave out --share, or choose another name."
@@ -107,20 +110,26 @@ async fn look_up_kind_or_assume(admin: &Admin, group: &str, assumed_kind: GroupK
     admin.group_kind(group).await.unwrap_or(Some(assumed_kind))
 }
 
+/// The group's offsets, of which a missing group has none. Fails if any partition has an error.
+async fn read_offsets(admin: &Admin, group: &str, kind: GroupKind) -> CliResult<BTreeMap<TopicPartition, i64>> {
+    match admin.group_offsets(group, kind).await {
+        Ok(offsets) => ItemErrors::all(offsets),
+        Err(error) if error.is_not_found() => Ok(BTreeMap::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> CliResult {
     let group = args.group.as_str();
     let target = args.target.target();
     let existing_kind = group_kind(admin, group, args.share).await?;
-    let kind = existing_kind.unwrap_or(if args.share { GroupKind::Share } else { GroupKind::Consumer });
-    let current_offsets = match admin.group_offsets(group, kind).await {
-        Ok(offsets) => ItemErrors::all(offsets)?,
-        Err(error) if error.is_not_found() => BTreeMap::new(),
-        Err(error) => return Err(error.into()),
-    };
+    let kind = existing_kind.unwrap_or(requested_kind(args.share));
+    let current_offsets = read_offsets(admin, group, kind).await?;
 
     let chosen_partitions = if args.topics.is_empty() {
         current_offsets.keys().cloned().collect()
     } else {
+        // Without --partition, these are all partitions of the topics.
         partitions(admin, &args.topics, &args.partitions).await?
     };
     if chosen_partitions.is_empty() {
@@ -133,7 +142,7 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
         eprintln!("lockgate: warning: the group {group} does not exist yet; a reset creates it as a {name} group");
     }
 
-    // Offsets are only changed if there is a target for every partition.
+    // A move is a partition's offset before and after the reset. If one cannot be planned, nothing is changed.
     let plan_results = admin.plan_offsets(&chosen_partitions, &current_offsets, target).await?;
     let moves: Vec<_> = ItemErrors::all(plan_results)?.into_values().collect();
     for offset_move in &moves {
@@ -162,10 +171,10 @@ pub(super) async fn delete(admin: &Admin, args: DeleteOffsetsArgs, output: Outpu
     let mut cleared_topics = Vec::new();
     for topic in &args.topics {
         let result = admin.delete_group_offsets(group, kind, topic).await;
-        let outcome = failures.collect(&format!("topic {topic}"), result);
-        if outcome.is_some() {
+        if result.is_ok() {
             cleared_topics.push(topic.as_str());
         }
+        failures.collect(&format!("topic {topic}"), result);
     }
 
     if output.is_json() || !cleared_topics.is_empty() {

@@ -83,13 +83,42 @@ impl Read {
     }
 }
 
+/// What the finished reads have returned.
+#[derive(Default)]
+struct Findings {
+    summaries: HashMap<String, Summary>,
+    last_failure: Option<String>,
+}
+
+impl Findings {
+    fn add(&mut self, results: Vec<Result<GroupSummary>>) {
+        for result in results {
+            match result {
+                Ok(GroupSummary { name, summary }) => {
+                    self.summaries.insert(name, summary);
+                }
+                Err(error) => self.last_failure = Some(printable(&error.to_string())),
+            }
+        }
+    }
+}
+
 /// Returns the summaries by group, and prints one warning for all that are missing.
 pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> HashMap<String, Summary> {
     let deadline = Instant::now() + TIMEOUT;
-    let mut waiting_reads = plan_reads(groups).into_iter();
+    let Findings { summaries, last_failure } = run_reads(admin, plan_reads(groups), deadline).await;
+    if let Some(reason) = last_failure {
+        let missing = groups.len() - summaries.len();
+        eprintln!("lockgate: warning: the lag of {missing} of {} groups is missing: {reason}", groups.len());
+    }
+    summaries
+}
+
+/// Runs the reads in their order, [`CONCURRENT_READS`] at a time. Those unfinished at the deadline are cancelled.
+async fn run_reads(admin: &Admin, reads: Vec<Read>, deadline: Instant) -> Findings {
+    let mut waiting_reads = reads.into_iter();
     let mut tasks = JoinSet::new();
-    let mut summaries = HashMap::new();
-    let mut last_failure = None;
+    let mut findings = Findings::default();
 
     loop {
         let free_slots = CONCURRENT_READS - tasks.len();
@@ -97,27 +126,16 @@ pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> Ha
             tasks.spawn(read.run(admin.clone()));
         }
 
-        let Ok(finished_task) = timeout_at(deadline, tasks.join_next()).await else {
-            last_failure = Some(format!("timed out after {} s", TIMEOUT.as_secs()));
-            break;
-        };
-        // `join_next` returns `None` when no task is left, which means that all reads are done.
-        let Some(task_result) = finished_task else { break };
-        for result in task_result.expect("reading a lag does not panic") {
-            match result {
-                Ok(GroupSummary { name, summary }) => {
-                    summaries.insert(name, summary);
-                }
-                Err(error) => last_failure = Some(printable(&error.to_string())),
+        match timeout_at(deadline, tasks.join_next()).await {
+            Ok(Some(task_result)) => findings.add(task_result.expect("reading a lag does not panic")),
+            // No task is left, so all reads are done.
+            Ok(None) => return findings,
+            Err(_elapsed) => {
+                findings.last_failure = Some(format!("timed out after {} s", TIMEOUT.as_secs()));
+                return findings;
             }
         }
     }
-
-    if let Some(reason) = last_failure {
-        let missing = groups.len() - summaries.len();
-        eprintln!("lockgate: warning: the lag of {missing} of {} groups is missing: {reason}", groups.len());
-    }
-    summaries
 }
 
 /// Splits the work into reads. Empty groups come last, so that they are the ones left out if the time runs out.
@@ -144,8 +162,9 @@ async fn read_group(admin: &Admin, name: &str) -> Result<Summary> {
     let group = description?;
 
     let mut partitions = admin.group_progress(&group).await?;
-    // The lag in seconds needs another request, which is saved for a group that has caught up.
-    if partitions.iter().any(|row| row.lag != Some(0)) {
+    // `add_backlogs` fills in `lag_seconds`, at the cost of another request.
+    let has_caught_up = partitions.iter().all(|row| row.lag == Some(0));
+    if !has_caught_up {
         admin.add_backlogs(&mut partitions).await?;
     }
     Ok(Summary::new(group.members.len(), &partitions))
@@ -180,6 +199,7 @@ async fn read_empty_groups(admin: &Admin, names: Vec<String>) -> Result<Vec<Resu
         groups.push(GroupRows { name, range: first_row..rows.len() });
     }
 
+    // So far the rows have only their committed offsets. These calls fill in `lag`, and then `lag_seconds`.
     add_lags(admin, &mut rows).await?;
     admin.add_backlogs(&mut rows).await?;
 

@@ -8,7 +8,7 @@
 //! - [`Sources::binaries`] makes a new release from the files at hand.
 //! - [`Sources::restore`] takes an existing release, and searches for files with its checksums.
 //!
-//! The search covers the folder of `--release`, the output folder, and this program itself.
+//! The search covers the folder of `--release` (a [`Download`]), the output folder, and this program itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -120,11 +120,19 @@ impl Sources<'_> {
     pub(super) fn restore(&self, release: Release) -> CliResult<Binaries> {
         let programs = self.find_programs(&release);
         let has_own_program = programs.contains_key(&own_platform());
-        let package = release.package.as_ref().and_then(|id| self.find_package(id, has_own_program));
 
-        let missing_package = if package.is_none() { release.package.as_ref() } else { None };
-        if missing_package.is_some() || !has_own_program {
-            return Err(self.missing_files_error(&release.version, missing_package, has_own_program));
+        let mut package = None;
+        if let Some(id) = &release.package {
+            // Packing is tried only if the release's program for this platform was found, which may be this one.
+            let may_pack = has_own_program;
+            let Some(found_package) = self.find_package(id, may_pack) else {
+                return Err(self.missing_files_error(&release.version, Some(id), has_own_program));
+            };
+            package = Some(found_package);
+        }
+
+        if !has_own_program {
+            return Err(self.missing_files_error(&release.version, None, has_own_program));
         }
         Ok(Binaries { release, package, programs })
     }
@@ -207,8 +215,9 @@ impl Sources<'_> {
     /// The paths at which to look for a program, the preferred one first. A release has two builds for Linux: the usual
     /// one, which needs glibc, and a static one, which lacks Kerberos.
     fn program_places(&self, version: &str, platform: &str) -> Vec<PathBuf> {
-        let usual_build =
-            self.places(&download::program_name(version, platform), &self.address.file(version, platform));
+        let name_in_release = download::program_name(version, platform);
+        let name_in_output = self.address.file(version, platform);
+        let usual_build = self.places(&name_in_release, &name_in_output);
         let this_program = if platform == own_platform() { vec![self.program.to_owned()] } else { Vec::new() };
         let static_build = match self.release {
             Some(folder) => vec![folder.join(download::static_name(version, platform))],
@@ -226,7 +235,8 @@ impl Sources<'_> {
     /// Finds the package with this checksum. With `may_pack`, the last resort is to pack this program: packing is
     /// reproducible, so the checksum matches if the package was made that way.
     fn find_package(&self, id: &PackageId, may_pack: bool) -> Option<BrokerPackage> {
-        let mut places = self.places(&download::package_name(&id.version, &id.architecture), PACKAGE);
+        let name_in_release = download::package_name(&id.version, &id.architecture);
+        let mut places = self.places(&name_in_release, PACKAGE);
         if let Some(chosen_package) = self.package {
             places.insert(0, chosen_package.to_owned());
         }

@@ -98,7 +98,7 @@ fn install_without_configuration(args: &InstallArgs, current_folder: &Path) -> C
     let address = ProviderAddress::Local;
     let program = &std::env::current_exe()?;
     let sources = Sources { program, package: None, release: args.release.as_deref(), output: current_folder, address };
-    let lock = Lock::of(&sources.release_without_package()?);
+    let lock = lock_of_this_version(&sources)?;
     let content = find_program(&sources, &lock)?;
 
     let mirror = Mirror::of_user()?;
@@ -111,6 +111,7 @@ fn install_without_configuration(args: &InstallArgs, current_folder: &Path) -> C
 
 /// Installs the provider that the Terraform configuration in `folder` needs, and updates its lock file.
 fn install_for_configuration(args: &InstallArgs, folder: &Path) -> CliResult<Installed> {
+    // A configuration that already names the provider keeps its address.
     let address = FolderProvider::of(folder).address;
     let program = &std::env::current_exe()?;
     let sources = Sources { program, package: None, release: args.release.as_deref(), output: folder, address };
@@ -129,17 +130,28 @@ fn install_for_configuration(args: &InstallArgs, folder: &Path) -> CliResult<Ins
 
     let lock_changed = old_lock.as_ref() != Some(&lock);
     if lock_changed {
-        let lock_file = address.file_with_lock(folder, &lock)?;
-        OutputFolder::overwriting(folder).write_file(&lock_file)?;
+        write_lock(folder, address, &lock)?;
     }
 
     warn_of_unlocked_programs(&sources, &lock);
-    let has_lost_hashes = old_lock.is_some_and(|old_lock| old_lock.hashes.len() > lock.hashes.len());
-    if has_lost_hashes {
-        warn(vec![format!("{LOCK_FILE} has fewer hashes than before; --release adds those of all platforms.")]);
+    if let Some(old_lock) = &old_lock {
+        warn_of_lost_hashes(&lock, old_lock);
     }
     mirror.warn_if_hidden(&sources);
     Ok(Installed { version: lock.version, file, lock_changed })
+}
+
+/// Makes `lock` the provider's block in the folder's lock file.
+fn write_lock(folder: &Path, address: ProviderAddress, lock: &Lock) -> CliResult {
+    let lock_file = address.file_with_lock(folder, lock)?;
+    OutputFolder::overwriting(folder).write_file(&lock_file)?;
+    Ok(())
+}
+
+fn warn_of_lost_hashes(lock: &Lock, old_lock: &Lock) {
+    if lock.hashes.len() < old_lock.hashes.len() {
+        warn(vec![format!("{LOCK_FILE} has fewer hashes than before; --release adds those of all platforms.")]);
+    }
 }
 
 /// The hashes that the lock file already has stay valid, unless the version changes.
@@ -210,29 +222,31 @@ fn require_folder(path: &Path) -> CliResult {
     Ok(())
 }
 
-/// Decides which version and hashes to install. They come from the first of these that applies:
-/// 1. the lock file, unless `update` is set;
-/// 2. the folder's release file;
-/// 3. `--release`, or this program.
+/// Decides which version and hashes to install.
 fn choose_lock(
     sources: &Sources,
     folder_release: Option<&Release>,
     old_lock: Option<&Lock>,
     update: bool,
 ) -> CliResult<Lock> {
-    if update && folder_release.is_some() {
-        let path = sources.output.join(RELEASE_FILE);
-        let advice = "Change it with `lockgate init --update`";
-        return Err(CliError::Text(format!("{} names the folder's release. {advice}.", path.display())));
+    if update {
+        if folder_release.is_some() {
+            let path = sources.output.join(RELEASE_FILE);
+            let advice = "Change it with `lockgate init --update`";
+            return Err(CliError::Text(format!("{} names the folder's release. {advice}.", path.display())));
+        }
+        lock_of_this_version(sources)
+    } else if let Some(old_lock) = old_lock {
+        Ok(old_lock.clone())
+    } else if let Some(release) = folder_release {
+        Ok(Lock::of(release))
+    } else {
+        lock_of_this_version(sources)
     }
+}
 
-    if !update && let Some(old_lock) = old_lock {
-        return Ok(old_lock.clone());
-    }
-    if let Some(release) = folder_release {
-        return Ok(Lock::of(release));
-    }
-
+/// A lock for the programs that `--release` lists. If none is for this platform, the running program is added.
+fn lock_of_this_version(sources: &Sources) -> CliResult<Lock> {
     Ok(Lock::of(&sources.release_without_package()?))
 }
 

@@ -121,6 +121,26 @@ pub struct InitArgs {
     restore: bool,
 }
 
+/// What to do with the output folder.
+#[derive(Clone, Copy)]
+enum Action {
+    Create,
+    Update,
+    Restore,
+}
+
+impl InitArgs {
+    fn action(&self) -> Action {
+        if self.restore {
+            Action::Restore
+        } else if self.update {
+            Action::Update
+        } else {
+            Action::Create
+        }
+    }
+}
+
 #[derive(Serialize)]
 struct InitResult {
     folder: PathBuf,
@@ -167,7 +187,7 @@ pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
 struct Changes {
     /// Files that must not exist yet.
     files: Vec<NewFile>,
-    /// The files that record the release: the lock file and the release file. They replace existing ones.
+    /// Files that replace existing ones. They record the release: the lock file, and in an update the release file.
     records: Vec<NewFile>,
     /// The message for the user, in which the word FOLDER stands for the output folder.
     summary: &'static str,
@@ -189,13 +209,17 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
         return Err(CliError::Usage("--project applies only to gcp".to_owned()));
     }
 
-    let is_new = !args.update && !args.restore;
+    let address = match args.action() {
+        Action::Create => ProviderAddress::Local,
+        // An existing folder keeps the provider's address that its configuration uses.
+        Action::Update | Action::Restore => ProviderAddress::of(&args.output),
+    };
     let sources = Sources {
         program,
         package: args.package.as_deref(),
         release: args.release.as_deref(),
         output: &args.output,
-        address: if is_new { ProviderAddress::Local } else { ProviderAddress::of(&args.output) },
+        address,
     };
 
     let cloud = match args.kind {
@@ -206,12 +230,10 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
         Kind::Packer => return projects::write(Tool::Packer, args, &sources, warnings),
         Kind::Package => return projects::write_only_package(args, &sources, warnings),
     };
-    let changes = if is_new {
-        create(cloud, args, &sources, warnings)?
-    } else if args.restore {
-        restore(&sources)?
-    } else {
-        update(cloud, args, &sources, warnings)?
+    let changes = match args.action() {
+        Action::Create => create(cloud, args, &sources, warnings)?,
+        Action::Update => update(cloud, args, &sources, warnings)?,
+        Action::Restore => restore(&sources)?,
     };
     write_changes(changes, &args.output)
 }
@@ -219,6 +241,7 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
 fn write_changes(Changes { files, records, summary }: Changes, output: &Path) -> CliResult<WriteReport> {
     let folder = OutputFolder::without_overwriting(output, "update it with --update");
     let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
+    // If one of the files exists, fail before any is written.
     folder.check(&names)?;
     for file in &files {
         folder.write_file(file)?;
@@ -309,29 +332,53 @@ impl FolderKind {
     }
 }
 
+/// The new package and provider of an update, and the files that record them.
+struct Replacement {
+    /// `None` if only the modules are updated.
+    binaries: Option<Binaries>,
+    records: Vec<NewFile>,
+    summary: &'static str,
+}
+
+impl Replacement {
+    /// Chooses the binaries, and warns of risky changes such as a downgrade. Writes nothing.
+    fn choose(sources: &Sources, force: bool, warnings: &mut Vec<String>) -> CliResult<Self> {
+        match FolderKind::of(sources.output, sources.address)? {
+            FolderKind::WithRelease(old_release) => {
+                let binaries = update::of_named(sources, old_release, force, warnings)?;
+                Self::with_release_file(binaries, sources)
+            }
+            FolderKind::LostReleaseFile => {
+                let binaries = update::of_unnamed(sources, warnings)?;
+                Self::with_release_file(binaries, sources)
+            }
+            FolderKind::BinariesWithoutRelease => {
+                let binaries = update::of_unnamed(sources, warnings)?;
+                Ok(Self::without_release_file(Some(binaries)))
+            }
+            FolderKind::OnlyModules => Ok(Self::without_release_file(None)),
+        }
+    }
+
+    fn with_release_file(binaries: Binaries, sources: &Sources) -> CliResult<Self> {
+        let release_file = binaries.release.to_file();
+        let lock_file = sources.address.lock_file(sources.output, &binaries.release)?;
+        let summary = "Updated Lockgate's files in FOLDER; `terraform init` and `terraform plan` show what that \
+                       changes. Commit the changes; others then need --restore.";
+        Ok(Self { binaries: Some(binaries), records: vec![release_file, lock_file], summary })
+    }
+
+    fn without_release_file(binaries: Option<Binaries>) -> Self {
+        let summary = "Updated Lockgate's files in FOLDER. `terraform init -upgrade` and `terraform plan` show what \
+                       that changes.";
+        Self { binaries, records: Vec::new(), summary }
+    }
+}
+
 /// Collects the files for `--update`. It removes the old files only after all new ones have been read.
 fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
     let mut files = modules::read(&args.modules, cloud)?;
-    let folder_kind = FolderKind::of(&args.output, sources.address)?;
-    let gets_release_file = matches!(folder_kind, FolderKind::WithRelease(_) | FolderKind::LostReleaseFile);
-    let binaries = match folder_kind {
-        FolderKind::WithRelease(old_release) => Some(update::of_named(sources, old_release, args.force, warnings)?),
-        FolderKind::LostReleaseFile | FolderKind::BinariesWithoutRelease => {
-            Some(update::of_unnamed(sources, warnings)?)
-        }
-        FolderKind::OnlyModules => None,
-    };
-
-    let mut records = Vec::new();
-    if gets_release_file && let Some(Binaries { release, .. }) = &binaries {
-        records = vec![release.to_file(), sources.address.lock_file(&args.output, release)?];
-    }
-    let summary = if gets_release_file {
-        "Updated Lockgate's files in FOLDER; `terraform init` and `terraform plan` show what that changes. \
-         Commit the changes; others then need --restore."
-    } else {
-        "Updated Lockgate's files in FOLDER. `terraform init -upgrade` and `terraform plan` show what that changes."
-    };
+    let Replacement { binaries, records, summary } = Replacement::choose(sources, args.force, warnings)?;
 
     modules::remove(&args.output, cloud)?;
     if let Some(binaries) = binaries {

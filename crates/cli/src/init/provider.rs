@@ -1,4 +1,7 @@
 //! The provider in a folder: its address, its files in `terraform.d/`, and its block in Terraform's lock file.
+//!
+//! That block is a [`Lock`]: a version, and the hashes that Terraform accepts. A *program* is a build of `lockgate`,
+//! which Terraform runs as the provider.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -28,7 +31,7 @@ pub(super) enum ProviderAddress {
 }
 
 impl ProviderAddress {
-    /// The address that the folder's configuration uses.
+    /// The address in a folder that `lockgate init` wrote. For other folders, see [`FolderProvider::of`].
     pub(super) fn of(folder: &Path) -> Self {
         if names_source(folder, Self::Local.as_str()) { Self::Local } else { Self::Registry }
     }
@@ -64,7 +67,8 @@ impl ProviderAddress {
     /// The folder's lock file, with `lock` as this provider's block.
     pub(super) fn file_with_lock(self, folder: &Path, lock: &Lock) -> CliResult<NewFile> {
         let old_text = read_locks(folder)?;
-        Ok(NewFile::new(LOCK_FILE, lock.put(&old_text, self.as_str())))
+        let new_text = lock.put(&old_text, self.as_str());
+        Ok(NewFile::new(LOCK_FILE, new_text))
     }
 
     /// `None` if the folder's lock file does not name the provider.
@@ -109,6 +113,7 @@ pub(crate) struct FolderProvider {
 }
 
 impl FolderProvider {
+    /// The folder may not name the provider yet. It then gets the local address.
     pub(crate) fn of(folder: &Path) -> Self {
         let uses_registry =
             names_source(folder, "lockgate/lockgate") || names_source(folder, ProviderAddress::Registry.as_str());
@@ -123,22 +128,24 @@ impl FolderProvider {
     /// Installs the provider from `release`, or else this program. Nothing is installed if the folder already has a
     /// provider or uses the registry's address.
     pub(crate) fn install(&self, folder: &Path, release: Option<PathBuf>) -> CliResult {
-        let address = self.address;
-        if address == ProviderAddress::Registry {
+        if self.address == ProviderAddress::Local && !self.is_set_up_in(folder) {
+            return install_first_provider(folder, release);
+        }
+
+        if self.address == ProviderAddress::Registry {
             eprintln!(
                 "lockgate: warning: the provider stays {}; do not install it from the public registry",
                 self.source()
             );
-        } else if !self.is_set_up_in(folder) {
-            return install_first_provider(folder, release);
         } else if release.is_some() {
             eprintln!(
                 "lockgate: warning: the folder keeps its provider; `lockgate provider install --update` changes it"
             );
         }
 
+        // Warn if Terraform's CLI configuration makes it ignore the provider in the folder.
         let configs = terraformrc::files(|name| std::env::var_os(name));
-        if let Some(warning) = terraformrc::warning(&configs, folder, address) {
+        if let Some(warning) = terraformrc::warning(&configs, folder, self.address) {
             eprintln!("lockgate: warning: {warning}");
         }
         Ok(())
@@ -157,6 +164,8 @@ fn install_first_provider(folder: &Path, release: Option<PathBuf>) -> CliResult 
                        terraform.d/\n.terraform/\n*.tfstate\n*.tfstate.*\n";
         OutputFolder::overwriting(folder).write(".gitignore", ignored)?;
     }
+
+    // The same as `lockgate provider install FOLDER --update`, which changes the lock file to this version.
     install(&InstallArgs { folder: Some(folder.to_owned()), user: false, release, update: true })?;
     Ok(())
 }

@@ -5,9 +5,9 @@
 //!
 //! Each status is judged by three questions:
 //!
-//! 1. Is there an [`obstacle`], such as a paused mirror? Then the wait fails.
+//! 1. Is there an [obstacle](Awaited::obstacle), such as a paused mirror? Then the wait fails.
 //! 2. Is a topic *pending*, because it has not reached the goal? Then the wait goes on.
-//! 3. Does the mirror as a whole agree ([`is_mirror_done`])? Then the goal is reached.
+//! 3. Does the mirror as a whole agree ([`Awaited::is_mirror_done`])? Then the goal is reached.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,11 +57,12 @@ enum Progress {
     Failed(String),
 }
 
-/// Why one poll did not find the goal reached.
-struct Delay {
-    reason: String,
-    /// Whether the poll found that waiting cannot reach the goal.
-    is_failure: bool,
+/// The result of asking for the status once. The texts are reasons, escaped if they come from the status.
+enum Poll {
+    Reached(Box<MirrorStatus>),
+    /// The goal is not reached yet, or the request had a transient error.
+    NotYet(String),
+    Obstacle(String),
 }
 
 /// The part of a mirror that has to reach the goal.
@@ -88,32 +89,29 @@ pub(super) async fn wait(
     let started_at = Instant::now();
     let mut last_notice = started_at;
     let mut first_ends = FirstEnds::new();
-    let mut previous_poll_failed = false;
+    let mut obstacles_in_a_row = 0;
 
     loop {
-        let delay = match admin.mirror_status(name).await {
-            Ok(status) => match progress(&status, topics, goal, &mut first_ends) {
-                Progress::Reached => return Ok(status),
-                Progress::Waiting(reason) => Delay { reason: printable(&reason), is_failure: false },
-                Progress::Failed(reason) => Delay { reason: printable(&reason), is_failure: true },
-            },
-            Err(error) if error.is_transient() => Delay { reason: error.to_string(), is_failure: false },
-            Err(error) => return Err(error.into()),
+        let reason = match poll(admin, name, topics, goal, &mut first_ends).await? {
+            Poll::Reached(status) => return Ok(*status),
+            Poll::NotYet(reason) => {
+                obstacles_in_a_row = 0;
+                reason
+            }
+            Poll::Obstacle(reason) => {
+                obstacles_in_a_row += 1;
+                reason
+            }
         };
-
-        // Only a second failure in a row counts: the broker's catalog may be a moment behind the controller's.
-        if delay.is_failure && previous_poll_failed {
-            return Err(CliError::Text(delay.reason));
+        // A single obstacle does not count: the broker may learn of a change a moment after the controller.
+        if obstacles_in_a_row > 1 {
+            return Err(CliError::Text(reason));
         }
-        previous_poll_failed = delay.is_failure;
 
         let elapsed_seconds = started_at.elapsed().as_secs();
-        let reason = delay.reason.trim_end_matches('.');
+        let reason = reason.trim_end_matches('.');
         if elapsed_seconds >= timeout {
-            let advice = match goal {
-                Goal::Promoted => format!("The promotion goes on; `lockgate mirror pause {name}` cancels it."),
-                Goal::CaughtUp | Goal::Writable | Goal::FailedOver => format!("See `lockgate mirror status {name}`."),
-            };
+            let advice = advice_after_timeout(name, goal);
             return Err(CliError::Text(format!("Timed out after {timeout} s: {reason}. {advice}")));
         }
 
@@ -125,21 +123,44 @@ pub(super) async fn wait(
     }
 }
 
+async fn poll(admin: &Admin, name: &str, topics: &[String], goal: Goal, first_ends: &mut FirstEnds) -> CliResult<Poll> {
+    let status = match admin.mirror_status(name).await {
+        Ok(status) => status,
+        Err(error) if error.is_transient() => return Ok(Poll::NotYet(error.to_string())),
+        Err(error) => return Err(error.into()),
+    };
+    Ok(match progress(&status, topics, goal, first_ends) {
+        Progress::Reached => Poll::Reached(Box::new(status)),
+        Progress::Waiting(reason) => Poll::NotYet(printable(&reason)),
+        Progress::Failed(reason) => Poll::Obstacle(printable(&reason)),
+    })
+}
+
+fn advice_after_timeout(name: &str, goal: Goal) -> String {
+    match goal {
+        Goal::Promoted => format!("The promotion goes on; `lockgate mirror pause {name}` cancels it."),
+        Goal::CaughtUp | Goal::Writable | Goal::FailedOver => format!("See `lockgate mirror status {name}`."),
+    }
+}
+
 /// Compares one status of the mirror with the goal. Adds the partitions that it sees for the first time to
 /// `first_ends`.
 fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_ends: &mut FirstEnds) -> Progress {
-    let scope = if topic_names.is_empty() { Scope::WholeMirror } else { Scope::NamedTopics };
-    let topics: Vec<_> = mirror
-        .topics
-        .iter()
-        .filter(|topic| topic.state != MirrorState::Skipped)
-        .filter(|topic| scope == Scope::WholeMirror || topic_names.contains(&topic.name))
-        .collect();
-    if let Some(reason) = obstacle(mirror, &topics, scope, goal) {
+    let awaited = Awaited::select(mirror, topic_names);
+    if let Some(reason) = awaited.obstacle(goal) {
         return Progress::Failed(reason);
     }
 
-    let pending_topics = topics_short_of_goal(&topics, goal, first_ends);
+    // A topic in a final state is never pending. Any other topic can at most have caught up.
+    let topics = &awaited.topics;
+    let mut pending_topics = topics.to_vec();
+    pending_topics.retain(|topic| !topic.state.is_final());
+    if goal == Goal::CaughtUp {
+        for topic in &pending_topics {
+            remember_first_ends(topic, first_ends);
+        }
+        pending_topics.retain(|topic| !is_caught_up(topic, first_ends));
+    }
 
     // A failover does not read the source, so an error there is not the reason for waiting.
     let source_error = if goal == Goal::FailedOver { None } else { mirror.error.clone() };
@@ -153,30 +174,13 @@ fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_end
         ));
     }
 
-    if is_mirror_done(mirror, &topics, scope, goal) {
+    if awaited.is_mirror_done(goal) {
         return Progress::Reached;
     }
     match source_error {
         Some(error) => Progress::Waiting(error),
         None => Progress::Waiting(format!("the mirror is {}, with {} topics", mirror.state.name(), topics.len())),
     }
-}
-
-/// The pending ones among `topics`. A topic in a final state is never pending.
-fn topics_short_of_goal<'a>(
-    topics: &[&'a MirrorTopicStatus],
-    goal: Goal,
-    first_ends: &mut FirstEnds,
-) -> Vec<&'a MirrorTopicStatus> {
-    let mut pending_topics = topics.to_vec();
-    pending_topics.retain(|topic| !topic.state.is_final());
-    if goal == Goal::CaughtUp {
-        for topic in &pending_topics {
-            remember_first_ends(topic, first_ends);
-        }
-        pending_topics.retain(|topic| !is_caught_up(topic, first_ends));
-    }
-    pending_topics
 }
 
 /// The most specific explanation of why a topic has not reached the goal.
@@ -190,79 +194,102 @@ fn pending_reason(topic: &MirrorTopicStatus) -> String {
     }
 }
 
-/// Whether the wait is over, given that each of `topics` has reached the goal.
-fn is_mirror_done(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, goal: Goal) -> bool {
-    if mirror.state.is_final() {
-        return true;
-    }
-    // The mirror may not have found its topics yet.
-    if topics.is_empty() {
-        return false;
-    }
-
-    match goal {
-        // While the source cannot be read, it may have records that the status does not show.
-        Goal::CaughtUp => mirror.error.is_none(),
-        // A wait for the whole mirror lasts until the mirror's own state is final too.
-        Goal::Writable | Goal::Promoted | Goal::FailedOver => scope == Scope::NamedTopics,
-    }
+/// The part of one status that has to reach the goal.
+struct Awaited<'a> {
+    mirror: &'a MirrorStatus,
+    scope: Scope,
+    /// The topics in the scope, without those that the mirror skips.
+    topics: Vec<&'a MirrorTopicStatus>,
 }
 
-/// Explains why waiting cannot reach the goal. Returns `None` if it still can.
-fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, goal: Goal) -> Option<String> {
-    let name = &mirror.name;
-    if goal == Goal::Promoted && is_in_state(mirror, topics, scope, MirrorState::FailedOver) {
-        return Some(format!(
-            "Not promoted but failed over: records may be missing. See `lockgate mirror status {name}`."
-        ));
+impl<'a> Awaited<'a> {
+    fn select(mirror: &'a MirrorStatus, topic_names: &[String]) -> Self {
+        let scope = if topic_names.is_empty() { Scope::WholeMirror } else { Scope::NamedTopics };
+        let topics: Vec<_> = mirror
+            .topics
+            .iter()
+            .filter(|topic| topic.state != MirrorState::Skipped)
+            .filter(|topic| scope == Scope::WholeMirror || topic_names.contains(&topic.name))
+            .collect();
+        Self { mirror, scope, topics }
     }
 
-    // Only a failover can finish while topics are stopped or paused.
-    let is_failover = goal == Goal::FailedOver || mirror.state == MirrorState::FailingOver;
-    if !is_failover && let Some(reason) = stopped_or_paused_reason(mirror, topics, scope) {
-        return Some(reason);
+    /// Whether the wait is over, given that no topic is pending.
+    fn is_mirror_done(&self, goal: Goal) -> bool {
+        if self.mirror.state.is_final() {
+            return true;
+        }
+        // The mirror may not have found its topics yet.
+        if self.topics.is_empty() {
+            return false;
+        }
+
+        match goal {
+            // While the source cannot be read, it may have records that the status does not show.
+            Goal::CaughtUp => self.mirror.error.is_none(),
+            // A wait for the whole mirror lasts until the mirror's own state is final too.
+            Goal::Writable | Goal::Promoted | Goal::FailedOver => self.scope == Scope::NamedTopics,
+        }
     }
 
-    // A promotion was requested, so a return to plain mirroring means that it was cancelled.
-    if goal == Goal::Promoted && is_in_state(mirror, topics, scope, MirrorState::Mirroring) {
-        let problem = mirror.problems.first().map(|problem| format!(": {}", problem.message)).unwrap_or_default();
-        return Some(format!("The promotion was cancelled{problem}. See `lockgate mirror status {name}`."));
+    /// Explains why waiting cannot reach the goal. Returns `None` if it still can.
+    fn obstacle(&self, goal: Goal) -> Option<String> {
+        let Self { mirror, topics, .. } = self;
+        let name = &mirror.name;
+        if goal == Goal::Promoted && self.is_in_state(MirrorState::FailedOver) {
+            return Some(format!(
+                "Not promoted but failed over: records may be missing. See `lockgate mirror status {name}`."
+            ));
+        }
+
+        // Only a failover can finish while topics are stopped or paused.
+        let is_failover = goal == Goal::FailedOver || mirror.state == MirrorState::FailingOver;
+        if !is_failover && let Some(reason) = self.stopped_or_paused_reason() {
+            return Some(reason);
+        }
+
+        // A promotion was requested, so a return to plain mirroring means that it was cancelled.
+        if goal == Goal::Promoted && self.is_in_state(MirrorState::Mirroring) {
+            let problem = mirror.problems.first().map(|problem| format!(": {}", problem.message)).unwrap_or_default();
+            return Some(format!("The promotion was cancelled{problem}. See `lockgate mirror status {name}`."));
+        }
+
+        // `topics` leaves out the skipped topics. So if it is empty, any topic that the mirror has is skipped.
+        if goal == Goal::CaughtUp
+            && topics.is_empty()
+            && let Some(skipped) = mirror.topics.first()
+        {
+            let reason = skipped.reason.as_deref().unwrap_or_default();
+            return Some(format!("All topics are skipped, such as {}: {reason}.", skipped.name));
+        }
+        None
     }
 
-    // `topics` leaves out the skipped topics. So if it is empty, any topic that the mirror has is skipped.
-    if goal == Goal::CaughtUp
-        && topics.is_empty()
-        && let Some(skipped) = mirror.topics.first()
-    {
-        let reason = skipped.reason.as_deref().unwrap_or_default();
-        return Some(format!("All topics are skipped, such as {}: {reason}.", skipped.name));
-    }
-    None
-}
+    /// If a topic is stopped or the copying is paused, says so and names the command that helps.
+    fn stopped_or_paused_reason(&self) -> Option<String> {
+        let Self { mirror, topics, scope } = self;
+        let name = &mirror.name;
+        if let Some(topic) = topics.iter().find(|topic| topic.state == MirrorState::Stopped) {
+            let reason = topic.reason.as_deref().unwrap_or_default().trim_end_matches('.');
+            return Some(format!(
+                "{0} is stopped: {reason}. `lockgate mirror failover {name} --topic {0}` makes it writable as it is.",
+                topic.name
+            ));
+        }
 
-/// If a topic is stopped or the copying is paused, says so and names the command that helps.
-fn stopped_or_paused_reason(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope) -> Option<String> {
-    let name = &mirror.name;
-    if let Some(topic) = topics.iter().find(|topic| topic.state == MirrorState::Stopped) {
-        let reason = topic.reason.as_deref().unwrap_or_default().trim_end_matches('.');
-        return Some(format!(
-            "{0} is stopped: {reason}. `lockgate mirror failover {name} --topic {0}` makes it writable as it is.",
-            topic.name
-        ));
+        let is_mirror_paused = *scope == Scope::WholeMirror && mirror.state == MirrorState::Paused;
+        if is_mirror_paused || topics.iter().any(|topic| topic.state == MirrorState::Paused) {
+            return Some(format!("The mirror is paused. Continue with `lockgate mirror resume {name}`."));
+        }
+        None
     }
 
-    let is_mirror_paused = scope == Scope::WholeMirror && mirror.state == MirrorState::Paused;
-    if is_mirror_paused || topics.iter().any(|topic| topic.state == MirrorState::Paused) {
-        return Some(format!("The mirror is paused. Continue with `lockgate mirror resume {name}`."));
-    }
-    None
-}
-
-/// Whether the awaited part is in this state: the mirror itself, or any of the named topics.
-fn is_in_state(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, state: MirrorState) -> bool {
-    match scope {
-        Scope::WholeMirror => mirror.state == state,
-        Scope::NamedTopics => topics.iter().any(|topic| topic.state == state),
+    /// Whether the awaited part is in this state: the mirror itself, or any of the named topics.
+    fn is_in_state(&self, state: MirrorState) -> bool {
+        match self.scope {
+            Scope::WholeMirror => self.mirror.state == state,
+            Scope::NamedTopics => self.topics.iter().any(|topic| topic.state == state),
+        }
     }
 }
 
@@ -285,7 +312,8 @@ fn is_caught_up(topic: &MirrorTopicStatus, first_ends: &FirstEnds) -> bool {
         let key = TopicPartition::new(&topic.name, partition.partition);
         let Some(&wanted_end) = first_ends.get(&key) else { return false };
         let Some(copied_end) = partition.end else { return false };
-        if partition.source_end.is_none() || copied_end < wanted_end {
+        let is_source_end_still_known = partition.source_end.is_some();
+        if !is_source_end_still_known || copied_end < wanted_end {
             return false;
         }
     }

@@ -49,6 +49,16 @@ impl Api {
         Self { is_repeatable: false, ..Self::read(name, min_version, max_version) }
     }
 
+    /// Whether a request may be sent again after this error.
+    fn may_repeat_after(self, error: &ConnectionError) -> bool {
+        match error {
+            ConnectionError::NotSent => true,
+            // The connection broke, so the broker may have carried out the request.
+            ConnectionError::Io(_) | ConnectionError::Tls(_) => self.is_repeatable,
+            _ => false,
+        }
+    }
+
     /// The newest version that both sides speak.
     pub(super) fn version_for(self, api_key: i16, connection: &BrokerConnection) -> Result<i16> {
         connection.negotiate_version(api_key, self.versions).ok_or_else(|| {
@@ -119,8 +129,9 @@ impl Admin {
         let mut profile = Profile::from_settings(settings.clone()).await?;
         loop {
             let refusal = match Self::connect(profile.clone()).await {
+                Ok(admin) => return Ok(admin),
                 Err(error @ Error::Authentication { .. }) => error,
-                result => return result,
+                Err(error) => return Err(error),
             };
 
             let mut new_profile = Profile::from_settings(settings.clone()).await?;
@@ -170,7 +181,7 @@ impl Admin {
     /// all APIs and callers.
     fn call_raw<'a>(&'a self, api: Api, request: &'a dyn AnyRequest) -> BoxFuture<'a, Result<RawResponse>> {
         Box::pin(async move {
-            let mut has_retried = false;
+            let mut retries_left = 1;
             loop {
                 let connection = self.connection().await?;
                 let version = api.version_for(request.api_key(), &connection)?;
@@ -179,20 +190,12 @@ impl Admin {
                     Err(error) => error,
                 };
 
-                // A request that was never sent is safe to repeat. After a broken connection, a change may have been made.
-                let may_repeat = match error {
-                    ConnectionError::NotSent => true,
-                    ConnectionError::Io(_) | ConnectionError::Tls(_) => api.is_repeatable,
-                    _ => false,
-                };
-                if may_repeat && !has_retried {
-                    has_retried = true;
-                    self.forget(&connection).await;
-                    continue;
+                if retries_left == 0 || !api.may_repeat_after(&error) {
+                    let error = self.error_context(&connection, api).connection_error(error);
+                    return Err(self.with_sasl_hint(error));
                 }
-
-                let error = self.error_context(&connection, api).connection_error(error);
-                return Err(self.with_sasl_hint(error));
+                retries_left -= 1;
+                self.forget(&connection).await;
             }
         })
     }
@@ -316,9 +319,11 @@ impl Admin {
 /// Tries each credential at each bootstrap server, beginning with `preferred`. Returns the connection and the accepted
 /// credential, or the first refusal if all are refused.
 async fn connect_any_credential(profile: &Profile, preferred: usize) -> Result<(BrokerConnection, usize)> {
+    // A profile without SASL counts as having one credential.
     let credential_count = profile.attempts();
     let mut first_refusal = None;
     for step in 0..credential_count {
+        // After the last credential, go on with those before `preferred`.
         let credential = (preferred + step) % credential_count;
         match connect_any_server(profile, profile.servers(), credential).await {
             Ok(connection) => return Ok((connection, credential)),
@@ -333,8 +338,8 @@ async fn connect_any_credential(profile: &Profile, preferred: usize) -> Result<(
 
 /// Tries each server with one credential, and returns the first connection that succeeds.
 ///
-/// A *refusal* is a failure with a more specific cause than an unreachable server, such as a wrong password. If all servers
-/// fail, the error is the first refusal. Without a refusal, the error lists why each server was unreachable.
+/// If all servers fail, the error is the first [refusal](ConnectFailure::Refusal). Without one, the error lists why
+/// each server was unreachable.
 async fn connect_any_server(profile: &Profile, servers: &[String], credential: usize) -> Result<BrokerConnection> {
     let settings = profile.connection_settings(credential);
     let uses_kerberos = matches!(settings.login, Some(Login::Kerberos(_)));
@@ -354,29 +359,46 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
             user: profile.user(credential),
             timeout: profile.connect_timeout,
         };
-        match context.connection_error(error) {
-            // The SSH host may allow connections to some of the other servers.
-            error @ Error::Ssh(SshError::ForwardingRefused(_)) => {
+        match ConnectFailure::of(context.connection_error(error), server, profile, uses_kerberos) {
+            ConnectFailure::Unreachable(reasons) => unreachable_servers.extend(reasons),
+            ConnectFailure::Refusal(error) => {
                 first_refusal.get_or_insert(error);
             }
-            // Without the SSH host, no other server can be reached either.
-            error @ Error::Ssh(_) => return Err(error),
-            // A credential that cannot be obtained is missing for the other servers too. Kerberos is the exception, because
-            // it obtains a separate ticket for each server.
-            error @ Error::Credential { .. } if !uses_kerberos => return Err(error),
-            Error::Unreachable { tried } => unreachable_servers.extend(tried),
-            Error::Connection { reason, .. } => unreachable_servers.push((server.clone(), short_reason(&reason))),
-            Error::Timeout { .. } => {
-                unreachable_servers.push((server.clone(), format!("no answer within {:?}", profile.connect_timeout)))
-            }
-            // If only one side uses TLS, the reply cannot be decoded.
-            Error::Answer { .. } => unreachable_servers.push((server.clone(), OTHER_PROTOCOL.to_owned())),
-            refusal => {
-                first_refusal.get_or_insert(refusal);
-            }
+            ConnectFailure::Fatal(error) => return Err(error),
         }
     }
     Err(first_refusal.unwrap_or(Error::Unreachable { tried: unreachable_servers }))
+}
+
+/// What a failed connection to one server means for trying the others.
+enum ConnectFailure {
+    /// Pairs of a server and the reason why it was not reached. Another server may work.
+    Unreachable(Vec<(String, String)>),
+    /// A more specific cause, such as a wrong password. Another server may still work.
+    Refusal(Error),
+    /// The other servers would fail in the same way.
+    Fatal(Error),
+}
+
+impl ConnectFailure {
+    fn of(error: Error, server: &str, profile: &Profile, uses_kerberos: bool) -> Self {
+        let not_reached = |reason: String| Self::Unreachable(vec![(server.to_owned(), reason)]);
+        match error {
+            // The SSH host may allow connections to some of the other servers.
+            Error::Ssh(SshError::ForwardingRefused(_)) => Self::Refusal(error),
+            // Without the SSH host, no other server can be reached either.
+            Error::Ssh(_) => Self::Fatal(error),
+            // A credential that cannot be obtained is missing for the other servers too. Kerberos is the exception, because
+            // it obtains a separate ticket for each server.
+            Error::Credential { .. } if !uses_kerberos => Self::Fatal(error),
+            Error::Unreachable { tried } => Self::Unreachable(tried),
+            Error::Connection { reason, .. } => not_reached(short_reason(&reason)),
+            Error::Timeout { .. } => not_reached(format!("no answer within {:?}", profile.connect_timeout)),
+            // If only one side uses TLS, the reply cannot be decoded.
+            Error::Answer { .. } => not_reached(OTHER_PROTOCOL.to_owned()),
+            _ => Self::Refusal(error),
+        }
+    }
 }
 
 /// The reason that is shown for a server that accepts the connection, but does not answer as the profile expects.

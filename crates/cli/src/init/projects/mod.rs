@@ -2,6 +2,8 @@
 //!
 //! A package's file name contains its version, so the previous package stays for a rollback. The project finds the
 //! current one through a symbolic link (Ansible) or a file of variables (Packer).
+//!
+//! In the summary of a [`WriteReport`], the caller replaces the word FOLDER by the output folder.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -102,44 +104,79 @@ pub(super) fn write(
     warnings: &mut Vec<String>,
 ) -> CliResult<WriteReport> {
     refuse_options_of_clouds(args)?;
-    let tool_name = tool.name();
+    if args.update {
+        update_project(tool, args, sources, warnings)
+    } else {
+        create_project(tool, args, sources, warnings)
+    }
+}
+
+fn create_project(
+    tool: Tool,
+    args: &InitArgs,
+    sources: &Sources,
+    warnings: &mut Vec<String>,
+) -> CliResult<WriteReport> {
     let has_project = Tool::of(&args.output) == Some(tool);
-    if args.update && !has_project {
+    let advice_if_files_exist =
+        if has_project { "update it with --update" } else { "move these files away, and merge them afterwards" };
+    let folder = OutputFolder::without_overwriting(&args.output, advice_if_files_exist);
+
+    let mut files = tool.user_files(&args.name);
+    files.extend(tool.lockgate_files());
+
+    // If one of these names is taken, fail before anything is written.
+    let mut needed_names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
+    needed_names.extend([PACKAGE, PACKAGE_VARIABLES]);
+    folder.check(&needed_names)?;
+
+    let package = read_package(args, sources, warnings)?;
+    let names = write_project(tool, files, &package, &folder)?;
+    let summary = format!("Wrote a project for {} to FOLDER. See FOLDER/README.md for the next steps.", tool.name());
+    Ok(WriteReport { files: names, summary })
+}
+
+fn update_project(
+    tool: Tool,
+    args: &InitArgs,
+    sources: &Sources,
+    warnings: &mut Vec<String>,
+) -> CliResult<WriteReport> {
+    if Tool::of(&args.output) != Some(tool) {
+        let tool_name = tool.name();
         let folder = args.output.display();
         return Err(CliError::Text(format!(
             "{folder} has no project for {tool_name}; without --update a new one is written."
         )));
     }
 
-    let mut files = if args.update { Vec::new() } else { tool.user_files(&args.name) };
-    files.extend(tool.lockgate_files());
-    let mut names: Vec<String> = files.iter().map(|file| file.name.clone()).collect();
-
-    let alternative =
-        if has_project { "update it with --update" } else { "move these files away, and merge them afterwards" };
-    let folder = OutputFolder::new(args.output.clone(), args.update, alternative);
-    let mut needed_names: Vec<&str> = names.iter().map(String::as_str).collect();
-    needed_names.extend([PACKAGE, PACKAGE_VARIABLES]);
-    folder.check(&needed_names)?;
     let package = read_package(args, sources, warnings)?;
+    let collection = args.output.join(COLLECTION_FOLDER);
+    unless_missing(std::fs::remove_dir_all(&collection)).map_err(|error| cannot_replace(&collection, error))?;
 
-    if args.update {
-        let collection = args.output.join(COLLECTION_FOLDER);
-        unless_missing(std::fs::remove_dir_all(&collection)).map_err(|error| cannot_replace(&collection, error))?;
-    }
-    for file in &files {
-        folder.write_file(file)?;
-    }
-    let package_file = write_package(&package, &args.output)?;
-    let reference_file = refer_to_package(tool, &package_file, &args.output)?;
-    names.extend([package_file.name, reference_file.to_owned()]);
-
-    let summary = if args.update {
-        format!("Updated Lockgate's files in FOLDER. {}", tool.next_step())
-    } else {
-        format!("Wrote a project for {tool_name} to FOLDER. See FOLDER/README.md for the next steps.")
-    };
+    let folder = OutputFolder::overwriting(&args.output);
+    let names = write_project(tool, tool.lockgate_files(), &package, &folder)?;
+    let summary = format!("Updated Lockgate's files in FOLDER. {}", tool.next_step());
     Ok(WriteReport { files: names, summary })
+}
+
+/// Writes the files, the package, and the project's reference to the package. Returns the names of all of them.
+fn write_project(
+    tool: Tool,
+    files: Vec<NewFile>,
+    package: &BrokerPackage,
+    folder: &OutputFolder,
+) -> CliResult<Vec<String>> {
+    let mut names = Vec::new();
+    for file in files {
+        folder.write_file(&file)?;
+        names.push(file.name);
+    }
+
+    let package_file = write_package(package, folder.path())?;
+    let reference_file = refer_to_package(tool, &package_file, folder.path())?;
+    names.extend([package_file.name, reference_file.to_owned()]);
+    Ok(names)
 }
 
 /// Writes the package. If the folder has a project, that project then uses it.

@@ -24,8 +24,8 @@ use crate::{BucketAccess, ConnectionArgs};
 
 const PASSWORD_VARIABLE: &str = "LOCKGATE_MIRROR_PASSWORD";
 const OAUTH: &str = "OAUTHBEARER";
-/// A cluster's URL may bring several credentials. This is the index of the one that a mirror logs in with.
-const FIRST_CREDENTIAL: usize = 0;
+/// A cluster's URL may bring several logins. This is the index of the one that a mirror uses.
+const FIRST_LOGIN: usize = 0;
 
 type Source = (MirrorSource, MirrorSecrets);
 
@@ -84,9 +84,27 @@ struct SourceFlags {
     source_sasl_extension: Vec<(String, String)>,
 }
 
+/// Where a source's settings come from, before the `--source-…` flags override them.
+#[derive(Clone, Copy)]
+enum Base<'a> {
+    CurrentSource,
+    OwnCluster,
+    ClusterAt(&'a str),
+    PropertiesFile(&'a Path),
+}
+
 impl SourceArgs {
     pub(super) fn names_a_cluster(&self) -> bool {
         self.from.is_some() || self.source_credential.is_some() || self.flags.source_bootstrap_servers.is_some()
+    }
+
+    fn base(&self) -> Base<'_> {
+        match self.from.as_deref() {
+            None => Base::CurrentSource,
+            Some("self") => Base::OwnCluster,
+            Some(url) if url.contains("://") => Base::ClusterAt(url),
+            Some(path) => Base::PropertiesFile(Path::new(path)),
+        }
     }
 
     /// Applies these flags to `current`. Returns the new source and its secrets. `target` is the cluster that runs the
@@ -109,18 +127,18 @@ impl SourceArgs {
             return Ok((current, MirrorSecrets::default()));
         }
 
-        let (mut source, mut secrets) = match self.from.as_deref() {
-            None => (MirrorSource { credential: None, ..current }, MirrorSecrets::default()),
-            Some("self") => target.as_mirror_source().await?,
-            Some(url) if url.contains("://") => self.read_cluster_url(url).await?,
-            Some(path) => read_properties(Path::new(path))?,
+        let base = self.base();
+        let (mut source, mut secrets) = match base {
+            Base::CurrentSource => (MirrorSource { credential: None, ..current }, MirrorSecrets::default()),
+            Base::OwnCluster => target.as_mirror_source().await?,
+            Base::ClusterAt(url) => self.read_cluster_url(url).await?,
+            Base::PropertiesFile(path) => read_properties(path)?,
         };
         let env_password = std::env::var(PASSWORD_VARIABLE).ok();
         self.flags.apply(&mut source, &mut secrets, env_password.as_deref())?;
 
-        if let Some(url) = &self.from
-            && url.contains("://")
-        {
+        if let Base::ClusterAt(url) = base {
+            // Refuse a copy of the target's bucket whose addresses still lead to the target's own brokers.
             own_brokers::check(url, &source.bootstrap_servers, target, connection, bucket).await?;
         }
 
@@ -136,7 +154,7 @@ impl SourceArgs {
         if !has_own_login {
             let settings = Settings { cluster: Some(url.to_owned()), ..Settings::default() };
             let profile = lockgate_client::Profile::from_settings(settings).await?;
-            return Ok(profile.as_mirror_source(FIRST_CREDENTIAL));
+            return Ok(profile.as_mirror_source(FIRST_LOGIN));
         }
 
         // Read only the CA and the addresses, so that the user needs no access to the admin's password.
@@ -212,7 +230,8 @@ impl SourceFlags {
             sasl.username = username.clone();
             secrets.password = None;
         }
-        self.apply_mechanism(sasl)?;
+        self.apply_mechanism(sasl);
+        self.apply_oauth_flags(sasl)?;
 
         if self.source_sasl_password_file.is_some() {
             secrets.password = Some(read_password(&sasl.username, self.source_sasl_password_file.as_ref())?);
@@ -223,7 +242,7 @@ impl SourceFlags {
         Ok(())
     }
 
-    fn apply_mechanism(&self, sasl: &mut MirrorSasl) -> CliResult {
+    fn apply_mechanism(&self, sasl: &mut MirrorSasl) {
         if let Some(mechanism) = &self.source_sasl_mechanism {
             sasl.mechanism = mechanism.clone();
         } else if self.source_token_endpoint.is_some() {
@@ -240,7 +259,10 @@ impl SourceFlags {
                 ..MirrorSasl::default()
             };
         }
+    }
 
+    /// Each flag that is given replaces its setting. The other settings stay.
+    fn apply_oauth_flags(&self, sasl: &mut MirrorSasl) -> CliResult {
         replace_if_given(&mut sasl.token_endpoint, self.source_token_endpoint.clone());
         replace_if_given(&mut sasl.scope, self.source_scope.clone());
         replace_list(&mut sasl.extensions, &self.source_sasl_extension);

@@ -33,7 +33,7 @@ const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 enum BucketInUse {
     This,
     Another,
-    /// There is nothing to compare, or the request has failed, as it does with a single broker.
+    /// The request has failed, as it does with a single broker.
     Unknown,
 }
 
@@ -52,8 +52,8 @@ pub(super) async fn check(
         return Ok(());
     }
 
-    let fingerprint = bucket.fingerprint(url).await?;
-    if !is_copy(&fingerprint, target, bucket).await? {
+    let source_fingerprint = bucket.fingerprint(url).await?;
+    if !is_copy(&source_fingerprint, target, bucket).await? {
         return Ok(());
     }
 
@@ -61,7 +61,7 @@ pub(super) async fn check(
         return Err(refusal(url, server));
     }
 
-    check_by_login(url, servers, &target_cluster.brokers, &fingerprint, connection).await
+    check_by_login(url, servers, &target_cluster.brokers, &source_fingerprint, connection).await
 }
 
 /// The first of the source's servers that is also a bootstrap server or a broker of the target.
@@ -123,23 +123,18 @@ async fn leads_to_original(
 
 /// Whether the bucket with this fingerprint is known not to be that of `target`.
 async fn is_copy(fingerprint: &str, target: &Admin, bucket: &dyn BucketAccess) -> CliResult<bool> {
-    // The target has a URL only if this command has connected to it by one.
-    let url_evidence = match target.profile().cluster() {
-        Some(target_url) => {
-            let target_fingerprint = bucket.fingerprint(&target_url.to_string()).await?;
-            if target_fingerprint == fingerprint { BucketInUse::This } else { BucketInUse::Another }
-        }
-        None => BucketInUse::Unknown,
+    let Some(target_url) = target.profile().cluster() else {
+        // This command has not connected to the target by a URL, so only the target's brokers can tell.
+        return Ok(bucket_in_use(target, fingerprint).await == BucketInUse::Another);
     };
-    if url_evidence == BucketInUse::This {
+
+    let target_fingerprint = bucket.fingerprint(&target_url.to_string()).await?;
+    if target_fingerprint == fingerprint {
         return Ok(false);
     }
 
-    match bucket_in_use(target, fingerprint).await {
-        BucketInUse::This => Ok(false),
-        BucketInUse::Another => Ok(true),
-        BucketInUse::Unknown => Ok(url_evidence == BucketInUse::Another),
-    }
+    // The fingerprints differ. That decides, unless the brokers say that they do use this bucket.
+    Ok(bucket_in_use(target, fingerprint).await != BucketInUse::This)
 }
 
 /// Finds out whether the brokers use the bucket with this fingerprint.
@@ -147,8 +142,8 @@ async fn is_copy(fingerprint: &str, target: &Admin, bucket: &dyn BucketAccess) -
 /// It asks for the progress of a damage check that was never started, because brokers compare the fingerprint in that
 /// request before they look for the check. The request changes nothing, and earlier releases understand it too.
 async fn bucket_in_use(brokers: &Admin, fingerprint: &str) -> BucketInUse {
-    let request = DamageRequest { id: 0, start: None, bucket: Some(fingerprint.to_owned()) };
-    match brokers.check_or_repair(&request).await {
+    let progress_request = DamageRequest { id: 0, start: None, bucket: Some(fingerprint.to_owned()) };
+    match brokers.check_or_repair(&progress_request).await {
         Ok(DamageProgress::OtherBucket) => BucketInUse::Another,
         Ok(DamageProgress::Running | DamageProgress::Done(_)) => BucketInUse::This,
         // The broker did not find the check, so the fingerprint has matched.

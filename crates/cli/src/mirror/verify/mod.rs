@@ -1,7 +1,7 @@
 //! `lockgate mirror verify`: reads both clusters as a consumer does, and so relies on nothing that the mirror reports.
 //!
 //! The *copy* is the side in the cluster that runs the mirror. [`records`] compares the partitions, and [`groups`] the
-//! groups' offsets.
+//! groups' offsets. A topic's state is *final* after a promotion or failover: it is writable, and no longer copied.
 
 mod groups;
 mod records;
@@ -9,7 +9,9 @@ mod records;
 use std::path::Path;
 
 use clap::Args;
-use lockgate_client::admin::{ConfigResource, MirrorProblem, MirrorState, MirrorTopicStatus, TopicPartition};
+use lockgate_client::admin::{
+    ConfigResource, MirrorProblem, MirrorState, MirrorStatus, MirrorTopicStatus, TopicPartition,
+};
 use lockgate_client::{Admin, Settings};
 use serde::Serialize;
 
@@ -65,34 +67,12 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
     let copy = connection.admin().await?;
     let status = copy.mirror_status(&args.name).await?;
     let source = connect_to_source(&args.from, connection).await?;
-
-    let actual_id = source.describe_cluster().await?.cluster_id;
-    if let Some(expected_id) = &status.source_cluster_id
-        && *expected_id != actual_id
-    {
-        return Err(CliError::Text(format!(
-            "--from is the cluster {actual_id:?}, and the mirror's source is {expected_id:?}."
-        )));
-    }
-    for name in &args.topics {
-        if !status.topics.iter().any(|topic| topic.name == *name) {
-            return Err(CliError::Text(format!("The mirror {} has no topic {name}.", args.name)));
-        }
-    }
+    check_args(&args, &status, &source).await?;
 
     let mut topics = status.topics.clone();
     topics.retain(|topic| args.selects(&topic.name) && topic.state != MirrorState::Skipped);
 
-    // The problems that the mirror reports count as differences. Possibly missed tombstones are the exception, because
-    // the comparison shows whether any are really missing.
-    let mut report = Report::default();
-    for problem in &status.problems {
-        let is_selected = problem.topic.as_ref().is_none_or(|topic| args.selects(topic));
-        if is_selected && problem.reason != MirrorProblem::MISSED_TOMBSTONES {
-            report.differences.push(problem.message.clone());
-        }
-    }
-
+    let mut report = Report { differences: reported_differences(&args, &status), ..Report::default() };
     for topic in &topics {
         let mut counts = TopicReport { name: topic.name.clone(), ..TopicReport::default() };
         if let Err(error) = compare_topic(&copy, &source, topic, &mut counts, &mut report.differences).await {
@@ -102,8 +82,9 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
     }
 
     // After a promotion or failover, a topic's group offsets are no longer copied.
-    topics.retain(|topic| !topic.state.is_final());
-    report.groups = groups::compare(&copy, &source, &status.spec.groups, &topics, &mut report.differences).await?;
+    let still_mirrored: Vec<_> = topics.into_iter().filter(|topic| !topic.state.is_final()).collect();
+    let group_patterns = &status.spec.groups;
+    report.groups = groups::compare(&copy, &source, group_patterns, &still_mirrored, &mut report.differences).await?;
 
     // Differences take precedence over an error of printing, because a closed pipe counts as success.
     let print_result = output.print(&report, || text(&report, output.layout()));
@@ -111,6 +92,38 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
         0 => print_result,
         count => Err(CliError::Text(format!("The mirror {} differs from its source in {count} places.", args.name))),
     }
+}
+
+/// Fails if `--from` is not the mirror's source, or if `--topic` names a topic that the mirror lacks.
+async fn check_args(args: &VerifyArgs, status: &MirrorStatus, source: &Admin) -> CliResult {
+    let actual_id = source.describe_cluster().await?.cluster_id;
+    if let Some(expected_id) = &status.source_cluster_id
+        && *expected_id != actual_id
+    {
+        return Err(CliError::Text(format!(
+            "--from is the cluster {actual_id:?}, and the mirror's source is {expected_id:?}."
+        )));
+    }
+
+    for name in &args.topics {
+        if !status.topics.iter().any(|topic| topic.name == *name) {
+            return Err(CliError::Text(format!("The mirror {} has no topic {name}.", args.name)));
+        }
+    }
+    Ok(())
+}
+
+/// The problems that the mirror reports, which count as differences. Possibly missed tombstones are left out, because
+/// the comparison shows whether any are really missing.
+fn reported_differences(args: &VerifyArgs, status: &MirrorStatus) -> Vec<String> {
+    let mut differences = Vec::new();
+    for problem in &status.problems {
+        let is_selected = problem.topic.as_ref().is_none_or(|topic| args.selects(topic));
+        if is_selected && problem.reason != MirrorProblem::MISSED_TOMBSTONES {
+            differences.push(problem.message.clone());
+        }
+    }
+    differences
 }
 
 /// Connects to the cluster that `--from` names.

@@ -45,6 +45,22 @@ enum Role {
     Source,
 }
 
+impl<T> Pair<T> {
+    fn get(&self, role: Role) -> &T {
+        match role {
+            Role::Copy => &self.copy,
+            Role::Source => &self.source,
+        }
+    }
+
+    fn set(&mut self, role: Role, value: T) {
+        match role {
+            Role::Copy => self.copy = value,
+            Role::Source => self.source = value,
+        }
+    }
+}
+
 /// The topic's `cleanup.policy`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Compaction {
@@ -151,7 +167,8 @@ impl KeyShare {
     }
 }
 
-/// The suspects, by the hash of the key. The second pass fills in the key's last record on each side that has one.
+/// The suspects, by the hash of the key. The first pass only adds and removes keys. The value is the key's last record
+/// that the second pass has seen on each side, if any.
 type Suspects = HashMap<u128, Pair<Option<Fingerprint>>>;
 
 /// How the sides compare at an offset for which at least one of them has a record.
@@ -257,12 +274,9 @@ impl<L: Log> Comparison<L> {
         while let Some(share) = shares.pop() {
             match self.compare_offsets(share).await? {
                 FirstPass::TooManySuspects => shares.extend(share.halves()),
-                FirstPass::Finished(Tally { outcome, mut suspects }) => {
+                FirstPass::Finished(Tally { outcome, suspects }) => {
                     total.add(outcome);
-                    self.find_last_records(&mut suspects).await?;
-                    for last_records in suspects.into_values() {
-                        total.compare_last_values(last_records);
-                    }
+                    total.add(self.compare_suspects(suspects).await?);
                 }
             }
         }
@@ -299,24 +313,32 @@ impl<L: Log> Comparison<L> {
         Ok(FirstPass::Finished(tally))
     }
 
-    /// The second pass, which finds the suspects' last records. A key with a record at or after `self.end` is no longer
-    /// a suspect: because of that record, compaction may have removed the earlier ones on one side only.
-    async fn find_last_records(&self, suspects: &mut Suspects) -> CliResult {
-        for (role, log) in [(Role::Copy, &self.logs.copy), (Role::Source, &self.logs.source)] {
-            if suspects.is_empty() {
-                break;
-            }
+    /// The second pass, which compares the last values of the suspects.
+    async fn compare_suspects(&self, mut suspects: Suspects) -> CliResult<Outcome> {
+        self.find_last_records(Role::Copy, &mut suspects).await?;
+        self.find_last_records(Role::Source, &mut suspects).await?;
 
-            let mut records = log.read_to_present_end(self.start(log)).await?;
-            while let Some(record) = records.next().await? {
-                if record.offset >= self.end {
-                    suspects.remove(&record.key);
-                } else if let Some(last_records) = suspects.get_mut(&record.key) {
-                    match role {
-                        Role::Copy => last_records.copy = Some(record),
-                        Role::Source => last_records.source = Some(record),
-                    }
-                }
+        let mut outcome = Outcome::default();
+        for last_records in suspects.into_values() {
+            outcome.compare_last_values(last_records);
+        }
+        Ok(outcome)
+    }
+
+    /// Fills in the suspects' last records on one side. A key with a record at or after `self.end` is no longer
+    /// a suspect: because of that record, compaction may have removed the earlier ones on one side only.
+    async fn find_last_records(&self, role: Role, suspects: &mut Suspects) -> CliResult {
+        if suspects.is_empty() {
+            return Ok(());
+        }
+
+        let log = self.logs.get(role);
+        let mut records = log.read_to_present_end(self.start(log)).await?;
+        while let Some(record) = records.next().await? {
+            if record.offset >= self.end {
+                suspects.remove(&record.key);
+            } else if let Some(last_records) = suspects.get_mut(&record.key) {
+                last_records.set(role, Some(record));
             }
         }
         Ok(())
@@ -375,6 +397,7 @@ pub(super) struct Reader<'a> {
     admin: &'a Admin,
     partition: TopicPartition,
     consumer: Consumer,
+    /// Turns empty polls into an error if the topic was deleted, or may no longer be read.
     read_check: ReadCheck,
     /// The offsets that are not polled yet.
     offsets: Range<i64>,
