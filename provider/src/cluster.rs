@@ -200,6 +200,7 @@ pub(crate) async fn describe_topic_with_configs<A: ClusterAdmin + ?Sized>(
 pub struct BrokerAdmin {
     client: Admin,
     is_lockgate: bool,
+    /// A queue for each kind of request. Its `call` sends one item together with those of concurrent calls.
     requests: BatchedRequests,
     cache: Arc<ClusterCache>,
     /// Cached results of validating new topics. The key is the topic with an empty name.
@@ -260,13 +261,7 @@ impl BrokerAdmin {
 
         let cached_validation = self.lock_validations().get(&without_name).cloned();
         if let Some(validation) = cached_validation {
-            // The cached result is for another name, so it does not show whether this name collides with a topic.
-            let colliding_name = self.cache.colliding_topic(&self.client, &topic.name).await;
-            validation?;
-            return match colliding_name {
-                Some(other) => Err(collision_error(&topic.name, &other)),
-                None => Ok(()),
-            };
+            return self.reuse_validation(validation, &topic.name).await;
         }
 
         let validation = self.requests.validate_topics.call(topic.clone()).await;
@@ -280,6 +275,16 @@ impl BrokerAdmin {
             self.lock_validations().insert(without_name, validation.clone());
         }
         validation
+    }
+
+    /// Applies the cached validation of another topic to the topic `name`, for which only a collision is left to check.
+    async fn reuse_validation(&self, validation: Result<()>, name: &str) -> Result<()> {
+        let colliding_name = self.cache.colliding_topic(&self.client, name).await;
+        match (validation, colliding_name) {
+            (Err(error), _) => Err(error),
+            (Ok(()), Some(other)) => Err(collision_error(name, &other)),
+            (Ok(()), None) => Ok(()),
+        }
     }
 
     fn lock_validations(&self) -> MutexGuard<'_, HashMap<NewTopic, Result<()>>> {
@@ -360,7 +365,10 @@ impl ClusterAdmin for BrokerAdmin {
 
         let new_partitions = [NewPartitions { topic: topic.to_owned(), total }];
         let results_by_topic = self.client.create_partitions(&new_partitions, /* validate_only */ true).await?;
-        results_by_topic.into_values().collect()
+        for result in results_by_topic.into_values() {
+            result?;
+        }
+        Ok(())
     }
 
     async fn describe_topic(&self, name: &str) -> Result<Option<TopicInfo>> {
@@ -434,7 +442,8 @@ impl ClusterAdmin for BrokerAdmin {
         let acls = self.client.list_acls(&scope.filter()).await?;
         // A broker might return more ACLs than the exact filter asks for. Those belong to other resources, so they are
         // left out.
-        Ok(acls.into_iter().filter(|acl| *acl == scope.acl(acl.operation)).map(|acl| acl.operation).collect())
+        let has_exact_scope = |acl: &Acl| *acl == scope.acl(acl.operation);
+        Ok(acls.into_iter().filter(has_exact_scope).map(|acl| acl.operation).collect())
     }
 
     async fn cached_acl_operations(&self, scope: &AclScope) -> Result<Vec<AclOperation>, ReadError> {

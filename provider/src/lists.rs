@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lockgate_client::admin::QuotaEntity;
+use lockgate_client::admin::{AclScope, QuotaEntity};
 use lockgate_client::export::{self, ExportFile};
 use lockgate_client::{Admin, Error};
 use lockgate_tfplugin::{Attribute, Diagnostic, ListResource, Type, Value};
@@ -103,6 +103,7 @@ impl ListResource for ExportList {
         match self.type_name {
             "lockgate_acl" => self.acl_id(identity).await,
             "lockgate_quota" => {
+                // `quota_id::name` reads `<default>` as the default entity, and any other text as a name.
                 let entity = QuotaEntity {
                     user: text("user").map(quota_id::name),
                     client_id: text("client_id").map(quota_id::name),
@@ -167,6 +168,7 @@ impl ExportList {
             Some(Diagnostic::warning(format!("Not in {subject}"), notes.join("\n")))
         };
 
+        // The file has a block for each object, with its resource type and import id.
         let blocks = file.blocks.into_iter().filter(|block| block.kind == self.type_name);
         Ok(Listing { import_ids: blocks.map(|block| block.id).collect(), warning })
     }
@@ -191,19 +193,7 @@ impl ExportList {
     async fn acl_id(&self, identity: &Value) -> Result<String, Diagnostic> {
         let failed = |detail: String| Diagnostic::error("Could not import the ACL", detail);
 
-        // The parser of import ids turns the identity into a scope. An import id must name operations, which an identity
-        // does not have, so `All` is a placeholder for them.
-        let part = |name, default| acl_id::encode(identity.attr(name).as_str().unwrap_or(default));
-        let parts = [
-            part("principal", ""),
-            part("host", "*"),
-            "All".to_owned(),
-            part("permission", "Allow"),
-            part("resource_type", ""),
-            part("resource_name", ""),
-            part("pattern_type", "Literal"),
-        ];
-        let (scope, _placeholder_operations) = acl_id::parse(&parts.join("|")).map_err(failed)?;
+        let scope = acl_scope(identity).map_err(failed)?;
 
         let connection = connection_for_query(&self.session, "the ACLs").await?;
         let operations = connection.admin.acl_operations(&scope).await.map_err(|error| failed(error.to_string()))?;
@@ -212,4 +202,24 @@ impl ExportList {
         }
         Ok(scope.import_id(&BTreeSet::from_iter(operations)))
     }
+}
+
+/// Parses the identity of an ACL. Its *scope* is all parts of an ACL except the operation.
+fn acl_scope(identity: &Value) -> Result<AclScope, String> {
+    // The parser of import ids turns the identity into a scope. An import id must name operations, which an identity
+    // does not have, so `All` is a placeholder for them.
+    let part = |name, default| acl_id::encode(identity.attr(name).as_str().unwrap_or(default));
+    let parts = [
+        part("principal", ""),
+        part("host", "*"),
+        "All".to_owned(),
+        part("permission", "Allow"),
+        part("resource_type", ""),
+        part("resource_name", ""),
+        part("pattern_type", "Literal"),
+    ];
+    let import_id = parts.join("|");
+
+    let (scope, _placeholder_operations) = acl_id::parse(&import_id)?;
+    Ok(scope)
 }

@@ -63,11 +63,11 @@ struct OwnershipState {
     planned_passwords: HashMap<String, PlannedCreation>,
 
     // Filled while applying.
-    /// The objects that applied resources need. An object is needed as long as it is a key here, even with a count of 0.
-    ///
-    /// The count says how many resources added the object to their state in this process. Only a reused process reads it,
-    /// to find out when the last holder releases the object.
-    needed: HashMap<String, usize>,
+    /// The objects that applied resources need.
+    needed: HashSet<String>,
+    /// How many resources added each object to their state in this process. Only a reused process reads this, to find out
+    /// when the last holder releases the object.
+    applied_holders: HashMap<String, usize>,
     /// The objects that applied resources gave up, whether they were deleted or not.
     released: HashSet<String>,
 
@@ -92,13 +92,18 @@ impl OwnershipState {
         *holder_count
     }
 
-    /// Subtracts one resource from those that need an object. After the last one, the object is no longer needed.
-    fn subtract_need(&mut self, object: &str) {
-        let Some(holder_count) = self.needed.get_mut(object) else { return };
-        if *holder_count > 1 {
-            *holder_count -= 1;
-        } else {
-            self.needed.remove(object);
+    fn add_applied_holder(&mut self, object: &str) {
+        *self.applied_holders.entry(object.to_owned()).or_default() += 1;
+    }
+
+    /// After its last applied holder, an object is no longer needed.
+    fn remove_applied_holder(&mut self, object: &str) {
+        match self.applied_holders.get_mut(object) {
+            Some(holder_count) if *holder_count > 1 => *holder_count -= 1,
+            _ => {
+                self.applied_holders.remove(object);
+                self.needed.remove(object);
+            }
         }
     }
 }
@@ -246,12 +251,9 @@ impl Ownership {
     pub(crate) fn register_needed(&self, before: &ObjectNames, after: &ObjectNames) -> ObjectNames {
         let mut state = self.lock_state();
         state.has_applied = true;
-        for object in after {
-            // Every object gets an entry, which marks it as needed. Only an object that is new to the resource is counted.
-            let holder_count = state.needed.entry(object.clone()).or_default();
-            if !before.contains(object) {
-                *holder_count += 1;
-            }
+        state.needed.extend(after.iter().cloned());
+        for new_object in after.difference(before) {
+            state.add_applied_holder(new_object);
         }
 
         after.iter().filter(|object| state.released.contains(*object)).cloned().collect()
@@ -264,16 +266,16 @@ impl Ownership {
         state.has_applied = true;
         state.released.extend(objects.iter().cloned());
 
-        // A reused process has counted this resource in `needed` during an earlier apply, so it is subtracted now.
+        // A reused process has counted this resource as a holder during an earlier apply.
         if state.is_reused {
             for object in objects {
-                state.subtract_need(object);
+                state.remove_applied_holder(object);
             }
         }
 
         objects
             .iter()
-            .filter(|object| kept_by_plan.contains(*object) || state.needed.contains_key(*object))
+            .filter(|object| kept_by_plan.contains(*object) || state.needed.contains(*object))
             .cloned()
             .collect()
     }

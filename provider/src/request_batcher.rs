@@ -52,6 +52,14 @@ struct CallQueue<I, A> {
     is_sending: bool,
 }
 
+/// Whether a task is there to send a call that has just been queued.
+#[derive(PartialEq)]
+enum SendingTask {
+    Running,
+    /// The queue counts it as running from now on, so only one caller is told to start it.
+    MustBeStarted,
+}
+
 struct QueuedCall<I, A> {
     item: I,
     /// Delivers the item's result to the waiting caller.
@@ -73,16 +81,9 @@ impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
     /// Sends one item and waits for its result. It is sent even if this call is cancelled: others may share the request.
     pub(crate) async fn call(&self, item: I) -> Result<A> {
         let (sender, receiver) = oneshot::channel();
-        let was_sending = {
-            let mut queue = self.state.lock_queue();
-            queue.calls.push_back(QueuedCall { item, result: sender });
-            let was_sending = queue.is_sending;
-            queue.is_sending = true;
-            was_sending
-        };
-        if !was_sending {
-            let sending_task = Arc::clone(&self.state).send_queued_calls();
-            spawn(Box::pin(sending_task));
+        let sending_task = self.state.lock_queue().push(QueuedCall { item, result: sender });
+        if sending_task == SendingTask::MustBeStarted {
+            spawn(Box::pin(Arc::clone(&self.state).send_queued_calls()));
         }
 
         receiver.await.unwrap_or_else(|_| Err(interrupted_error()))
@@ -110,8 +111,7 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         }
     }
 
-    /// Takes the calls for the next request, in the order in which they came. If the queue is empty, it clears `is_sending`
-    /// and returns `None`.
+    /// Takes the calls for the next request. After `None`, the sending task has to end.
     fn take_batch(&self) -> Option<Vec<QueuedCall<I, A>>> {
         let mut queue = self.lock_queue();
         if queue.calls.is_empty() {
@@ -119,16 +119,32 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
             queue.is_sending = false;
             return None;
         }
+        Some(queue.take_up_to(self.limit))
+    }
+}
 
+impl<I: BatchItem, A> CallQueue<I, A> {
+    fn push(&mut self, call: QueuedCall<I, A>) -> SendingTask {
+        self.calls.push_back(call);
+        if self.is_sending {
+            return SendingTask::Running;
+        }
+
+        self.is_sending = true;
+        SendingTask::MustBeStarted
+    }
+
+    /// Takes the oldest calls that fit in one request, at most one for each key.
+    fn take_up_to(&mut self, weight_limit: usize) -> Vec<QueuedCall<I, A>> {
         let mut batch = Vec::new();
         let mut batch_weight = 0;
         let mut batch_keys = HashSet::new();
         let mut postponed_calls = VecDeque::new();
 
-        while let Some(call) = queue.calls.pop_front() {
+        while let Some(call) = self.calls.pop_front() {
             // The first call is always taken, even if it exceeds the limit.
             let new_weight = batch_weight + call.item.weight();
-            if !batch.is_empty() && new_weight > self.limit {
+            if !batch.is_empty() && new_weight > weight_limit {
                 postponed_calls.push_back(call);
                 break;
             }
@@ -147,10 +163,10 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         }
 
         // The postponed calls go back to the front of the queue.
-        postponed_calls.append(&mut queue.calls);
-        queue.calls = postponed_calls;
+        postponed_calls.append(&mut self.calls);
+        self.calls = postponed_calls;
 
-        Some(batch)
+        batch
     }
 }
 

@@ -11,6 +11,8 @@ use russh::keys::{Algorithm, Error, PrivateKey, PublicKey, decode_secret_key, ss
 
 use crate::error::SshError;
 
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
 /// Why a text cannot be used as a key. The message continues a sentence that names the key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyProblem {
@@ -70,8 +72,8 @@ impl SshKeyPair {
 
 /// Parses a key in any of the formats that OpenSSH, OpenSSL and PuTTY write.
 pub(crate) fn read(text: &str, passphrase: Option<&Secret>) -> Result<PrivateKey, KeyProblem> {
-    let text = text.replace("\\r", "").replace("\\n", "\n").replace("\r\n", "\n");
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = with_unix_line_breaks(text);
+    let text = text.trim_start_matches(BYTE_ORDER_MARK).trim();
     let passphrase = passphrase.map(Secret::expose).filter(|passphrase| !passphrase.is_empty());
 
     if text.starts_with("PuTTY-User-Key-File-") {
@@ -84,6 +86,12 @@ pub(crate) fn read(text: &str, passphrase: Option<&Secret>) -> Result<PrivateKey
 
     let block = Block::find(text).ok_or_else(|| problem_without_block(text))?;
     block.key(passphrase)
+}
+
+/// Converts line breaks that are escaped with a backslash, and those of Windows.
+fn with_unix_line_breaks(text: &str) -> String {
+    let unescaped = text.replace(r"\r", "").replace(r"\n", "\n");
+    unescaped.replace("\r\n", "\n")
 }
 
 /// Diagnoses a text that has no complete PEM block.
@@ -101,7 +109,7 @@ fn problem_without_block(text: &str) -> KeyProblem {
 /// A PEM block: the part between a BEGIN and an END line.
 struct Block<'a> {
     label: &'a str,
-    /// The cipher of an encrypted key in OpenSSL's old form.
+    /// The value of the header `DEK-Info`, by which OpenSSL's old form, from before PKCS #8, names a key's cipher.
     cipher: Option<&'a str>,
     base64: String,
 }
@@ -127,8 +135,18 @@ impl<'a> Block<'a> {
         Some(block)
     }
 
-    /// Rebuilds the block with proper line breaks, and decodes its key.
+    /// Decodes the block's key, and decrypts it if necessary.
     fn key(&self, passphrase: Option<&str>) -> Result<PrivateKey, KeyProblem> {
+        let pem = self.to_pem()?;
+        match (self.protection()?, passphrase) {
+            (Protection::Unencrypted, _) => decode(&pem),
+            (Protection::Encrypted { .. }, Some(passphrase)) => decrypt(&pem, passphrase),
+            (Protection::Encrypted { public_key }, None) => Err(KeyProblem::Encrypted(public_key)),
+        }
+    }
+
+    /// Rebuilds the block with proper line breaks. Fails if its label or cipher is not supported.
+    fn to_pem(&self) -> Result<String, KeyProblem> {
         let Self { label, cipher, base64 } = self;
         let header = match (*label, cipher) {
             ("OPENSSH PRIVATE KEY" | "PRIVATE KEY" | "EC PRIVATE KEY" | "RSA PRIVATE KEY", None) => String::new(),
@@ -139,24 +157,32 @@ impl<'a> Block<'a> {
             (label, _) if label.ends_with("PUBLIC KEY") => return Err(KeyProblem::PublicKey),
             (label, _) => return Err(KeyProblem::Unsupported(label.to_lowercase())),
         };
-        let text = format!("-----BEGIN {label}-----\n{header}{base64}\n-----END {label}-----\n");
+        Ok(format!("-----BEGIN {label}-----\n{header}{base64}\n-----END {label}-----\n"))
+    }
 
-        let openssh_key = if *label == "OPENSSH PRIVATE KEY" { Some(openssh(base64)?) } else { None };
-        let is_encrypted = match &openssh_key {
-            Some(key) => key.is_encrypted(),
-            None => cipher.is_some() || *label == "ENCRYPTED PRIVATE KEY",
-        };
-        if !is_encrypted {
-            return decode(&text);
+    fn protection(&self) -> Result<Protection, KeyProblem> {
+        if self.label == "OPENSSH PRIVATE KEY" {
+            let key = openssh(&self.base64)?;
+            if !key.is_encrypted() {
+                return Ok(Protection::Unencrypted);
+            }
+            return Ok(Protection::Encrypted { public_key: Some(Box::new(key.public_key().clone())) });
         }
 
-        let Some(passphrase) = passphrase else {
-            // OpenSSH's format reveals the public key even if the private key is encrypted.
-            let public_key = openssh_key.map(|key| Box::new(key.public_key().clone()));
-            return Err(KeyProblem::Encrypted(public_key));
-        };
-        decrypt(&text, passphrase)
+        if self.cipher.is_some() || self.label == "ENCRYPTED PRIVATE KEY" {
+            return Ok(Protection::Encrypted { public_key: None });
+        }
+        Ok(Protection::Unencrypted)
     }
+}
+
+/// Whether the key of a [`Block`] needs a passphrase.
+enum Protection {
+    Unencrypted,
+    Encrypted {
+        /// Only OpenSSH's format reveals this without the passphrase.
+        public_key: Option<Box<PublicKey>>,
+    },
 }
 
 /// Parses a key in OpenSSH's own format, without decrypting it.
@@ -191,7 +217,7 @@ fn decrypt(text: &str, passphrase: &str) -> Result<PrivateKey, KeyProblem> {
     let mut result = decode_secret_key(text, Some(passphrase));
 
     // A passphrase that was read from a file may still have a byte order mark or a line ending.
-    let trimmed_passphrase = passphrase.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    let trimmed_passphrase = passphrase.trim_start_matches(BYTE_ORDER_MARK).trim_end_matches(['\r', '\n']);
     if result.is_err() && trimmed_passphrase != passphrase {
         result = decode_secret_key(text, Some(trimmed_passphrase));
     }

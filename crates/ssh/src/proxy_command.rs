@@ -35,6 +35,8 @@ const STDERR_TIMEOUT: Duration = Duration::from_millis(200);
 /// A script that waits until its own input is closed, and then stops the proxy program, whose process id is `$1`: with
 /// SIGHUP as OpenSSH does, and with SIGKILL a second later. It is a separate process, so that it works even if ours is
 /// killed. Closing the proxy's input is not enough, because some programs, such as `nc`, keep running.
+///
+/// `read` returns when the input is closed. `kill -s 0` sends no signal, and fails once the program is gone.
 const WATCHDOG: &str = r#"read -r line; kill -s HUP "$1"
 for n in 1 2 3 4 5 6 7 8 9 10; do sleep 0.1; kill -s 0 "$1" || exit; done; kill -s KILL "$1""#;
 
@@ -54,8 +56,26 @@ pub(crate) struct ProxyCommand {
 #[derive(Clone)]
 pub(crate) struct ProxyReport {
     stderr: Arc<Mutex<Vec<u8>>>,
-    /// Updated once, when the program has ended. `None` before that, and if a signal ended the program.
-    exit_status: watch::Receiver<Option<i32>>,
+    /// Updated once, when the program has ended.
+    exit_status: watch::Receiver<ProgramStatus>,
+}
+
+#[derive(Clone, Copy)]
+enum ProgramStatus {
+    Running,
+    Exited(i32),
+    /// A signal has ended the program, or waiting for it has failed.
+    EndedWithoutCode,
+}
+
+impl ProgramStatus {
+    /// The exit code, if the program has reported a failure with it.
+    fn failure_code(self) -> Option<i32> {
+        match self {
+            Self::Running | Self::EndedWithoutCode | Self::Exited(0) => None,
+            Self::Exited(code) => Some(code),
+        }
+    }
 }
 
 /// The connection through the program, which ends when this is dropped.
@@ -117,11 +137,7 @@ impl ProxyCommand {
 
 /// Collects the program's messages, and ends it when the returned sender is dropped.
 fn supervise(mut child: Child) -> io::Result<(oneshot::Sender<()>, ProxyReport)> {
-    let process_id = child.id().expect("not awaited yet").to_string();
-    let mut command = Command::new("/bin/sh");
-    command.args(["-c", WATCHDOG, "lockgate-proxy-watchdog", &process_id]).process_group(0);
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut watchdog = match command.spawn() {
+    let mut watchdog = match spawn_watchdog(&child) {
         Ok(watchdog) => watchdog,
         Err(error) => {
             let _ = child.start_kill();
@@ -130,21 +146,34 @@ fn supervise(mut child: Child) -> io::Result<(oneshot::Sender<()>, ProxyReport)>
     };
 
     let (stop_on_drop, stop_signal) = oneshot::channel();
-    let (status_sender, exit_status) = watch::channel(None);
+    let (status_sender, exit_status) = watch::channel(ProgramStatus::Running);
     let report = ProxyReport { stderr: Arc::default(), exit_status };
     let stderr = child.stderr.take().expect("piped");
     let stderr_task = tokio::spawn(collect(stderr, report.stderr.clone()));
 
     tokio::spawn(async move {
-        let exit_code = wait_for_exit(&mut child, &mut watchdog, stop_signal).await;
+        let status = wait_for_exit(&mut child, &mut watchdog, stop_signal).await;
         let _ = timeout(STDERR_TIMEOUT, stderr_task).await;
-        status_sender.send_replace(exit_code);
+        status_sender.send_replace(status);
     });
     Ok((stop_on_drop, report))
 }
 
-/// Waits until the program ends by itself, or stops it on `stop_signal`. Returns its exit code, if it has one.
-async fn wait_for_exit(child: &mut Child, watchdog: &mut Child, stop_signal: oneshot::Receiver<()>) -> Option<i32> {
+/// Starts the [`WATCHDOG`] for a program.
+fn spawn_watchdog(program: &Child) -> io::Result<Child> {
+    let script_name = "lockgate-proxy-watchdog";
+    let process_id = program.id().expect("not awaited yet").to_string();
+
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", WATCHDOG, script_name, &process_id]);
+    // In a process group of its own, the watchdog survives a signal to ours, such as that of Ctrl-C.
+    command.process_group(0);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.spawn()
+}
+
+/// Waits until the program ends by itself, or stops it on `stop_signal`.
+async fn wait_for_exit(child: &mut Child, watchdog: &mut Child, stop_signal: oneshot::Receiver<()>) -> ProgramStatus {
     let status = tokio::select! {
         status = child.wait() => {
             // Stop the watchdog, or it might signal another process that reuses the id.
@@ -159,7 +188,10 @@ async fn wait_for_exit(child: &mut Child, watchdog: &mut Child, stop_signal: one
     };
 
     let _ = watchdog.wait().await;
-    status.ok()?.code()
+    match status.ok().and_then(|status| status.code()) {
+        Some(code) => ProgramStatus::Exited(code),
+        None => ProgramStatus::EndedWithoutCode,
+    }
 }
 
 /// Reads the program's standard error, and keeps its last bytes in `tail`.
@@ -223,13 +255,13 @@ impl ProxyReport {
     pub(crate) async fn failure(&self, host: &str, event: &str) -> SshError {
         let mut exit_status = self.exit_status.clone();
         let _ = timeout(EXIT_TIMEOUT, exit_status.changed()).await;
-        let status = (*exit_status.borrow()).filter(|status| *status != 0);
+        let failure_code = exit_status.borrow().failure_code();
 
-        let status_text = status.map_or_else(String::new, |status| format!(" (exit status {status})"));
+        let status_text = failure_code.map_or_else(String::new, |code| format!(" (exit status {code})"));
         let message =
             format!("cannot connect over SSH to {host}: its ProxyCommand {event}{status_text}{}", self.messages());
-        match status {
-            Some(status) if NOT_STARTED.contains(&status) => SshError::Settings(message),
+        match failure_code {
+            Some(code) if NOT_STARTED.contains(&code) => SshError::Settings(message),
             _ => SshError::Unreachable(message),
         }
     }

@@ -31,11 +31,11 @@ const PARALLEL_COMMANDS: usize = 10;
 /// How long a command waits for another one to end, if the server refuses a further channel. Some commands never end.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How long a refused command is retried if a connection is idle: the server may not have freed the last channel yet.
+/// How long a refused command is retried if a link is idle: the server may not have freed the last channel yet.
 const IDLE_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A refused command is retried after this time, or at once when another one ends. If it is still refused after this
-/// time, the session opens a further connection.
+/// time, the session adds a link.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The future of a call. It is boxed, because the body of an `async fn` is compiled again in each crate that awaits it,
@@ -48,10 +48,10 @@ type SshFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SshError>> + Send 
 /// closed as soon as any of its connections has ended.
 pub struct SshSession {
     first: Arc<Link>,
-    /// All connections, including the first one.
+    /// All links, including the first one.
     links: Mutex<Vec<Arc<Link>>>,
-    /// Held while a further connection is opened. If that fails, this keeps the error, and no more connections are tried.
-    adding: tokio::sync::Mutex<Option<SshError>>,
+    /// Locked while a link is added, so that only one is added at a time.
+    adding: tokio::sync::Mutex<AddingLinks>,
     address: SshAddress,
     settings: SshSettings,
     /// One permit for each command that may run.
@@ -84,6 +84,19 @@ pub(crate) struct Link {
     pub(crate) _jump_host: Option<Arc<JumpHost>>,
 }
 
+/// Whether the session still tries to add links. It stops after the first failure.
+enum AddingLinks {
+    Allowed,
+    Failed(SshError),
+}
+
+/// How the attempts to open a command's channel on the existing links have ended.
+enum RetryOutcome<'a> {
+    Opened(Channel<Msg>, RunningCommand<'a>),
+    /// The session has a new link, so the command starts over, with new time limits.
+    LinkAdded,
+}
+
 /// The server's answer to a request for a channel.
 enum ChannelAnswer {
     Opened(Channel<Msg>),
@@ -112,7 +125,7 @@ impl fmt::Debug for SshSession {
 impl SshSession {
     /// Connects and logs in.
     pub fn connect<'a>(address: &'a SshAddress, settings: &'a SshSettings) -> SshFuture<'a, Self> {
-        Box::pin(connect::connect(address, settings, &[]))
+        Box::pin(connect::connect(address, settings, /* jump_chain */ &[]))
     }
 
     pub(crate) fn new(first: Link, address: &SshAddress, settings: &SshSettings) -> Self {
@@ -126,7 +139,7 @@ impl SshSession {
         Self {
             links: Mutex::new(vec![first.clone()]),
             first,
-            adding: tokio::sync::Mutex::default(),
+            adding: tokio::sync::Mutex::new(AddingLinks::Allowed),
             address: address.clone(),
             settings,
             slots: Semaphore::new(PARALLEL_COMMANDS),
@@ -154,7 +167,7 @@ impl SshSession {
         })
     }
 
-    /// Opens a channel on the connection with the fewest commands. If the server refuses, it waits or adds a connection.
+    /// Opens a channel on the link with the fewest commands. If the server refuses, it waits or adds a link.
     ///
     /// For example, a server allows two commands per connection, and refuses a third:
     ///
@@ -165,33 +178,44 @@ impl SshSession {
     /// If the server refuses although a link is idle, no link is added, and the command fails after [`IDLE_SLOT_TIMEOUT`].
     fn command_channel(&self) -> SshFuture<'_, (Channel<Msg>, RunningCommand<'_>)> {
         Box::pin(async move {
-            let mut first_refused_at = None;
             loop {
-                let links = self.links_by_load()?;
-                let least_busy_link = &links[0];
-                let reason = match least_busy_link.open_command_channel().await? {
-                    ChannelAnswer::Opened(channel) => return Ok((channel, self.count_command_on(least_busy_link))),
-                    ChannelAnswer::Refused(reason) => reason,
-                };
-
-                // Another link only helps if running commands are the cause of the refusal.
-                let time_waited = first_refused_at.get_or_insert_with(Instant::now).elapsed();
-                let all_are_busy = links.iter().all(|link| link.commands.load(Ordering::Acquire) > 0);
-                if all_are_busy && time_waited >= RETRY_INTERVAL {
-                    let has_new_link = self.add_link(links.len()).await;
-                    if has_new_link {
-                        first_refused_at = None;
-                        continue;
-                    }
+                match self.retry_on_existing_links().await? {
+                    RetryOutcome::Opened(channel, command_guard) => return Ok((channel, command_guard)),
+                    RetryOutcome::LinkAdded => {}
                 }
-
-                let limit = if all_are_busy { SLOT_TIMEOUT } else { IDLE_SLOT_TIMEOUT };
-                if time_waited >= limit {
-                    return Err(self.refusal_error(reason).await);
-                }
-                let _ = tokio::time::timeout(RETRY_INTERVAL, self.command_ended.notified()).await;
             }
         })
+    }
+
+    /// Asks for a command's channel until the server opens it, a link is added, or the time is up.
+    async fn retry_on_existing_links(&self) -> Result<RetryOutcome<'_>, SshError> {
+        let mut first_refused_at = None;
+        loop {
+            let links = self.links_by_load()?;
+            let least_busy_link = &links[0];
+            let reason = match least_busy_link.open_command_channel().await? {
+                ChannelAnswer::Opened(channel) => {
+                    return Ok(RetryOutcome::Opened(channel, self.count_command_on(least_busy_link)));
+                }
+                ChannelAnswer::Refused(reason) => reason,
+            };
+            let time_waited = first_refused_at.get_or_insert_with(Instant::now).elapsed();
+
+            // Another link only helps if running commands are the cause of the refusal.
+            let all_are_busy = links.iter().all(|link| link.commands.load(Ordering::Acquire) > 0);
+            if all_are_busy && time_waited >= RETRY_INTERVAL {
+                let has_new_link = self.add_link(links.len()).await;
+                if has_new_link {
+                    return Ok(RetryOutcome::LinkAdded);
+                }
+            }
+
+            let limit = if all_are_busy { SLOT_TIMEOUT } else { IDLE_SLOT_TIMEOUT };
+            if time_waited >= limit {
+                return Err(self.refusal_error(reason).await);
+            }
+            let _ = tokio::time::timeout(RETRY_INTERVAL, self.command_ended.notified()).await;
+        }
     }
 
     /// All links, the least busy one first. Fails if any of them is closed.
@@ -212,26 +236,31 @@ impl SshSession {
     }
 
     async fn refusal_error(&self, reason: ChannelOpenFailure) -> SshError {
-        let link_failure =
-            self.adding.lock().await.as_ref().map(|error| format!(". Another connection failed: {error}"));
+        let link_failure = match &*self.adding.lock().await {
+            AddingLinks::Allowed => String::new(),
+            AddingLinks::Failed(error) => format!(". Another connection failed: {error}"),
+        };
         SshError::Other(format!(
             "{} refuses to open a session ({reason:?}): check `MaxSessions` in its sshd_config, and the \
-             options of the key in authorized_keys{}",
-            self.first.connection.host,
-            link_failure.unwrap_or_default()
+             options of the key in authorized_keys{link_failure}",
+            self.first.connection.host
         ))
     }
 
-    /// Opens a further connection, unless another command has just done so. Returns whether there are now more connections
-    /// than the `known_count` that the caller has seen.
+    /// Adds a link, unless another command has just done so. Returns whether there are now more links than the
+    /// `known_count` that the caller has seen.
     async fn add_link(&self, known_count: usize) -> bool {
-        let mut failure = self.adding.lock().await;
+        let mut adding = self.adding.lock().await;
         let is_still_needed = self.links.lock().len() == known_count;
-        if is_still_needed && known_count < CONNECTIONS_PER_HOST && failure.is_none() {
-            match connect::link(&self.address, &self.settings, &[]).await {
+        let is_allowed = known_count < CONNECTIONS_PER_HOST && matches!(*adding, AddingLinks::Allowed);
+        if is_still_needed && is_allowed {
+            match connect::link(&self.address, &self.settings, /* jump_chain */ &[]).await {
                 Ok(link) if link.host_key == self.first.host_key => self.links.lock().push(Arc::new(link)),
-                Ok(_) => *failure = Some(SshError::HostKey("it reached a machine with another host key".to_owned())),
-                Err(error) => *failure = Some(error),
+                Ok(_) => {
+                    let error = SshError::HostKey("it reached a machine with another host key".to_owned());
+                    *adding = AddingLinks::Failed(error);
+                }
+                Err(error) => *adding = AddingLinks::Failed(error),
             }
         }
         self.links.lock().len() > known_count

@@ -2,6 +2,8 @@
 //!
 //! A background task reads the SSH channel and queues its data for the stream, so that one slow reader does not stall
 //! the other channels of the connection. Writes go directly to the channel.
+//!
+//! The channel of a command has no such task to close it, and uses [`CloseOnDrop`] for that.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -27,8 +29,14 @@ pub struct SshStream {
     /// How the incoming data has ended, once the reader has reached that point.
     end: Option<End>,
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,
-    /// Wakes a waiting writer when the channel ends, which russh does not do. It is set to `None` after it has fired.
-    closed: Option<oneshot::Receiver<()>>,
+    /// Wakes a waiting writer when the channel ends, which russh does not do.
+    closed: CloseSignal,
+}
+
+enum CloseSignal {
+    /// The receiver becomes ready when the channel ends, and must not be polled after that.
+    Pending(oneshot::Receiver<()>),
+    Fired,
 }
 
 struct Data {
@@ -63,31 +71,30 @@ impl SshStream {
             drop(closed_sender);
             let _ = write_half.close().await;
         });
-        Self { incoming, rest: None, end: None, writer, closed: Some(closed) }
+        Self { incoming, rest: None, end: None, writer, closed: CloseSignal::Pending(closed) }
     }
 
     /// Fails once the channel has ended. Until then, registers the task to be woken when it ends.
     fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if let Some(closed) = &mut self.closed
-            && Pin::new(closed).poll(cx).is_ready()
+        if let CloseSignal::Pending(receiver) = &mut self.closed
+            && Pin::new(receiver).poll(cx).is_pending()
         {
-            self.closed = None;
+            return Ok(());
         }
-        match self.closed {
-            Some(_) => Ok(()),
-            None => Err(io::Error::new(ErrorKind::BrokenPipe, "the connection through SSH is closed")),
-        }
+
+        self.closed = CloseSignal::Fired;
+        Err(io::Error::new(ErrorKind::BrokenPipe, "the connection through SSH is closed"))
     }
 }
 
-/// Queues the channel's data for the stream, until the channel ends or the stream is dropped.
-async fn receive(mut channel: ChannelReadHalf, stream: &UnboundedSender<Incoming>) {
+/// Queues the channel's data for the stream, until the channel ends or the stream is dropped, which closes `queue`.
+async fn receive(mut channel: ChannelReadHalf, queue: &UnboundedSender<Incoming>) {
     let space = Arc::new(Semaphore::new(BUFFERED_BYTES));
     let mut has_seen_eof = false;
     loop {
         let message = tokio::select! {
             message = channel.wait() => message,
-            () = stream.closed() => return,
+            () = queue.closed() => return,
         };
 
         match message {
@@ -95,22 +102,24 @@ async fn receive(mut channel: ChannelReadHalf, stream: &UnboundedSender<Incoming
                 let size = u32::try_from(bytes.len()).expect("packets are small");
                 let permit = tokio::select! {
                     permit = space.clone().acquire_many_owned(size) => permit.expect("never closed"),
-                    () = stream.closed() => return,
+                    () = queue.closed() => return,
                 };
-                let _ = stream.send(Incoming::Data(Data { bytes, _space: permit }));
+                let _ = queue.send(Incoming::Data(Data { bytes, _space: permit }));
             }
+            // No more data will come, but the channel stays open for writing.
             Some(ChannelMsg::Eof) => {
                 has_seen_eof = true;
-                let _ = stream.send(Incoming::End(End::Complete));
+                let _ = queue.send(Incoming::End(End::Complete));
             }
+            // This may come with or without an EOF before it. The reader stops at the first end in the queue.
             Some(ChannelMsg::Close) => {
-                let _ = stream.send(Incoming::End(End::Complete));
+                let _ = queue.send(Incoming::End(End::Complete));
                 return;
             }
             Some(_) => {}
             None => {
                 if !has_seen_eof {
-                    let _ = stream.send(Incoming::End(End::Lost));
+                    let _ = queue.send(Incoming::End(End::Lost));
                 }
                 return;
             }

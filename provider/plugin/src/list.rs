@@ -89,36 +89,45 @@ impl ListEntry {
             }
 
             // An import gives enough of the state for the identity. The complete state takes a read.
-            let mut state = resource.import(id).await.map_err(|error| Status::internal(error.detail))?;
-            if state_type.is_some() {
-                let outcome = resource.read(state, PrivateState::default()).await;
-                diagnostics.extend(outcome.diagnostics);
-                let Some(current_state) = outcome.state else {
-                    // The resource no longer exists.
-                    continue;
-                };
-                state = current_state;
-            }
+            let partial_state = resource.import(id).await.map_err(|error| Status::internal(error.detail))?;
+            let state = match state_type {
+                Some(_) => read_state(resource, partial_state, &mut diagnostics).await,
+                None => Some(partial_state),
+            };
+            let Some(state) = state else { continue };
 
+            // If several import ids have the same identity, only the first is listed.
             let identity = self.identity(&state)?;
             let is_new_identity = seen_identities.insert(identity.clone());
             if is_new_identity {
-                let encoded_state = match state_type {
-                    Some(state_type) => encode(&state, state_type)?,
-                    None => None,
-                };
-                events.push(ListResourceEvent {
-                    identity,
-                    display_name: id.clone(),
-                    state: encoded_state,
-                    diagnostics: Vec::new(),
-                });
+                events.push(resource_event(id, identity, &state, state_type)?);
             }
         }
 
         attach_diagnostics(&mut events, &diagnostics);
         Ok(events)
     }
+}
+
+/// Completes the state of an import. Returns `None` if the resource no longer exists.
+async fn read_state(resource: &dyn DynResource, partial_state: Value, diagnostics: &mut Diagnostics) -> Option<Value> {
+    let outcome = resource.read(partial_state, PrivateState::default()).await;
+    diagnostics.extend(outcome.diagnostics);
+    outcome.state
+}
+
+/// The event for one resource. It includes the state only if `state_type` is given.
+fn resource_event(
+    import_id: &str,
+    identity: Option<ResourceIdentityData>,
+    state: &Value,
+    state_type: Option<&Type>,
+) -> Result<ListResourceEvent, Status> {
+    let mut event = ListResourceEvent { identity, display_name: import_id.to_owned(), ..ListResourceEvent::default() };
+    if let Some(state_type) = state_type {
+        event.state = encode(state, state_type)?;
+    }
+    Ok(event)
 }
 
 fn truncation_warning(type_name: &str, total: usize, limit: usize) -> Diagnostic {

@@ -4,6 +4,10 @@
 //! fails the RPC, and means that the request or the provider itself is faulty.
 //!
 //! A null state stands for a resource that does not exist: the prior state of a create, or the planned state of a delete.
+//! The *private state* is data that Terraform stores with a resource and never shows. An *identity* is an object of a few
+//! attributes that identifies a resource.
+//!
+//! Our copy of the protocol uses some request types, such as `ReadDataSourceRequest`, for several RPCs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -124,14 +128,17 @@ impl GrpcProvider {
         }
     }
 
-    /// Decodes the private state for a read or a plan. If this very process has created the resource, Terraform reuses the
-    /// process for several runs, as `terraform test` may, and the provider is told so.
-    fn prior_private(&self, bytes: &[u8]) -> Result<PrivateState, Status> {
-        let private = decode_private(bytes)?;
+    /// Marks a new resource as created by this process, for [`Self::detect_reuse`].
+    fn mark_created_here(&self, private: &mut PrivateState) {
+        private.set(CREATED_BY, &self.token);
+    }
+
+    /// Tells the provider if a read or plan is for a resource that this very process has created. Terraform then reuses the
+    /// process for several runs, as `terraform test` may.
+    fn detect_reuse(&self, private: &PrivateState) {
         if private.get(CREATED_BY) == Some(&self.token) {
             self.provider.set_reused();
         }
-        Ok(private)
     }
 
     fn functions_on_wire(&self) -> HashMap<String, Function> {
@@ -325,8 +332,10 @@ impl ProviderRpc for GrpcProvider {
         let request = request.into_inner();
         let entry = self.resource(&request.type_name)?;
         let state = entry.decode(request.current_state.as_ref())?;
+        let private = decode_private(&request.private)?;
+        self.detect_reuse(&private);
 
-        let outcome = entry.handler.read(state, self.prior_private(&request.private)?).await;
+        let outcome = entry.handler.read(state, private).await;
         let state = outcome.state.unwrap_or(Value::Null);
         Ok(Response::new(ReadResourceResponse {
             new_state: entry.encode(&state)?,
@@ -345,9 +354,11 @@ impl ProviderRpc for GrpcProvider {
         let prior = entry.decode(request.prior_state.as_ref())?;
         let proposed = entry.decode(request.proposed_new_state.as_ref())?;
         let config = entry.decode(request.config.as_ref())?;
-        let mut private = self.prior_private(&request.prior_private)?;
+        let mut private = decode_private(&request.prior_private)?;
+        self.detect_reuse(&private);
 
-        if proposed.is_null() {
+        let is_destroy = proposed.is_null();
+        if is_destroy {
             let diagnostics = entry.handler.plan_destroy(prior, &mut private).await.to_wire();
             return Ok(Response::new(PlanResourceChangeResponse {
                 planned_state: entry.encode(&Value::Null)?,
@@ -358,6 +369,7 @@ impl ProviderRpc for GrpcProvider {
             }));
         }
 
+        // The schema adds defaults and unknown values to Terraform's proposal. The resource may then change that plan.
         let mut plan = plan::plan_by_schema(&entry.schema, not_null(prior), &proposed, config);
         let diagnostics = entry.handler.plan(&mut plan, &mut private).await.to_wire();
         Ok(Response::new(PlanResourceChangeResponse {
@@ -384,7 +396,7 @@ impl ProviderRpc for GrpcProvider {
             entry.handler.delete(prior, private).await
         } else if prior.is_null() {
             let mut outcome = entry.handler.create(planned, config).await;
-            outcome.private.set(CREATED_BY, &self.token);
+            self.mark_created_here(&mut outcome.private);
             outcome
         } else {
             entry.handler.update(prior, planned, config, private).await

@@ -4,7 +4,10 @@
 //! If several resources list an operation, its ACL is deleted only when the last of these resources stops listing it.
 //!
 //! A *scope* is all parts of an ACL except its operation. Each ACL is an *object* of [`crate::ownership`], which tracks the
-//! resources that list it.
+//! resources that list it: its *holders*.
+//!
+//! Terraform stores a hidden *private state* with each resource. [`private_state`] puts the cluster's id there, and a plan
+//! uses it to tell a deletion which ACLs to keep.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -45,7 +48,7 @@ struct ParsedAcls {
     operations: BTreeSet<AclOperation>,
 }
 
-/// The result of creating and deleting a resource's ACLs, which may have succeeded only in part.
+/// The result of creating or deleting a resource's ACLs, which may have succeeded only in part.
 struct ChangeResult {
     /// The operations that the resource has afterwards.
     own_operations: BTreeSet<AclOperation>,
@@ -155,8 +158,10 @@ impl Resource for AclResource {
 
     async fn plan(&self, plan: &mut ResourcePlan<AclModel>, private: &mut PrivateState) -> Diagnostics {
         keep_prior_spelling(plan);
-        let changes = [("operations", plan.changes(|acl| &acl.operations))];
-        plan_objects(&self.session, plan, private, AclModel::object_names, &changes);
+
+        // This registers the planned ACLs. If an update gives up one that has another holder, it may become a replacement.
+        let changed_attributes = [("operations", plan.changes(|acl| &acl.operations))];
+        plan_objects(&self.session, plan, private, AclModel::object_names, &changed_attributes);
         unreachable_warning(&self.session, plan).await
     }
 
@@ -182,7 +187,8 @@ impl Resource for AclResource {
                     cluster_operations.into_iter().filter(|operation| state_operations.contains(operation)).collect();
                 // If the state lists no operations, `without_removed_operations` has taken them out. The resource stays, so
                 // that its update creates them again.
-                let exists = !own_operations.is_empty() || state_operations.is_empty();
+                let awaits_recreation = state_operations.is_empty();
+                let exists = !own_operations.is_empty() || awaits_recreation;
                 let state = if exists { Some(state.with_operations(&own_operations)) } else { None };
                 ResourceOutcome::new(state, private_state(&connection, private))
             }
@@ -317,7 +323,6 @@ impl AclResource {
     /// nothing is deleted. `acls_to_keep` are never deleted, because other resources list them.
     ///
     /// For example, a change from Read and Write to Read and Describe creates Describe, and then deletes Write.
-    /// `own_operations` follows each step, so that it is the right state even after a failure.
     async fn change_operations(
         &self,
         connection: &ClusterConnection,
@@ -326,15 +331,29 @@ impl AclResource {
         planned_operations: &BTreeSet<AclOperation>,
         acls_to_keep: &ObjectNames,
     ) -> ChangeResult {
+        let _guard = self.session.ownership().lock_object(scope_lock_name(scope)).await;
+
+        let creation = self.create_missing_acls(connection, scope, prior_operations, planned_operations).await;
+        if !creation.failures.is_empty() {
+            return creation;
+        }
+        self.delete_unwanted_acls(connection, scope, creation.own_operations, planned_operations, acls_to_keep).await
+    }
+
+    /// Creates the planned ACLs that are new, and those that another resource may have deleted in this apply.
+    async fn create_missing_acls(
+        &self,
+        connection: &ClusterConnection,
+        scope: &AclScope,
+        prior_operations: &BTreeSet<AclOperation>,
+        planned_operations: &BTreeSet<AclOperation>,
+    ) -> ChangeResult {
         let ownership = self.session.ownership();
         let acl_name = |operation: &AclOperation| object_name(scope, *operation);
-        let _guard = ownership.lock_object(scope_lock_name(scope)).await;
-
-        // Start from the prior operations. Leave out those that another resource may have deleted in this apply, so that they are
-        // created again.
         let prior_acls = prior_operations.iter().map(acl_name).collect();
         let planned_acls = planned_operations.iter().map(acl_name).collect();
         let acls_released_elsewhere = ownership.register_needed(&prior_acls, &planned_acls);
+
         let mut own_operations = prior_operations.clone();
         own_operations.retain(|operation| !acls_released_elsewhere.contains(&acl_name(operation)));
 
@@ -342,18 +361,31 @@ impl AclResource {
         let operations_to_create: Vec<_> = planned_operations.difference(&own_operations).copied().collect();
         if !operations_to_create.is_empty() {
             let results = connection.admin.create_acls(scope, &operations_to_create).await;
+            // `failures` keeps the errors.
             let created_operations = failures.take_successes(&operations_to_create, results);
             own_operations.extend(created_operations);
         }
-        if !failures.is_empty() {
-            return ChangeResult { own_operations, failures };
-        }
+        ChangeResult { own_operations, failures }
+    }
+
+    /// Gives up those of `own_operations` that are not planned, and deletes their ACLs unless another resource needs them.
+    async fn delete_unwanted_acls(
+        &self,
+        connection: &ClusterConnection,
+        scope: &AclScope,
+        mut own_operations: BTreeSet<AclOperation>,
+        planned_operations: &BTreeSet<AclOperation>,
+        acls_to_keep: &ObjectNames,
+    ) -> ChangeResult {
+        let ownership = self.session.ownership();
+        let acl_name = |operation: &AclOperation| object_name(scope, *operation);
 
         // An ACL that another resource needs is removed from this resource's state, but not from the cluster.
         let unwanted_acls = own_operations.difference(planned_operations).map(acl_name).collect();
         let acls_still_needed = ownership.release(&unwanted_acls, acls_to_keep);
         own_operations.retain(|operation| !acls_still_needed.contains(&acl_name(operation)));
 
+        let mut failures = AclFailures::default();
         let operations_to_delete: Vec<_> = own_operations.difference(planned_operations).copied().collect();
         if !operations_to_delete.is_empty() {
             let results = connection.admin.delete_acls(scope, &operations_to_delete).await;

@@ -3,7 +3,7 @@
 //! A config applies either to all brokers or to one group. These brokers, or that group, are the config's *owner*.
 //!
 //! A resource manages only the keys that it sets. A key that several resources set is reset when the last of them stops
-//! setting it. For that, each key is an *object* of [`crate::ownership`].
+//! setting it. For that, each key is an *object* of [`crate::ownership`], and the resources that set it are its *holders*.
 //!
 //! A change such as a shorter retention deletes records. The plan warns of that *loss*, and the apply refuses a loss
 //! of which the plan has not warned. See [`super::record_loss`].
@@ -14,8 +14,8 @@
 //! | create or update | the attribute `record_loss` is unknown      | `set_keys`   |
 //! | delete           | the private state has the key `named_loss`  | `reset_keys` |
 //!
-//! Three methods are named `plan_change`. This file's looks for a loss, that of `ownership` counts the resources that set
-//! each key, and that of `refusals` notes that the change may resolve another resource's error.
+//! The *private state* is data that Terraform stores with a resource and never shows. It also has the cluster's id, which
+//! [`private_state`] sets and [`check_cluster`] compares with that of the connection.
 
 mod model;
 #[cfg(test)]
@@ -77,6 +77,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
 
     async fn plan(&self, plan: &mut ResourcePlan<M>, private: &mut PrivateState) -> Diagnostics {
         let is_changed = plan.prior.as_ref().is_none_or(|prior| prior.config() != plan.state.config());
+        // This registers the planned keys. If an update gives up one that has another holder, it may become a replacement.
         plan_objects(&self.session, plan, private, object_names, &[("config", is_changed)]);
         if !plan.has_changes() {
             return Diagnostics::new();
@@ -118,6 +119,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
             // Only an import has a null `config`.
             self.imported_state(state, &entries)
         } else {
+            // Entries with another source than `M::SOURCE` are inherited, and were not set for this owner.
             let config = refreshed_config(state.config().clone(), &entries, M::SOURCE);
             Some(state.with_config(config))
         };
@@ -142,15 +144,55 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
 }
 
 /// The change that an apply makes to one resource.
-struct AppliedChange<M> {
-    /// The state before the change. `None` if the resource is created.
-    prior: Option<M>,
-    /// The state after the change. `None` if the resource is deleted.
-    planned: Option<M>,
-    kind: ChangeKind,
+enum AppliedChange<M> {
+    Create { planned: M },
+    Update { prior: M, planned: M },
+    Delete { prior: M },
+}
+
+impl<M> AppliedChange<M> {
+    fn kind(&self) -> ChangeKind {
+        match self {
+            Self::Create { .. } | Self::Update { .. } => ChangeKind::CreateOrUpdate,
+            Self::Delete { .. } => ChangeKind::Delete,
+        }
+    }
+
     /// Names the change in error messages.
-    verb: &'static str,
-    plan_warned_of_loss: bool,
+    fn verb(&self) -> &'static str {
+        match self {
+            Self::Create { .. } | Self::Update { .. } => "set",
+            Self::Delete { .. } => "reset",
+        }
+    }
+
+    /// The states before and after the change, each `None` if the resource does not exist then.
+    fn into_states(self) -> (Option<M>, Option<M>) {
+        match self {
+            Self::Create { planned } => (None, Some(planned)),
+            Self::Update { prior, planned } => (Some(prior), Some(planned)),
+            Self::Delete { prior } => (Some(prior), None),
+        }
+    }
+}
+
+/// The keys of an applied change that also concern other resources.
+struct SharedKeys {
+    /// Planned keys that another resource has given up in this apply, and may have reset.
+    released_elsewhere: ObjectNames,
+    /// Keys that this resource gives up, and another one needs.
+    still_needed: ObjectNames,
+}
+
+impl SharedKeys {
+    /// The prior config without these keys. A request that leads from there to the planned config sets the keys in
+    /// `released_elsewhere` again, and does not reset those in `still_needed`.
+    fn remove_from<M: ConfigModel>(&self, prior: Option<&M>) -> ConfigField {
+        let Some(prior) = prior else { return ConfigField::default() };
+        let prior = without_keys(prior.clone(), &self.released_elsewhere);
+        let prior = without_keys(prior, &self.still_needed);
+        prior.config().clone()
+    }
 }
 
 impl<M: ConfigModel> ConfigsResource<M> {
@@ -175,17 +217,20 @@ impl<M: ConfigModel> ConfigsResource<M> {
         Some(self.without_removed_keys(state.with_config(config)))
     }
 
-    /// Finds out whether a change deletes records, and if so returns a warning and sets [`NAMED_LOSS`] in `private`.
-    ///
-    /// It also registers the change in [`super::refusals`], since the new configs may decide whether the cluster accepts
-    /// resources that are planned later.
-    async fn plan_change(&self, prior: Option<&M>, planned: &M, private: &mut PrivateState) -> LossPlan {
-        let Some(resource) = planned.owner() else { return LossPlan::default() };
-        let cause = match &resource {
+    /// Notes that the configs of `owner` will change. If the cluster refuses a resource that is planned later because of the
+    /// present configs, that is then only a warning.
+    fn soften_later_refusals(&self, owner: &ConfigResource) {
+        let cause = match owner {
             ConfigResource::Group(group) => Cause::GroupConfig(group),
             _ => Cause::Defaults,
         };
         self.session.refusals.plan_change(cause);
+    }
+
+    /// Registers a planned change. If it deletes records, this returns a warning and sets [`NAMED_LOSS`] in `private`.
+    async fn plan_change(&self, prior: Option<&M>, planned: &M, private: &mut PrivateState) -> LossPlan {
+        let Some(resource) = planned.owner() else { return LossPlan::default() };
+        self.soften_later_refusals(&resource);
 
         let connection = self.session.plan_connection().await;
         if prior.is_none() && connection.client().is_none() {
@@ -243,31 +288,32 @@ impl<M: ConfigModel> ConfigsResource<M> {
     async fn set_keys(&self, prior: Option<M>, mut planned: M, private: PrivateState) -> ResourceOutcome<M> {
         // The loss mark must not be stored in the state.
         let loss_mark = planned.replace_record_loss(Field::Null);
-        let change = AppliedChange {
-            prior,
-            planned: Some(planned),
-            kind: ChangeKind::CreateOrUpdate,
-            verb: "set",
-            plan_warned_of_loss: loss_mark.is_unknown(),
+        let plan_warned_of_loss = loss_mark.is_unknown();
+
+        let change = match prior {
+            Some(prior) => AppliedChange::Update { prior, planned },
+            None => AppliedChange::Create { planned },
         };
-        self.change(change, private).await
+        self.change(change, plan_warned_of_loss, private).await
     }
 
     /// Deletes the resource.
     async fn reset_keys(&self, prior: M, private: PrivateState) -> ResourceOutcome<M> {
-        let change = AppliedChange {
-            prior: Some(prior),
-            planned: None,
-            kind: ChangeKind::Delete,
-            verb: "reset",
-            plan_warned_of_loss: private.get(NAMED_LOSS).is_some(),
-        };
-        self.change(change, private).await
+        let plan_warned_of_loss = private.get(NAMED_LOSS).is_some();
+        self.change(AppliedChange::Delete { prior }, plan_warned_of_loss, private).await
     }
 
     /// Sets and resets the resource's keys in one request. After a failure, the resource keeps its prior state.
-    async fn change(&self, change: AppliedChange<M>, mut private: PrivateState) -> ResourceOutcome<M> {
-        let AppliedChange { prior, planned, kind, verb, plan_warned_of_loss } = change;
+    async fn change(
+        &self,
+        change: AppliedChange<M>,
+        plan_warned_of_loss: bool,
+        mut private: PrivateState,
+    ) -> ResourceOutcome<M> {
+        let kind = change.kind();
+        let verb = change.verb();
+        let (prior, planned) = change.into_states();
+
         // The loss mark is valid for this apply only.
         private.remove(NAMED_LOSS);
 
@@ -279,7 +325,8 @@ impl<M: ConfigModel> ConfigsResource<M> {
         };
 
         let _guard = self.session.ownership().lock_object(owner_lock_name(&owner)).await;
-        let old_config = self.register_applied_keys(prior.as_ref(), planned.as_ref(), &private);
+        let shared_keys = self.register_applied_keys(prior.as_ref(), planned.as_ref(), &private);
+        let old_config = shared_keys.remove_from(prior.as_ref());
         let new_config = config_of(planned.as_ref());
         let overwrite_warning = Self::overwrite_warning(&connection, &owner, &old_config, &new_config).await;
         let alteration = Alteration { resource: owner, changes: config_changes(&old_config, &new_config) };
@@ -297,27 +344,18 @@ impl<M: ConfigModel> ConfigsResource<M> {
         }
     }
 
-    /// Tells [`crate::ownership`] which keys this change needs and which it gives up. Returns the part of the prior config
-    /// against which the changes are to be computed.
-    ///
-    /// For example, the resource goes from the keys `a` and `b` to `a` alone, and another resource needs `b`. The result
-    /// then has only `a`, so the request does not reset `b`.
-    fn register_applied_keys(&self, prior: Option<&M>, planned: Option<&M>, private: &PrivateState) -> ConfigField {
+    /// Tells [`crate::ownership`] which keys this change needs and which it gives up.
+    fn register_applied_keys(&self, prior: Option<&M>, planned: Option<&M>, private: &PrivateState) -> SharedKeys {
         let ownership = self.session.ownership();
         let prior_keys = prior.map(object_names).unwrap_or_default();
         let planned_keys = planned.map(object_names).unwrap_or_default();
-        let keys_released_elsewhere = ownership.register_needed(&prior_keys, &planned_keys);
+        let released_elsewhere = ownership.register_needed(&prior_keys, &planned_keys);
 
         let unwanted_keys = prior_keys.difference(&planned_keys).cloned().collect();
+        // Only the plan of a deletion can pass on which keys other resources still set.
         let keys_to_keep = if planned.is_none() { kept_objects(private) } else { ObjectNames::new() };
-        let keys_still_needed = ownership.release(&unwanted_keys, &keys_to_keep);
-
-        let Some(prior) = prior else { return ConfigField::default() };
-        // Another resource may have reset these keys. Leaving them out makes the request set them again.
-        let prior = without_keys(prior.clone(), &keys_released_elsewhere);
-        // Another resource needs these keys. Leaving them out keeps the request from resetting them.
-        let prior = without_keys(prior, &keys_still_needed);
-        prior.config().clone()
+        let still_needed = ownership.release(&unwanted_keys, &keys_to_keep);
+        SharedKeys { released_elsewhere, still_needed }
     }
 
     /// The warning for keys that a resource begins to manage, and that are already set to another value.

@@ -2,6 +2,7 @@
 //! that Connect returns is copied into the state: one that differs from the expected value becomes [`NOT_SHOWN`].
 //!
 //! This file has the schema and turns results into Terraform's states. [`requests`] talks to Connect.
+//! `Session::connect` returns the client for Kafka Connect, and opens no connection.
 
 mod requests;
 
@@ -118,13 +119,7 @@ impl Resource for ConnectorResource {
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<ConnectorModel>, _: &mut PrivateState) -> Diagnostics {
-        plan.state.secret_keys = match &plan.config.secrets_wo {
-            Field::Unknown => Field::Unknown,
-            Field::Null => Field::Known(StringSet::default()),
-            Field::Known(secrets) => {
-                secrets.iter().filter(|(_, value)| !value.is_null()).map(|(key, _)| key.as_str()).collect()
-            }
-        };
+        plan.state.secret_keys = planned_secret_keys(&plan.config.secrets_wo);
 
         // A new connector has no existing values that `NOT_SHOWN` could keep. The plan has to refuse this, because the apply
         // of a replacement would first delete the old connector, which has the only copy of those values.
@@ -183,16 +178,21 @@ impl Resource for ConnectorResource {
 
     async fn update(
         &self,
-        mut prior: ConnectorModel,
+        prior: ConnectorModel,
         planned: ConnectorModel,
         config: ConnectorModel,
         private: PrivateState,
     ) -> ResourceOutcome<ConnectorModel> {
         // Take all but the write-only values from the plan, because Terraform applies `ignore_changes` only there.
-        let config = ConnectorModel { secrets_wo: config.secrets_wo, ..planned.clone() };
-        match self.update_connector(&mut prior, &config).await {
-            Ok(warning) => ResourceOutcome::new(Some(with_secret_keys(planned, &config)), private).with(warning),
-            Err(problem) => ResourceOutcome::new(Some(prior), private).with(error("update", &planned, problem)),
+        let wanted = ConnectorModel { secrets_wo: config.secrets_wo, ..planned.clone() };
+
+        let mut keys_after_failure = prior.secret_keys.clone();
+        match self.update_connector(&prior, &wanted, &mut keys_after_failure).await {
+            Ok(warning) => ResourceOutcome::new(Some(with_secret_keys(planned, &wanted)), private).with(warning),
+            Err(problem) => {
+                let state = ConnectorModel { secret_keys: keys_after_failure, ..prior };
+                ResourceOutcome::new(Some(state), private).with(error("update", &planned, problem))
+            }
         }
     }
 
@@ -223,15 +223,18 @@ impl ConnectorResource {
         Ok(connector)
     }
 
-    /// Updates the connector and waits until it runs or is paused. Returns a warning if it gets no tasks. After a failure,
-    /// `prior` is the state to store.
+    /// Updates the connector and waits until it runs or is paused. Returns a warning if it gets no tasks.
+    ///
+    /// The secrets that may have been replaced are removed from `keys_after_failure`, so that the next apply sets them again.
+    /// That is not part of the result, because it has to survive an interruption.
     async fn update_connector(
         &self,
-        prior: &mut ConnectorModel,
+        prior: &ConnectorModel,
         config: &ConnectorModel,
+        keys_after_failure: &mut Field<StringSet>,
     ) -> Result<Option<Diagnostic>, String> {
         let mut connector = self.connector_for_apply(config).await?;
-        self.unless_interrupted(connector.update(prior, config)).await?;
+        self.unless_interrupted(connector.update(prior, config, keys_after_failure)).await?;
         self.unless_interrupted(connector.wait(config.paused.is_true())).await
     }
 
@@ -251,6 +254,17 @@ impl ConnectorResource {
         tokio::select! {
             result = requests => result,
             () = self.session.stopped() => Err("Terraform was interrupted.".to_owned()),
+        }
+    }
+}
+
+/// The keys of the secrets that are not null.
+fn planned_secret_keys(secrets: &ConfigField) -> Field<StringSet> {
+    match secrets {
+        Field::Unknown => Field::Unknown,
+        Field::Null => Field::Known(StringSet::default()),
+        Field::Known(secrets) => {
+            secrets.iter().filter(|(_, value)| !value.is_null()).map(|(key, _)| key.as_str()).collect()
         }
     }
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lockgate_client::connect::{ConnectClient, ConnectError, path};
-use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field};
+use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, StringSet};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -121,6 +121,66 @@ fn refreshed_plain_configs(state: &ConnectorModel, present: Configs) -> BTreeMap
     config
 }
 
+/// Connect's validation of one key.
+struct KeyValidation<'a> {
+    key: &'a str,
+    is_password: bool,
+    /// These may quote secrets.
+    problems: &'a [Value],
+}
+
+impl<'a> KeyValidation<'a> {
+    /// Reads an entry such as `{"definition": {"type": "PASSWORD"}, "value": {"name": "db.password", "errors": ["…"]}}`.
+    fn new(entry: &'a Value) -> Self {
+        Self {
+            key: entry["value"]["name"].as_str().unwrap_or_default(),
+            is_password: entry["definition"]["type"] == "PASSWORD",
+            problems: elements(&entry["value"]["errors"]),
+        }
+    }
+}
+
+/// What a status means for an apply that waits for the connector.
+enum Progress<'a> {
+    Pending,
+    Done,
+    /// The connector runs, but has had no tasks for [`TASKS_TIMEOUT`].
+    DoneWithoutTasks,
+    /// Holds the entry of the connector or task that has failed.
+    Failed(&'a Value),
+}
+
+fn progress(status: &Value, unchanged_for: Duration, is_paused: bool) -> Progress<'_> {
+    if unchanged_for < SETTLE_TIME {
+        return Progress::Pending;
+    }
+    if let Some(failed) = instances(status).find(|instance| instance["state"] == "FAILED") {
+        return Progress::Failed(failed);
+    }
+    if instances(status).any(|instance| instance["state"] != target_state(is_paused)) {
+        return Progress::Pending;
+    }
+
+    // Only a running connector is expected to get tasks.
+    let has_tasks = !elements(&status["tasks"]).is_empty();
+    if is_paused || has_tasks {
+        Progress::Done
+    } else if unchanged_for >= TASKS_TIMEOUT {
+        Progress::DoneWithoutTasks
+    } else {
+        Progress::Pending
+    }
+}
+
+fn target_state(is_paused: bool) -> &'static str {
+    if is_paused { "PAUSED" } else { "RUNNING" }
+}
+
+fn timeout_message(status: &Value, target_state: &str) -> String {
+    let states: Vec<_> = instances(status).map(|instance| instance["state"].as_str().unwrap_or("unknown")).collect();
+    format!("Timeout: the connector and its tasks are {}, not {target_state}.", states.join(", "))
+}
+
 /// The result of reading a connector.
 pub(super) struct Refresh {
     /// The new state. `None` if the connector no longer exists.
@@ -162,7 +222,8 @@ impl Connector {
         self.redact(&failure.to_string())
     }
 
-    /// Sends a request. Its error may quote secrets, and must be shown only through `describe`.
+    /// Sends a request, and returns the body of the response, or `None` for a 404. Its error may quote secrets, and must be
+    /// shown only through `describe`.
     async fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Option<Value>, ConnectError> {
         self.client.call(method, path, body.as_ref(), self.retry_timeout).await
     }
@@ -277,7 +338,8 @@ impl Connector {
         match self.request("PUT", &target, Some(json!(wanted))).await {
             Ok(result) => Ok(result.unwrap_or_default()),
             Err(failure) if failure.is_invalid_config() => {
-                Err(error("plan", config, self.describe(&failure)).at(AttributePath::root("config")))
+                let could_not_plan = error("plan", config, self.describe(&failure));
+                Err(could_not_plan.at(AttributePath::root("config")))
             }
             // This is only a warning, because the same apply may create the workers.
             Err(failure) => Err(Diagnostic::warning("The connector was not validated", self.describe(&failure))),
@@ -286,37 +348,28 @@ impl Connector {
 
     /// Reports the problems that Connect's validation has found, and the passwords that are not in `secrets_wo`.
     /// The problems are only warnings if a secret changes, because the same apply may make the new secret valid.
-    ///
-    /// An entry of `result["configs"]` looks like
-    /// `{"definition": {"type": "PASSWORD"}, "value": {"name": "db.password", "errors": ["…"]}}`.
     fn validation_diagnostics(&self, result: &Value, config: &ConnectorModel, changed_keys: &[&str]) -> Diagnostics {
-        let mut diagnostics = Diagnostics::new();
         let plain = config.config.entries();
-        // A key is secret if it is not a plain config, or if Connect says below that it is a password.
-        let mut changes_secret = changed_keys.iter().any(|key| !plain.contains_key(*key));
-        let mut problems = Vec::new();
+        let validations: Vec<_> = elements(&result["configs"]).iter().map(KeyValidation::new).collect();
+        let password_keys: Vec<&str> =
+            validations.iter().filter(|validation| validation.is_password).map(|validation| validation.key).collect();
+        let changes_secret = changed_keys.iter().any(|key| !plain.contains_key(*key) || password_keys.contains(key));
 
-        for entry in elements(&result["configs"]) {
-            let key = entry["value"]["name"].as_str().unwrap_or_default();
-            for problem in elements(&entry["value"]["errors"]).iter().filter_map(Value::as_str) {
-                problems.push(format!("{key}: {}", self.redact(problem)));
-            }
-
-            if entry["definition"]["type"] == "PASSWORD" {
-                if changed_keys.contains(&key) {
-                    changes_secret = true;
-                }
-                diagnostics.extend(plain_password_warning(key, &plain));
-            }
+        let mut diagnostics = Diagnostics::new();
+        for key in password_keys {
+            diagnostics.extend(plain_password_warning(key, &plain));
         }
 
-        for problem in problems {
-            diagnostics.push(if changes_secret {
-                let detail = format!("{problem}\nThe same apply may make the new secret valid. If not, it fails.");
-                Diagnostic::warning("The connector is validated during the apply", detail)
-            } else {
-                invalid_attribute("config", problem)
-            });
+        for KeyValidation { key, problems, .. } in validations {
+            for problem in problems.iter().filter_map(Value::as_str) {
+                let problem = format!("{key}: {}", self.redact(problem));
+                diagnostics.push(if changes_secret {
+                    let detail = format!("{problem}\nThe same apply may make the new secret valid. If not, it fails.");
+                    Diagnostic::warning("The connector is validated during the apply", detail)
+                } else {
+                    invalid_attribute("config", problem)
+                });
+            }
         }
         diagnostics
     }
@@ -378,10 +431,15 @@ impl Connector {
 
     /// Updates the connector, and restarts it or its tasks if they have failed.
     ///
-    /// The caller stores `prior` as the state if this update or the wait after it fails. For that case, the secrets that may
-    /// have been replaced are removed from `prior.secret_keys`. The next apply then sets them again, even if
-    /// `secrets_wo_version` is unchanged.
-    pub(super) async fn update(&mut self, prior: &mut ConnectorModel, config: &ConnectorModel) -> Result<(), String> {
+    /// The caller stores `keys_after_failure` as `secret_keys` if this update or the wait after it fails. The secrets that
+    /// may have been replaced are removed from it. The next apply then sets them again, even if `secrets_wo_version` is
+    /// unchanged.
+    pub(super) async fn update(
+        &mut self,
+        prior: &ConnectorModel,
+        config: &ConnectorModel,
+        keys_after_failure: &mut Field<StringSet>,
+    ) -> Result<(), String> {
         let present = self.configs().await?.unwrap_or_default();
         self.remember_possible_secrets(prior, config, &present);
         let wanted = self.wanted_update(prior, config, &present)?;
@@ -393,7 +451,7 @@ impl Connector {
         }
 
         if wanted != present {
-            self.put_configs(&wanted, &present, prior).await?;
+            self.put_configs(&wanted, &present, keys_after_failure).await?;
         }
 
         if !config.paused.is_true() {
@@ -403,16 +461,21 @@ impl Connector {
         Ok(())
     }
 
-    /// Sends the wanted configs, and removes the secrets that this may have replaced from `prior.secret_keys`.
-    async fn put_configs(&self, wanted: &Configs, present: &Configs, prior: &mut ConnectorModel) -> Result<(), String> {
+    /// Sends the wanted configs, and removes the secrets that this may have replaced from `secret_keys`.
+    async fn put_configs(
+        &self,
+        wanted: &Configs,
+        present: &Configs,
+        secret_keys: &mut Field<StringSet>,
+    ) -> Result<(), String> {
         let target = path("connectors", &self.name) + "/config";
         let result = self.request("PUT", &target, Some(json!(wanted))).await;
 
         // Connect may have stored the configs despite an error, unless it has rejected them as invalid.
         let was_rejected = result.as_ref().is_err_and(ConnectError::is_invalid_config);
         if !was_rejected {
-            let unchanged_keys = prior.secret_keys.known_elements().filter(|key| wanted.get(*key) == present.get(*key));
-            prior.secret_keys = unchanged_keys.collect();
+            let unchanged_keys = secret_keys.known_elements().filter(|key| wanted.get(*key) == present.get(*key));
+            *secret_keys = unchanged_keys.collect();
         }
         result.map_err(|failure| self.describe(&failure))?;
         Ok(())
@@ -428,7 +491,6 @@ impl Connector {
     pub(super) async fn wait(&self, is_paused: bool) -> Result<Option<Diagnostic>, String> {
         let started_at = Instant::now();
         let timeout = self.retry_timeout.max(MIN_WAIT_TIMEOUT);
-        let target_state = if is_paused { "PAUSED" } else { "RUNNING" };
         let mut last_status = Value::Null;
         let mut unchanged_since = started_at;
 
@@ -439,31 +501,18 @@ impl Connector {
                 unchanged_since = Instant::now();
             }
 
-            if unchanged_since.elapsed() >= SETTLE_TIME {
-                if let Some(failed) = instances(&last_status).find(|instance| instance["state"] == "FAILED") {
-                    return Err(self.describe_failed(failed));
+            match progress(&last_status, unchanged_since.elapsed(), is_paused) {
+                Progress::Pending => {}
+                Progress::Done => return Ok(None),
+                Progress::DoneWithoutTasks => {
+                    let summary = format!("Connector {:?} has no tasks", self.name);
+                    return Ok(Some(Diagnostic::warning(summary, "It runs, but has found no work yet.")));
                 }
-
-                if instances(&last_status).all(|instance| instance["state"] == target_state) {
-                    // Only a running connector is expected to get tasks.
-                    let has_tasks = !elements(&last_status["tasks"]).is_empty();
-                    if is_paused || has_tasks {
-                        return Ok(None);
-                    }
-                    if unchanged_since.elapsed() >= TASKS_TIMEOUT {
-                        let summary = format!("Connector {:?} has no tasks", self.name);
-                        return Ok(Some(Diagnostic::warning(summary, "It runs, but has found no work yet.")));
-                    }
-                }
+                Progress::Failed(instance) => return Err(self.describe_failed(instance)),
             }
 
             if started_at.elapsed() >= timeout {
-                let states: Vec<_> =
-                    instances(&last_status).map(|instance| instance["state"].as_str().unwrap_or("unknown")).collect();
-                return Err(format!(
-                    "Timeout: the connector and its tasks are {}, not {target_state}.",
-                    states.join(", ")
-                ));
+                return Err(timeout_message(&last_status, target_state(is_paused)));
             }
             sleep(POLL_INTERVAL).await;
         }
