@@ -41,7 +41,7 @@ use crate::terminal;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The pauses between attempts to connect grow from 250 ms to 5 s.
 type Backoff = lockgate_common::Backoff<250, 5_000>;
-/// How long a new jump host may take to publish its key, after it has answered for the first time.
+/// How long a new SSH jump host may take to publish its key in the cluster's bucket, after it has answered for the first time.
 const HOST_KEY_DELAY: Duration = Duration::from_secs(60);
 /// Brokers' reports of failed starts stay in the bucket, so a report may be from an earlier apply. It is ignored once its age
 /// reaches `timeouts.ready` plus this margin.
@@ -131,13 +131,9 @@ impl ConnectionFailure {
         Self { cluster_existed: true, ..self.clone() }
     }
 
-    /// Whether a resource that may wait for `wait_limit` gets this earlier failure without trying again. Only a timeout after a
-    /// shorter limit is worth another try.
-    fn is_final(&self, wait_limit: Duration) -> bool {
-        match self.waited {
-            Some(earlier_limit) => earlier_limit >= wait_limit,
-            None => true,
-        }
+    /// Whether this is a timeout after a shorter limit than `wait_limit`. No other failure is worth another wait.
+    fn timed_out_before(&self, wait_limit: Duration) -> bool {
+        self.waited.is_some_and(|earlier_limit| earlier_limit < wait_limit)
     }
 
     /// The first line of the error. A cluster that refuses a login or a certificate is not called unreachable.
@@ -344,7 +340,7 @@ impl Session {
             return Ok(connection.clone());
         }
         if let Some(failure) = &state.apply_failure
-            && failure.is_final(configured.wait_limit())
+            && !failure.timed_out_before(configured.wait_limit())
         {
             return Err(Arc::clone(failure));
         }
@@ -391,7 +387,7 @@ impl Session {
     ) -> Result<ClusterConnection, ConnectionFailure> {
         let mut backoff = Backoff::default();
         let mut last_logged_at: Option<Instant> = None;
-        let mut retry_policy = RetryPolicy { waiting_since, unknown_host_since: None };
+        let mut host_key_refused_since: Option<Instant> = None;
 
         loop {
             let error = match configured.connect().await {
@@ -399,7 +395,15 @@ impl Session {
                 Err(error) => error,
             };
 
-            if !retry_policy.allows_retry(&error, configured) {
+            let may_retry = match error_cause(&error, waiting_since, configured) {
+                ErrorCause::Temporary => true,
+                ErrorCause::UnpublishedHostKey => {
+                    let refused_since = host_key_refused_since.get_or_insert_with(Instant::now);
+                    refused_since.elapsed() < HOST_KEY_DELAY
+                }
+                ErrorCause::Permanent => false,
+            };
+            if !may_retry {
                 return Err(ConnectionFailure::new(error));
             }
 
@@ -440,28 +444,29 @@ impl Session {
     pub async fn unreachable_warning_once(&self) -> Option<Diagnostic> {
         let PlanConnection::Failed(failure) = self.plan_connection().await else { return None };
         let config = self.config.read().await;
-        let SessionConfig::Known(configured) = &*config else { return self.connection_error_once(&failure) };
+        let configured = match &*config {
+            SessionConfig::Known(configured) => configured,
+            SessionConfig::WithoutCluster(_) | SessionConfig::Unconfigured | SessionConfig::Unknown => {
+                return self.connection_error_once(&failure);
+            }
+        };
         if !self.is_first_report("unreachable during plan") {
             return None;
         }
 
         let cluster_name = configured.connector.cluster_name();
         let error = &failure.error;
+        if !error.is_transient() {
+            let detail = format!("{error} The apply will fail for the same reason, unless it fixes the cause itself.");
+            return Some(Diagnostic::warning(format!("{} during plan", failure.summary()), detail));
+        }
+
         let ready = configured.timeouts.ready;
-        let outlook = if error.is_transient() {
-            format!(
-                "If the same apply creates the cluster, there is nothing to do: it waits up to {ready:?} \
-                 (timeouts.ready) for it. If not, correct the provider block first."
-            )
-        } else {
-            "The apply will fail for the same reason, unless it fixes the cause itself.".to_owned()
-        };
-        let summary = if error.is_transient() {
-            format!("Cluster {cluster_name} unreachable during plan")
-        } else {
-            format!("{} during plan", failure.summary())
-        };
-        Some(Diagnostic::warning(summary, format!("{error} {outlook}")))
+        let detail = format!(
+            "{error} If the same apply creates the cluster, there is nothing to do: it waits up to {ready:?} \
+             (timeouts.ready) for it. If not, correct the provider block first."
+        );
+        Some(Diagnostic::warning(format!("Cluster {cluster_name} unreachable during plan"), detail))
     }
 
     /// The warning that nothing was refreshed, the first time only.
@@ -491,25 +496,21 @@ impl Session {
     }
 }
 
-/// Decides which errors of one wait may go away by themselves.
-struct RetryPolicy {
-    waiting_since: Instant,
-    /// When an SSH host key was first refused.
-    unknown_host_since: Option<Instant>,
+/// Whether the cause of a failed attempt to connect may go away by itself.
+enum ErrorCause {
+    Temporary,
+    /// It may, but only within [`HOST_KEY_DELAY`] of the first such error.
+    UnpublishedHostKey,
+    Permanent,
 }
 
-impl RetryPolicy {
-    fn allows_retry(&mut self, error: &Error, configured: &ConfiguredCluster) -> bool {
-        if error.is_transient() || may_become_allowed(error, self.waiting_since.elapsed()) {
-            return true;
-        }
-        if !may_publish_key(error, &configured.connector.cluster_name()) {
-            return false;
-        }
-
-        // An unknown SSH host key is retried for a limited time, which begins with the first such error.
-        let first_seen_at = self.unknown_host_since.get_or_insert_with(Instant::now);
-        first_seen_at.elapsed() < HOST_KEY_DELAY
+fn error_cause(error: &Error, waiting_since: Instant, configured: &ConfiguredCluster) -> ErrorCause {
+    if error.is_transient() || may_become_allowed(error, waiting_since.elapsed()) {
+        ErrorCause::Temporary
+    } else if may_publish_key(error, &configured.connector.cluster_name()) {
+        ErrorCause::UnpublishedHostKey
+    } else {
+        ErrorCause::Permanent
     }
 }
 

@@ -1,7 +1,10 @@
-//! The managed resources, one file each, and what they have in common.
+//! The managed resources, and what they have in common.
 //!
 //! The *private state* is data that Terraform stores with a resource and never shows. Resources keep their cluster's id there,
 //! to notice when the provider is pointed at another cluster. A parameter `what` completes a message such as "Could not …".
+//!
+//! An *object* is something in the cluster, such as an ACL, that several resources may list. The *kept objects* are a list in
+//! the private state, by which a plan tells the deletion of a resource what it must leave in the cluster.
 
 pub(crate) mod acl;
 pub(crate) mod acl_id;
@@ -133,28 +136,36 @@ fn plan_objects<M: PartialEq>(
     let prior_objects = plan.prior.as_ref().map(object_names).unwrap_or_default();
     let planned_objects = object_names(&plan.state);
     let ownership = session.ownership();
-    let shared_objects = ownership.plan_change(&prior_objects, &planned_objects);
+    let released_but_held_elsewhere = ownership.plan_change(&prior_objects, &planned_objects);
     if plan.is_create() {
         // A creation gives up no objects. Terraform plans a replacement first as an update and then as a creation, so in
         // that case the first call has already stored the objects to keep.
         return;
     }
 
-    // `shared_objects` are those that this resource gives up and another one still holds.
-    let gives_up_shared_objects = !shared_objects.is_empty();
-    let is_update_in_place = plan.requires_replace.is_empty();
-    if gives_up_shared_objects && is_update_in_place && ownership.is_planning() {
-        for &(attribute, is_changed) in changes {
-            if is_changed {
-                plan.requires_replace.push(AttributePath::root(attribute));
-            }
-        }
+    // `is_planning` is false when Terraform repeats the plan during the apply, and with `-refresh=false`.
+    if !released_but_held_elsewhere.is_empty() && ownership.is_planning() {
+        require_replacement(plan, changes);
     }
 
     // A replacement must also keep the objects that the resource has both before and after it.
-    let mut objects_to_keep = shared_objects;
+    let mut objects_to_keep = released_but_held_elsewhere;
     objects_to_keep.extend(prior_objects.intersection(&planned_objects).cloned());
     store_kept_objects(private, &objects_to_keep);
+}
+
+/// Turns an update in place into a replacement, by naming its changed attributes as the reason.
+fn require_replacement<M>(plan: &mut ResourcePlan<M>, changes: &[(&str, bool)]) {
+    let is_replacement_already = !plan.requires_replace.is_empty();
+    if is_replacement_already {
+        return;
+    }
+
+    for &(attribute, is_changed) in changes {
+        if is_changed {
+            plan.requires_replace.push(AttributePath::root(attribute));
+        }
+    }
 }
 
 /// Notes that a refresh has begun, and returns the connection for it.
@@ -168,7 +179,7 @@ async fn connection_for_read<M: Clone>(
 ) -> Result<ClusterConnection, Box<ResourceOutcome<M>>> {
     let starts_new_run = session.ownership().set_refreshed();
     if starts_new_run {
-        // This process is reused for another plan, so the earlier run's notes about the loss of records no longer apply.
+        // `terraform test` uses one process for several plans. Forget which config changes the earlier one has registered.
         session.records.reset();
     }
 
@@ -245,9 +256,9 @@ fn read_error(what: &str, error: &ReadError) -> Option<Diagnostic> {
             Some(Diagnostic::error(format!("Could not read {what}"), detail))
         }
         ReadError::Object(error) => Some(request_error(&format!("read {what}"), error)),
-        ReadError::Shared { what, error } => {
+        ReadError::Shared { what: shared_list, error } => {
             let detail = format!("{error} None of its objects were refreshed.");
-            Some(Diagnostic::error(format!("Could not read {what}"), detail))
+            Some(Diagnostic::error(format!("Could not read {shared_list}"), detail))
         }
         ReadError::AlreadyReported => None,
     }

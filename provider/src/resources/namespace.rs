@@ -271,11 +271,10 @@ impl Resource for NamespaceResource {
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<NamespaceModel>, _: &mut PrivateState) -> Diagnostics {
-        // The changed rules may allow a topic that the brokers refuse now, so such refusals become warnings.
         if let Some(prior) = &plan.prior
             && plan.has_changes()
         {
-            self.session.refusals.plan_change(Cause::Namespace(prior.prefix.text()));
+            self.register_changed_rules(prior);
         }
 
         // A replacement needs no preview here, because Terraform plans it again as a creation.
@@ -291,7 +290,7 @@ impl Resource for NamespaceResource {
     }
 
     async fn plan_destroy(&self, prior: &NamespaceModel, _: &mut PrivateState) -> Diagnostics {
-        self.session.refusals.plan_change(Cause::Namespace(prior.prefix.text()));
+        self.register_changed_rules(prior);
         self.preview(&NamespaceRequest::Delete { prefix: prior.prefix.text().to_owned(), dry_run: true }).await
     }
 
@@ -317,8 +316,11 @@ impl Resource for NamespaceResource {
     }
 
     async fn create(&self, planned: NamespaceModel, _config: NamespaceModel) -> ResourceOutcome<NamespaceModel> {
-        let request = planned.request(None, RequestMode::Apply);
-        self.change("create", request, None, Some(planned), PrivateState::default()).await
+        let request = planned.request(/* prior */ None, RequestMode::Apply);
+        match self.change("create", planned.prefix.text(), request, &PrivateState::default()).await {
+            Ok(new_private) => ResourceOutcome::new(Some(planned), new_private),
+            Err(error) => ResourceOutcome::new(None, PrivateState::default()).with(error),
+        }
     }
 
     async fn update(
@@ -329,12 +331,18 @@ impl Resource for NamespaceResource {
         private: PrivateState,
     ) -> ResourceOutcome<NamespaceModel> {
         let request = planned.request(Some(&prior), RequestMode::Apply);
-        self.change("update", request, Some(prior), Some(planned), private).await
+        match self.change("update", planned.prefix.text(), request, &private).await {
+            Ok(new_private) => ResourceOutcome::new(Some(planned), new_private),
+            Err(error) => ResourceOutcome::new(Some(prior), private).with(error),
+        }
     }
 
     async fn delete(&self, prior: NamespaceModel, private: PrivateState) -> ResourceOutcome<NamespaceModel> {
         let request = NamespaceRequest::Delete { prefix: prior.prefix.text().to_owned(), dry_run: false };
-        self.change("delete", request, Some(prior), None, private).await
+        match self.change("delete", prior.prefix.text(), request, &private).await {
+            Ok(new_private) => ResourceOutcome::new(None, new_private),
+            Err(error) => ResourceOutcome::new(Some(prior), private).with(error),
+        }
     }
 
     async fn import(&self, id: &str) -> Result<NamespaceModel, Diagnostic> {
@@ -345,6 +353,12 @@ impl Resource for NamespaceResource {
 impl NamespaceResource {
     pub(crate) fn new(session: Session) -> Self {
         Self { session }
+    }
+
+    /// Notes that this plan changes or removes the namespace. If the brokers refuse a topic that is planned later because of
+    /// the present rules, that is then only a warning.
+    fn register_changed_rules(&self, prior: &NamespaceModel) {
+        self.session.refusals.plan_change(Cause::Namespace(prior.prefix.text()));
     }
 
     /// Sends the dry run of a change, and reports its warnings or its error.
@@ -364,41 +378,29 @@ impl NamespaceResource {
         }
     }
 
-    /// Sends a request. The new state is `planned` if the request succeeds, and `prior` if it fails.
-    ///
-    /// `prior` is `None` for a creation, and `planned` is `None` for a deletion. `verb` names the change in error messages.
+    /// Sends a request, and returns the private state to store with the resource. `verb` and `prefix` are for error messages.
     async fn change(
         &self,
         verb: &str,
+        prefix: &str,
         request: NamespaceRequest,
-        prior: Option<NamespaceModel>,
-        planned: Option<NamespaceModel>,
-        private: PrivateState,
-    ) -> ResourceOutcome<NamespaceModel> {
-        let prefix = planned.as_ref().or(prior.as_ref()).map_or("", |model| model.prefix.text()).to_owned();
+        private: &PrivateState,
+    ) -> Result<PrivateState, Diagnostic> {
         let what = format!("{verb} namespace {prefix:?}");
-        let kind = if planned.is_none() { ChangeKind::Delete } else { ChangeKind::CreateOrUpdate };
-        let connection = match connection_for_change(&self.session, kind, &what, &private).await {
-            Ok(connection) => connection,
-            Err(error) => return ResourceOutcome::new(prior, private).with(error),
-        };
+        let is_deletion = matches!(request, NamespaceRequest::Delete { .. });
+        let kind = if is_deletion { ChangeKind::Delete } else { ChangeKind::CreateOrUpdate };
+        let connection = connection_for_change(&self.session, kind, &what, private).await?;
 
         match connection.admin.namespaces(&request).await {
-            Ok(_) => ResourceOutcome::new(planned, private_state(&connection, private)),
-            Err(error) if kind == ChangeKind::Delete && error.is_not_found() => {
-                ResourceOutcome::new(None, private_state(&connection, private))
+            Ok(_) => {}
+            Err(error) if is_deletion && error.is_not_found() => {}
+            Err(error) if error.code() == Some(ErrorCode::DuplicateResource) => {
+                let detail = format!("{error} To manage it here: terraform import ADDRESS {prefix}");
+                return Err(Diagnostic::error(format!("Could not {what}"), detail));
             }
-            Err(error) => {
-                let already_exists = error.code() == Some(ErrorCode::DuplicateResource);
-                let advice = if already_exists {
-                    format!(" To manage it here: terraform import ADDRESS {prefix}")
-                } else {
-                    String::new()
-                };
-                ResourceOutcome::new(prior, private)
-                    .with(Diagnostic::error(format!("Could not {what}"), format!("{error}{advice}")))
-            }
+            Err(error) => return Err(Diagnostic::error(format!("Could not {what}"), error.to_string())),
         }
+        Ok(private_state(&connection, private.clone()))
     }
 }
 

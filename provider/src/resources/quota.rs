@@ -155,17 +155,20 @@ impl Resource for QuotaResource {
     async fn plan(&self, plan: &mut ResourcePlan<QuotaModel>, private: &mut PrivateState) -> Diagnostics {
         let prior = plan.prior.clone().unwrap_or_default();
         let mut attribute_changes = Vec::new();
-        for RateChange { name, before, after } in compare_rates(&prior, &plan.state) {
+        for RatePair { name, before, after } in compare_rates(&prior, &plan.state) {
             let is_changed = before != after;
             attribute_changes.push((name, is_changed));
         }
 
+        // This registers the planned rates. An update that gives up a rate with another holder may become a replacement.
         plan_objects(&self.session, plan, private, QuotaModel::object_names, &attribute_changes);
         unreachable_warning(&self.session, plan).await
     }
 
     async fn plan_destroy(&self, prior: &QuotaModel, private: &mut PrivateState) -> Diagnostics {
-        let rates_to_keep = self.session.ownership().plan_change(&prior.object_names(), &ObjectNames::new());
+        // The rates that still have another holder are noted in the private state, where `delete` finds them.
+        let rates_to_keep =
+            self.session.ownership().plan_change(&prior.object_names(), /* after */ &ObjectNames::new());
         store_kept_objects(private, &rates_to_keep);
         Diagnostics::new()
     }
@@ -186,21 +189,22 @@ impl Resource for QuotaResource {
         };
 
         // An imported resource has no cluster id in its private state until this first read.
-        let new_state = if state.has_rates() {
-            state.refreshed(&cluster_rates, RefreshScope::OwnRates)
-        } else if private.get(CLUSTER_ID).is_none() {
+        let is_import = !state.has_rates() && private.get(CLUSTER_ID).is_none();
+        let new_state = if is_import {
             // Terraform does not call `upgrade` for an import, so the resource is registered as a holder here.
             let imported_state = state.refreshed(&cluster_rates, RefreshScope::AllRates);
             imported_state.map(|state| self.without_removed_rates(state))
+        } else if state.has_rates() {
+            state.refreshed(&cluster_rates, RefreshScope::OwnRates)
         } else {
-            // `without_removed_rates` has taken all rates out. The resource stays, so that its update sets them again.
+            // `upgrade` has taken all rates out. The resource stays, so that its update sets them again.
             Some(state)
         };
         ResourceOutcome::new(new_state, private_state(&connection, private))
     }
 
     async fn create(&self, planned: QuotaModel, _config: QuotaModel) -> ResourceOutcome<QuotaModel> {
-        self.change("create", None, Some(planned), PrivateState::default()).await
+        self.change(QuotaChange::Create { planned }, PrivateState::default()).await
     }
 
     async fn update(
@@ -210,17 +214,24 @@ impl Resource for QuotaResource {
         _config: QuotaModel,
         private: PrivateState,
     ) -> ResourceOutcome<QuotaModel> {
-        self.change("update", Some(prior), Some(planned), private).await
+        self.change(QuotaChange::Update { prior, planned }, private).await
     }
 
     async fn delete(&self, prior: QuotaModel, private: PrivateState) -> ResourceOutcome<QuotaModel> {
-        self.change("delete", Some(prior), None, private).await
+        self.change(QuotaChange::Delete { prior }, private).await
     }
 
     async fn import(&self, id: &str) -> Result<QuotaModel, Diagnostic> {
         let entity = quota_id::parse(id).map_err(Diagnostic::invalid_import_id)?;
         Ok(QuotaModel::for_entity(&entity))
     }
+}
+
+/// What an apply does to the resource.
+enum QuotaChange {
+    Create { planned: QuotaModel },
+    Update { prior: QuotaModel, planned: QuotaModel },
+    Delete { prior: QuotaModel },
 }
 
 impl QuotaResource {
@@ -231,17 +242,20 @@ impl QuotaResource {
         state.without_rates(&removed_rates)
     }
 
-    /// Creates (`prior` is `None`), updates, or deletes (`planned` is `None`) the resource's rates in one request.
-    async fn change(
-        &self,
-        verb: &str,
-        prior: Option<QuotaModel>,
-        planned: Option<QuotaModel>,
-        private: PrivateState,
-    ) -> ResourceOutcome<QuotaModel> {
-        let entity = planned.as_ref().or(prior.as_ref()).map(QuotaModel::entity).unwrap_or_default();
+    /// Sets and removes the resource's rates in one request. After an error, the state stays as it was.
+    async fn change(&self, change: QuotaChange, private: PrivateState) -> ResourceOutcome<QuotaModel> {
+        let (verb, kind, entity) = match &change {
+            QuotaChange::Create { planned } => ("create", ChangeKind::CreateOrUpdate, planned.entity()),
+            QuotaChange::Update { planned, .. } => ("update", ChangeKind::CreateOrUpdate, planned.entity()),
+            QuotaChange::Delete { prior } => ("delete", ChangeKind::Delete, prior.entity()),
+        };
+        let (prior, planned) = match change {
+            QuotaChange::Create { planned } => (None, Some(planned)),
+            QuotaChange::Update { prior, planned } => (Some(prior), Some(planned)),
+            QuotaChange::Delete { prior } => (Some(prior), None),
+        };
+
         let what = format!("{verb} the quota of {entity}");
-        let kind = if planned.is_none() { ChangeKind::Delete } else { ChangeKind::CreateOrUpdate };
         let connection = match connection_for_change(&self.session, kind, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
@@ -249,6 +263,7 @@ impl QuotaResource {
 
         let _guard = self.session.ownership().lock_object(lock_name(&entity)).await;
 
+        // Before its creation and after its deletion, the resource counts as a quota without rates.
         let old_quota = prior.clone().unwrap_or_default();
         let new_quota = planned.clone().unwrap_or_default();
         let rates_to_keep = match kind {
@@ -280,11 +295,14 @@ impl QuotaResource {
         let unwanted_rates = old_rates.difference(&new_rates).cloned().collect();
         let rates_still_needed = ownership.release(&unwanted_rates, rates_to_keep);
 
-        // The request is the difference between a baseline and the new quota. Two kinds of rates are left out of the baseline:
-        // - Rates that another resource may have removed. They then look new, so the request sets them again.
-        // - Unwanted rates that another resource needs. They are then on neither side, so the request does not remove them.
-        let baseline = old_quota.clone().without_rates(&rates_released_elsewhere).without_rates(&rates_still_needed);
-        rate_changes(&baseline, new_quota)
+        // A rate that another resource may have removed counts as missing, so it is set again even if its value stays.
+        let remaining_quota = old_quota.clone().without_rates(&rates_released_elsewhere);
+        let mut changes = rate_changes(&remaining_quota, new_quota);
+
+        // An unwanted rate is not removed while another resource needs it.
+        let entity = old_quota.entity();
+        changes.retain(|rate, _| !rates_still_needed.contains(&object_name(&entity, rate)));
+        changes
     }
 }
 
@@ -381,16 +399,16 @@ enum RefreshScope {
 }
 
 /// One rate in the prior and in the planned state.
-struct RateChange<'a> {
+struct RatePair<'a> {
     name: &'static str,
     before: &'a Field<Number>,
     after: &'a Field<Number>,
 }
 
 /// Pairs the prior and the planned value of every rate, whether it changes or not.
-fn compare_rates<'a>(prior: &'a QuotaModel, planned: &'a QuotaModel) -> impl Iterator<Item = RateChange<'a>> {
+fn compare_rates<'a>(prior: &'a QuotaModel, planned: &'a QuotaModel) -> impl Iterator<Item = RatePair<'a>> {
     let pairs = prior.rates().into_iter().zip(planned.rates());
-    pairs.map(|((rate, before), (_, after))| RateChange { name: rate.name, before, after })
+    pairs.map(|((rate, before), (_, after))| RatePair { name: rate.name, before, after })
 }
 
 fn rate_value(field: &Field<Number>) -> Option<f64> {
@@ -429,7 +447,7 @@ async fn overwrite_warning(
     planned: &QuotaModel,
 ) -> Option<Diagnostic> {
     let mut added_rates = Vec::new();
-    for RateChange { name, before, after } in compare_rates(prior, planned) {
+    for RatePair { name, before, after } in compare_rates(prior, planned) {
         if before.is_null()
             && let Some(value) = rate_value(after)
         {
@@ -457,7 +475,7 @@ async fn overwrite_warning(
 /// The changes from one state to another; `None` removes a rate.
 fn rate_changes(prior: &QuotaModel, planned: &QuotaModel) -> BTreeMap<String, Option<f64>> {
     let mut changes = BTreeMap::new();
-    for RateChange { name, before, after } in compare_rates(prior, planned) {
+    for RatePair { name, before, after } in compare_rates(prior, planned) {
         if rate_value(before) != rate_value(after) {
             changes.insert(name.to_owned(), rate_value(after));
         }

@@ -14,6 +14,7 @@
 //! Terms:
 //!
 //! - An *alteration* is a list of config changes for one topic, for one group, or for the cluster's defaults.
+//!   Kafka addresses the defaults as a [`ConfigResource::Broker`].
 //! - A *cleanup config* controls retention or cleanup.
 //! - A *reset* removes a config, so that the default applies. A topic with deletion protection may not lose records that way.
 //! - An alteration's *own* losses are those that it causes alone. Its *combined* losses include the effect of the changes
@@ -41,6 +42,12 @@ const STOP_NOTE: &str =
 
 /// The topics that lose records, or the error that kept the client from finding them.
 type Losses = lockgate_client::Result<Vec<RecordLoss>>;
+
+/// What the cluster says about the losses of one alteration.
+struct FoundLosses {
+    own: Losses,
+    combined: Losses,
+}
 
 /// The schema of the attribute `record_loss`.
 pub(super) fn attribute() -> Attribute {
@@ -95,12 +102,14 @@ impl RecordGuard {
 
     /// Runs `work` under the lock `order`: exclusively for the cluster's defaults, and shared for anything else.
     async fn in_order<T>(&self, resource: &ConfigResource, work: impl Future<Output = T>) -> T {
-        if let ConfigResource::Broker(_) = resource {
-            let _guard = self.order.write().await;
-            return work.await;
+        let changes_defaults = matches!(resource, ConfigResource::Broker(_));
+        if changes_defaults {
+            let _exclusive_guard = self.order.write().await;
+            work.await
+        } else {
+            let _shared_guard = self.order.read().await;
+            work.await
         }
-        let _guard = self.order.read().await;
-        work.await
     }
 
     /// Registers a topic with deletion protection, even an unchanged one. Returns an error if a reset that was planned
@@ -124,13 +133,18 @@ impl RecordGuard {
         }
 
         let cleanup_alteration = Alteration { resource: resource.clone(), changes };
-        let mut plan = LossPlan::default();
         let connection = session.plan_connection().await;
-        if let Some(admin) = connection.client() {
-            let may_be_apply = !session.ownership().is_planning();
-            let find_losses = self.combine(admin, &cleanup_alteration, has_unknown_values, may_be_apply);
-            plan = self.in_order(resource, find_losses).await;
-        }
+        let mut plan = match connection.client() {
+            Some(admin) => {
+                let may_be_apply = !session.ownership().is_planning();
+                let find_and_report = async {
+                    let losses = self.combine(admin, &cleanup_alteration, has_unknown_values).await;
+                    self.report_losses(&cleanup_alteration, &losses, may_be_apply)
+                };
+                self.in_order(resource, find_and_report).await
+            }
+            None => LossPlan::default(),
+        };
 
         let is_connected = matches!(connection, PlanConnection::Ready(_));
         if has_unknown_values || !is_connected {
@@ -141,27 +155,26 @@ impl RecordGuard {
         plan
     }
 
-    /// Registers the alteration, and asks the cluster for its own and its combined losses. Returns an error if a protected
-    /// topic loses records through a reset, and a warning for any other loss.
+    /// Registers the alteration, and asks the cluster for its own and its combined losses.
+    async fn combine(&self, admin: &Admin, alteration: &Alteration, has_unknown_values: bool) -> FoundLosses {
+        let earlier_changes = self.run().register(alteration, has_unknown_values);
+        let own = admin.record_losses(alteration).await;
+        let is_only_change = earlier_changes == CombinedChanges::default();
+        let combined =
+            if is_only_change { own.clone() } else { admin.combined_losses(alteration, earlier_changes).await };
+        FoundLosses { own, combined }
+    }
+
+    /// Returns an error if a protected topic loses records through a reset, and a warning for any other loss.
     ///
     /// `may_be_apply` says that this may be the plan which Terraform repeats during the apply.
-    async fn combine(
-        &self,
-        admin: &Admin,
-        alteration: &Alteration,
-        has_unknown_values: bool,
-        may_be_apply: bool,
-    ) -> LossPlan {
+    fn report_losses(&self, alteration: &Alteration, losses: &FoundLosses, may_be_apply: bool) -> LossPlan {
         let resource = &alteration.resource;
-        let earlier_changes = self.run().register(alteration, has_unknown_values);
-        let own_losses = admin.record_losses(alteration).await;
-        let is_only_change = earlier_changes == CombinedChanges::default();
-        let combined_losses =
-            if is_only_change { own_losses.clone() } else { admin.combined_losses(alteration, earlier_changes).await };
-        let mut warning_lines = loss_warnings(&combined_losses);
+        // Losses that could not be read get a line too.
+        let mut warning_lines = loss_warnings(&losses.combined);
 
         let mut run = self.run();
-        run.register_reset_losses(alteration, &combined_losses, &warning_lines);
+        run.register_reset_losses(alteration, &losses.combined, &warning_lines);
         if let Some(error) = run.protection_error(resource) {
             return LossPlan { diagnostics: error.into(), record_loss: Field::Null };
         }
@@ -169,16 +182,16 @@ impl RecordGuard {
             return LossPlan::default();
         }
 
-        if let Some(note) = later_changes_note(alteration, &combined_losses) {
+        if let Some(note) = later_changes_note(alteration, &losses.combined) {
             warning_lines.push(note.to_owned());
         }
 
         // `record_loss` marks only a loss that this change causes by itself. A loss that needs two changes is found by the
         // change that is planned second. The apply may plan the two in the other order, and would then stop without reason.
-        let mut record_loss = Field::Null;
-        if run.may_lose_alone(&own_losses) {
-            record_loss = Field::Unknown;
-            if let Some(note) = own_losses_note(&own_losses, &warning_lines) {
+        let may_lose_alone = run.may_lose_alone(&losses.own);
+        let record_loss = if may_lose_alone { Field::Unknown } else { Field::Null };
+        if may_lose_alone {
+            if let Some(note) = own_losses_note(&losses.own, &warning_lines) {
                 warning_lines.push(note);
             }
             if may_be_apply {
@@ -230,9 +243,9 @@ impl RecordGuard {
             losses.retain(|loss| !run.was_combined(&loss.topic));
         }
 
-        let warning_text = loss_warnings(&losses).join("\n");
-        let loses_records = !warning_text.is_empty();
-        if loses_records && !plan_warned {
+        let is_harmless = losses.as_ref().is_ok_and(Vec::is_empty);
+        if !is_harmless && !plan_warned {
+            let warning_text = loss_warnings(&losses).join("\n");
             let resource = &alteration.resource;
             let detail =
                 format!("{warning_text}\nThe configs of {resource} were not changed. Plan again. {ORDER_ADVICE}");

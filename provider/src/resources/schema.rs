@@ -20,7 +20,7 @@ use lockgate_tfplugin::{
 use tonic::async_trait;
 
 use super::schema_model::{SchemaModel, schema, version_number};
-use super::schema_plan::{self, keep_version, object_name};
+use super::schema_plan::{self, EarlierVersions, keep_version, object_name};
 use super::{
     check_cluster, connection_for_change, connection_for_read, enum_error, invalid_attribute, private_state,
     request_error, unreachable_warning,
@@ -131,7 +131,7 @@ impl Resource for SchemaResource {
     }
 
     async fn create(&self, planned: SchemaModel, _config: SchemaModel) -> ResourceOutcome<SchemaModel> {
-        self.apply(None, planned, PrivateState::default()).await
+        self.apply(/* prior */ None, planned, PrivateState::default()).await
     }
 
     async fn update(
@@ -216,9 +216,15 @@ impl SchemaResource {
             return mismatch.error_once(&self.session).into();
         }
 
-        let is_replacement = plan.is_create()
-            && self.unprotected.lock().expect("the lock is not poisoned").contains(plan.state.subject.text());
-        schema_plan::check_change(&connection, plan, definition, is_replacement).await
+        let earlier_versions =
+            if self.creates_replacement(plan) { EarlierVersions::Deleted } else { EarlierVersions::Kept };
+        schema_plan::check_change(&connection, plan, definition, earlier_versions).await
+    }
+
+    /// Whether this is the second call for a replacement: it creates a subject that the state has, and that may be deleted.
+    fn creates_replacement(&self, plan: &ResourcePlan<SchemaModel>) -> bool {
+        plan.is_create()
+            && self.unprotected.lock().expect("the lock is not poisoned").contains(plan.state.subject.text())
     }
 
     /// Deletes the subject, unless another resource of this apply needs it.
@@ -234,8 +240,9 @@ impl SchemaResource {
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(name.clone()).await;
-        // The set of subjects that the plan keeps is empty, because a plan fails if another resource needs the subject.
-        let subjects_still_needed = ownership.release(&ObjectNames::from([name]), &ObjectNames::new());
+        // A plan keeps no subject for another resource: it fails instead.
+        let kept_by_plan = ObjectNames::new();
+        let subjects_still_needed = ownership.release(&ObjectNames::from([name]), &kept_by_plan);
         if !subjects_still_needed.is_empty() {
             return Ok(());
         }
@@ -277,11 +284,13 @@ impl SchemaResource {
 /// Deletes all versions of a subject, if it exists. Consumers can still get its schemas by their ids.
 async fn soft_delete(connection: &ClusterConnection, subject: &str) -> Result<(), Error> {
     let registry = connection.admin.schema_registry()?;
+    // `optional` turns the error for a missing subject into `Ok(None)`.
     optional(registry.delete(subject, /* version */ None, /* permanent */ false).await)?;
     Ok(())
 }
 
 /// Sets the level and registers the schema, in that order, because the level applies to the new version. Returns the new state.
+/// [`KEEPS_LEVEL`] in `private` is updated with the level, even if the registration then fails.
 async fn store(
     connection: &ClusterConnection,
     prior: Option<&SchemaModel>,
@@ -292,32 +301,41 @@ async fn store(
     // A known version means that the plan found the schema in the subject, so there is nothing to register.
     let schema_to_register = if planned.version.is_unknown() { planned.definition() } else { None };
 
-    store_level(&registry, prior, &planned, schema_to_register.as_ref(), private).await?;
+    match store_level(&registry, prior, &planned, schema_to_register.as_ref()).await? {
+        LevelOutcome::AsPlanned => private.remove(KEEPS_LEVEL),
+        LevelOutcome::TakenOver => private.set(KEEPS_LEVEL, "true"),
+        LevelOutcome::Unmanaged => {}
+    }
 
     let Some(definition) = schema_to_register else { return Ok(planned) };
     let new_version = registry.register(planned.subject.text(), &definition).await?;
     Ok(SchemaModel { schema_id: new_version.id.into(), version: new_version.version.into(), ..planned })
 }
 
-/// Sets or removes the subject's level, and updates [`KEEPS_LEVEL`]. If neither the prior state nor the plan has a level,
-/// the subject's level stays as it is.
+/// The result of [`store_level`].
+enum LevelOutcome {
+    /// The subject now has the planned level, or none if the plan removes it.
+    AsPlanned,
+    /// A new resource that sets no level has found one, and left it.
+    TakenOver,
+    /// The resource neither sets a level nor takes one over now.
+    Unmanaged,
+}
+
+/// Sets or removes the subject's level. If neither the prior state nor the plan has one, the subject's level stays as it is.
 async fn store_level(
     registry: &Registry,
     prior: Option<&SchemaModel>,
     planned: &SchemaModel,
     schema_to_register: Option<&SchemaDefinition>,
-    private: &mut PrivateState,
-) -> Result<(), Error> {
+) -> Result<LevelOutcome, Error> {
     let subject = planned.subject.text();
     let present_level = registry.compatibility(subject).await?;
 
     let manages_level = planned.level().is_some() || prior.and_then(SchemaModel::level).is_some();
     if !manages_level {
         let takes_over_level = prior.is_none() && present_level.is_some();
-        if takes_over_level {
-            private.set(KEEPS_LEVEL, "true");
-        }
-        return Ok(());
+        return Ok(if takes_over_level { LevelOutcome::TakenOver } else { LevelOutcome::Unmanaged });
     }
 
     if present_level != planned.level() {
@@ -327,8 +345,7 @@ async fn store_level(
         }
         registry.set_compatibility(subject, planned.level()).await?;
     }
-    private.remove(KEEPS_LEVEL);
-    Ok(())
+    Ok(LevelOutcome::AsPlanned)
 }
 
 /// Fails if the schema is new to the subject and incompatible under the planned level.

@@ -12,8 +12,7 @@
 //! | is invalid for the registry | error        | nothing                    | nothing   |
 //! | is incompatible             | error        | warning                    | nothing   |
 //!
-//! [`is_replaced`] recognizes that discarded update. The parameter `is_replacement` marks the plan that follows it, which
-//! creates the subject again.
+//! With `-replace`, a second plan follows, which creates the subject again. It is checked with [`EarlierVersions::Deleted`].
 
 use lockgate_client::Error;
 use lockgate_client::registry::{RegisteredSchema, Registry, RegistryError, SchemaDefinition, optional};
@@ -31,12 +30,24 @@ const HOW_TO_REPLACE: &str = "To start the subject again with this schema, apply
 /// The subject name with which the client asks for the registry's global level.
 const WHOLE_REGISTRY: &str = "";
 
+/// What becomes of the versions that the subject has now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EarlierVersions {
+    Kept,
+    /// The resource is replaced, which deletes the subject before the schema is registered.
+    Deleted,
+}
+
 /// The result of comparing a planned schema with its subject.
 enum Finding {
-    /// The subject already has the schema. There is a warning if the subject also has later versions.
-    Stored { warning: Option<String> },
-    /// The schema would be a new version. `problems` has the reasons why it would be refused, if any.
-    New { problems: Vec<String> },
+    /// The subject already has the schema.
+    Stored,
+    /// The subject already has the schema, and keeps later versions too.
+    Superseded { warning: String },
+    /// The schema would be accepted as a new version.
+    Compatible,
+    /// The schema would be refused as a new version.
+    Incompatible { problems: Vec<String> },
     /// The subject's name or level is not known until the apply.
     Unchecked,
 }
@@ -84,17 +95,20 @@ pub(super) async fn check_unchanged(connection: &ClusterConnection, state: &Sche
     Some(older_version_warning(state, detail))
 }
 
-/// Checks a changed schema against its subject. With `is_replacement`, the subject is deleted before the schema is registered.
+/// Checks a changed schema against its subject. If the subject has the schema and keeps it, `plan` gets its version and id.
 pub(super) async fn check_change(
     connection: &ClusterConnection,
     plan: &mut ResourcePlan<SchemaModel>,
     definition: &SchemaDefinition,
-    is_replacement: bool,
+    earlier_versions: EarlierVersions,
 ) -> Diagnostics {
-    let finding = compare(connection, plan, definition, is_replacement).await;
+    let finding = match earlier_versions {
+        EarlierVersions::Kept => compare(connection, plan, definition).await,
+        EarlierVersions::Deleted => check_replacement(connection, &plan.state, definition).await,
+    };
 
     // The registry has already accepted a stored schema, so its syntax is not checked again.
-    let is_stored = matches!(finding, Ok(Finding::Stored { .. }));
+    let is_stored = matches!(finding, Ok(Finding::Stored | Finding::Superseded { .. }));
     if !is_stored && let Some(error) = syntax_error(plan, definition) {
         return error.into();
     }
@@ -103,23 +117,22 @@ pub(super) async fn check_change(
     if let Some(diagnostic) = report_finding(plan, definition, finding) {
         diagnostics.push(diagnostic.at(AttributePath::root("schema")));
     }
-    if plan.is_create() && !is_replacement {
+    if plan.is_create() && earlier_versions == EarlierVersions::Kept {
         diagnostics.extend(level_warning(connection, &plan.state).await);
     }
     diagnostics
 }
 
-/// The error or warning for the result of [`compare`], if it needs one.
+/// The error or warning for a finding, if it needs one.
 fn report_finding(
     plan: &ResourcePlan<SchemaModel>,
     definition: &SchemaDefinition,
     finding: Result<Finding, Error>,
 ) -> Option<Diagnostic> {
     match finding {
-        Ok(Finding::Stored { warning }) => warning.map(|detail| older_version_warning(&plan.state, detail)),
-        Ok(Finding::New { problems }) if problems.is_empty() => None,
-        Ok(Finding::New { problems }) => incompatibility(plan, &problems.join("\n")),
-        Ok(Finding::Unchecked) => None,
+        Ok(Finding::Stored | Finding::Compatible | Finding::Unchecked) => None,
+        Ok(Finding::Superseded { warning }) => Some(older_version_warning(&plan.state, warning)),
+        Ok(Finding::Incompatible { problems }) => incompatibility(plan, &problems.join("\n")),
         // Without references, no other change of the apply can make the schema valid.
         Err(Error::Registry(RegistryError { error_code: RegistryError::INVALID_SCHEMA, message }))
             if definition.references.is_empty() =>
@@ -149,33 +162,46 @@ async fn compare(
     connection: &ClusterConnection,
     plan: &mut ResourcePlan<SchemaModel>,
     definition: &SchemaDefinition,
-    is_replacement: bool,
 ) -> Result<Finding, Error> {
     let Some(subject) = plan.state.subject.known().cloned() else { return Ok(Finding::Unchecked) };
     let registry = connection.admin.schema_registry()?;
 
     if let Some(stored_schema) = find_version(&registry, &subject, definition).await? {
-        if is_replacement {
-            // The stored version will be deleted, so the planned version stays unknown.
-            return Ok(Finding::Stored { warning: None });
-        }
-
         plan_stored_version(plan, &stored_schema);
-        let warning = registry.older_version_warning(&subject, stored_schema.version).await?;
-        return Ok(Finding::Stored { warning });
+        return match registry.older_version_warning(&subject, stored_schema.version).await? {
+            Some(warning) => Ok(Finding::Superseded { warning }),
+            None => Ok(Finding::Stored),
+        };
+    }
+    if plan.state.compatibility.is_unknown() {
+        return Ok(Finding::Unchecked);
     }
 
-    let level = if is_replacement {
-        // The earlier versions will be deleted, so the schema need not be compatible with them.
-        Some(CompatibilityLevel::None)
-    } else if plan.state.compatibility.is_unknown() {
-        return Ok(Finding::Unchecked);
-    } else {
-        planned_level(&registry, plan.prior.as_ref(), &plan.state).await?
-    };
-
+    let level = planned_level(&registry, plan.prior.as_ref(), &plan.state).await?;
     let problems = registry.incompatibilities(&subject, definition, level).await?;
-    Ok(Finding::New { problems })
+    Ok(new_version_finding(problems))
+}
+
+/// Checks a schema whose subject is deleted first. Its planned version stays unknown, even if the subject has it now.
+async fn check_replacement(
+    connection: &ClusterConnection,
+    planned: &SchemaModel,
+    definition: &SchemaDefinition,
+) -> Result<Finding, Error> {
+    let Some(subject) = planned.subject.as_str() else { return Ok(Finding::Unchecked) };
+    let registry = connection.admin.schema_registry()?;
+    if find_version(&registry, subject, definition).await?.is_some() {
+        return Ok(Finding::Stored);
+    }
+
+    // The schema has to be valid, but need not be compatible with the versions that are deleted.
+    let accept_any_change = CompatibilityLevel::None;
+    let problems = registry.incompatibilities(subject, definition, Some(accept_any_change)).await?;
+    Ok(new_version_finding(problems))
+}
+
+fn new_version_finding(problems: Vec<String>) -> Finding {
+    if problems.is_empty() { Finding::Compatible } else { Finding::Incompatible { problems } }
 }
 
 /// Plans the version and id of a schema that the subject has. If that is the prior version, the prior text is kept too.
@@ -212,7 +238,7 @@ async fn find_version(
 
 /// Reads the latest version of a subject. Returns `None` if the subject does not exist.
 pub(super) async fn latest_version(registry: &Registry, subject: &str) -> Result<Option<RegisteredSchema>, Error> {
-    optional(registry.version(subject, None).await)
+    optional(registry.version(subject, /* version */ None).await)
 }
 
 /// The level that applies after a change. `None` if the present one stays.

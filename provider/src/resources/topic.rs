@@ -152,27 +152,13 @@ impl Resource for TopicResource {
             return errors;
         }
 
-        let conflict = match &plan.prior {
-            Some(prior) if !plan.requires_replace.is_empty() => self.register_replacement(prior, &plan.state),
-            Some(_) | None => self.register_planned_topic(&plan.state),
-        };
-        if let Some(conflict) = conflict {
+        if let Some(conflict) = self.register_plan(plan) {
             return conflict.into();
-        }
-
-        // A value that is not known yet counts as protection.
-        let is_protected = plan.state.deletion_protection.known() != Some(&false);
-        if is_protected {
-            let violation = self.session.records.protect(plan.state.name.text());
-            if let Some(error) = violation {
-                return error.into();
-            }
         }
 
         // Terraform plans a replacement a second time, as a creation, and the broker validates it then. Only the warnings of
         // this first plan are shown, so the creation's warnings about records are collected here.
-        let is_replacement = !plan.is_create() && !plan.requires_replace.is_empty();
-        if is_replacement {
+        if replaced_topic(plan).is_some() {
             let mut creation_plan = ResourcePlan { prior: None, ..plan.clone() };
             return self.check_records(&mut creation_plan).await;
         }
@@ -234,18 +220,19 @@ impl Resource for TopicResource {
         // the topic is needed and keeps it.
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(name)).await;
-        ownership.register_needed(&ObjectNames::new(), &ObjectNames::from([object_name(name)]));
+        ownership.register_needed(/* before */ &ObjectNames::new(), &ObjectNames::from([object_name(name)]));
 
-        let description = match self.create_or_adopt(&connection, &planned, &what, plan_warned_of_loss).await {
-            Ok(description) => description,
+        let creation = match self.create_or_adopt(&connection, &planned, &what, plan_warned_of_loss).await {
+            Ok(creation) => creation,
             Err(error) => return failed_creation(error),
         };
 
         // A broker may describe a new topic, or its new partitions, only a moment later.
-        let final_description = if has_partitions(description.as_ref(), &planned) {
-            Ok(description)
-        } else {
-            wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await
+        let final_description = match creation {
+            Creation::Described(info) if has_partitions(Some(&info), &planned) => Ok(Some(info)),
+            Creation::Described(_) | Creation::Undescribed | Creation::Adopted => {
+                wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await
+            }
         };
 
         let private = private_state(&connection, PrivateState::default());
@@ -275,9 +262,9 @@ impl Resource for TopicResource {
         let new_partition_count =
             if planned.partitions == prior.partitions { None } else { planned.partitions.as_i64() };
         let changes = config_changes(&prior.config, &planned.config);
-        // Every change of the replication factor gives this error. Whether it is reported depends on the cluster; see below.
-        let replication_error = replication_error(&prior, &planned, &private);
-        let changes_replication = replication_error.is_some();
+        // On Kafka, every change of the replication factor is an error.
+        let error_on_kafka = replication_error(&prior, &planned, &private);
+        let changes_replication = error_on_kafka.is_some();
         let changes_cluster = new_partition_count.is_some() || !changes.is_empty() || changes_replication;
         if !changes_cluster {
             // Attributes such as `deletion_protection` exist only in Terraform's state.
@@ -291,7 +278,7 @@ impl Resource for TopicResource {
         let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
         // Only Lockgate accepts another replication factor. The plan checks that too, but may have had no connection.
         if changes_replication && !connection.admin.is_lockgate() {
-            return ResourceOutcome::new(Some(prior), private).with(replication_error);
+            return ResourceOutcome::new(Some(prior), private).with(error_on_kafka);
         }
 
         // Partitions and configs are two requests. If the second fails, the state has to show that the first succeeded.
@@ -306,20 +293,15 @@ impl Resource for TopicResource {
             return ResourceOutcome::new(Some(state), private).with(error);
         }
 
-        let visibility_warning =
-            match wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await {
-                Ok(Some(info)) => {
-                    // Lockgate still reports one replica. Noting that keeps a refresh from overwriting the new factor.
-                    if changes_replication {
-                        private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
-                    }
-                    None
-                }
-                Ok(None) | Err(_) => {
-                    let detail = "The change was made, but the brokers do not show it yet.";
-                    Some(Diagnostic::warning(format!("The change of topic {name:?} is not visible yet"), detail))
-                }
-            };
+        let last_description = wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await;
+        if changes_replication && let Ok(Some(info)) = &last_description {
+            // Lockgate still reports one replica. Noting that keeps a refresh from overwriting the new factor.
+            private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
+        }
+        let visibility_warning = match last_description {
+            Ok(Some(_)) => None,
+            Ok(None) | Err(_) => Some(invisible_change_warning(name)),
+        };
 
         let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
         ResourceOutcome::new(Some(planned), private).with(visibility_warning).with(dead_letters)
@@ -340,8 +322,9 @@ impl Resource for TopicResource {
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(&name)).await;
-        // The set of topics that the plan keeps is empty, because a plan fails if another resource needs the topic.
-        let topics_still_needed = ownership.release(&ObjectNames::from([object_name(&name)]), &ObjectNames::new());
+        // A plan keeps no topic for another resource: it fails instead.
+        let kept_by_plan = ObjectNames::new();
+        let topics_still_needed = ownership.release(&ObjectNames::from([object_name(&name)]), &kept_by_plan);
         if !topics_still_needed.is_empty() {
             let detail = "Another resource of the configuration also manages the topic, so it is kept.";
             let warning = Diagnostic::warning(format!("Topic {name:?} was not deleted"), detail);
@@ -378,6 +361,15 @@ impl Resource for TopicResource {
             ..TopicModel::default()
         })
     }
+}
+
+/// How a new resource got its topic.
+enum Creation {
+    /// The topic was created, and the response describes it.
+    Described(TopicInfo),
+    /// The topic was created, and the response has no description.
+    Undescribed,
+    Adopted,
 }
 
 impl TopicResource {
@@ -455,14 +447,17 @@ impl TopicResource {
     async fn check_records(&self, plan: &mut ResourcePlan<TopicModel>) -> Diagnostics {
         let connection = self.session.plan_connection().await;
         let name = plan.state.name.text();
-        let mut prior = plan.prior.clone().unwrap_or_default();
-        if plan.is_create() {
-            // A new topic has no records, unless it adopts an existing one.
-            let Some(existing_topic) = topic_to_adopt(&connection, &plan.state).await else {
-                return Diagnostics::new();
-            };
-            prior.partitions = existing_topic.partitions.into();
-        }
+        let prior = match &plan.prior {
+            Some(prior) => prior.clone(),
+            None => match topic_to_adopt(&connection, &plan.state).await {
+                // An adoption is checked like an update of a resource that has set no configs so far.
+                Some(existing_topic) => {
+                    TopicModel { partitions: existing_topic.partitions.into(), ..TopicModel::default() }
+                }
+                // A new topic has no records.
+                None => return Diagnostics::new(),
+            },
+        };
 
         let changes = config_changes(&prior.config, &plan.state.config);
         let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
@@ -502,27 +497,27 @@ impl TopicResource {
         self.session.records.apply(connection.admin.client(), alteration, plan_warned_of_loss, request).await
     }
 
-    /// Creates the topic, or adopts an existing one if that is allowed. Returns the topic's description if the creation gave one.
+    /// Creates the topic, or adopts an existing one if that is allowed.
     async fn create_or_adopt(
         &self,
         connection: &ClusterConnection,
         planned: &TopicModel,
         what: &str,
         plan_warned_of_loss: bool,
-    ) -> Result<Option<TopicInfo>, Diagnostic> {
+    ) -> Result<Creation, Diagnostic> {
         let name = planned.name.text();
         match connection.admin.create_topic(&new_topic(planned), /* validate_only */ false).await {
             Ok(description) => {
                 // Another resource's check for a loss of records has to know that this run has created the topic.
                 self.session.records.set_applied(ConfigResource::Topic(name.to_owned()));
-                Ok(description)
+                Ok(description.map_or(Creation::Undescribed, Creation::Described))
             }
             Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
                 if !planned.adopt_existing.is_true() {
                     return Err(existing_topic_error(name));
                 }
                 self.adopt(connection, planned, plan_warned_of_loss).await?;
-                Ok(None)
+                Ok(Creation::Adopted)
             }
             Err(error) => Err(request_error(what, &error)),
         }
@@ -564,6 +559,25 @@ impl TopicResource {
         self.alter(connection, name, &alteration, plan_warned_of_loss).await
     }
 
+    /// Records which topics this plan needs, deletes and protects. Returns the first conflict with another resource's plan.
+    fn register_plan(&self, plan: &ResourcePlan<TopicModel>) -> Option<Diagnostic> {
+        let conflict = match replaced_topic(plan) {
+            Some(prior) => self.register_replacement(prior, &plan.state),
+            None => self.register_planned_topic(&plan.state),
+        };
+        if conflict.is_some() {
+            return conflict;
+        }
+
+        // A value that is not known yet counts as protection.
+        let is_protected = plan.state.deletion_protection.known() != Some(&false);
+        if !is_protected {
+            return None;
+        }
+        // This gives an error if the topic loses records because a change that was planned earlier removes a config.
+        self.session.records.protect(plan.state.name.text())
+    }
+
     /// Records that this plan needs the topic, if its name is known. Returns an error if another resource plans to delete it.
     fn register_planned_topic(&self, planned: &TopicModel) -> Option<Diagnostic> {
         let name = planned.name.as_str()?;
@@ -586,6 +600,11 @@ impl TopicResource {
         let deletion_conflict = self.register_planned_deletion(prior);
         creation_conflict.or(deletion_conflict)
     }
+}
+
+/// The prior state, if the plan deletes that topic and creates another one.
+fn replaced_topic(plan: &ResourcePlan<TopicModel>) -> Option<&TopicModel> {
+    if plan.requires_replace.is_empty() { None } else { plan.prior.as_ref() }
 }
 
 /// Plans the attributes that follow from the others, or from the prior state.
@@ -644,6 +663,11 @@ fn invisible_outcome(
         ..planned
     };
     ResourceOutcome::new(Some(state), private).with(warning)
+}
+
+fn invisible_change_warning(name: &str) -> Diagnostic {
+    let detail = "The change was made, but the brokers do not show it yet.";
+    Diagnostic::warning(format!("The change of topic {name:?} is not visible yet"), detail)
 }
 
 /// The planned number of partitions, if it is greater than the prior one or there is no prior one.

@@ -182,9 +182,8 @@ impl Resource for UserResource {
         let mut diagnostics = Diagnostics::from(missing_password_error(plan));
         diagnostics.extend(unreachable_warning(&self.session, plan).await);
 
-        if let Some(prior) = &plan.prior
-            && !plan.requires_replace.is_empty()
-        {
+        let replaced_user = if plan.requires_replace.is_empty() { None } else { plan.prior.as_ref() };
+        if let Some(prior) = replaced_user {
             let error = self.deletion_protection_error(prior).await;
             diagnostics.extend(error.map(|error| error.at(AttributePath::root("username"))));
             diagnostics.extend(self.own_login_warning(prior).await);
@@ -192,9 +191,15 @@ impl Resource for UserResource {
             diagnostics.extend(self.check_restored_password(plan, private).await);
         }
 
+        // This registers the planned credentials. An update that gives up one which another resource lists may become a replacement.
         let changes = [("mechanisms", plan.changes(|user| &user.mechanisms))];
         plan_objects(&self.session, plan, private, UserModel::object_names, &changes);
-        diagnostics.extend(self.conflict_errors(plan).await);
+        if plan.is_create() {
+            diagnostics.extend(self.plan_creation(plan).await);
+        } else {
+            diagnostics.extend(self.lost_credentials_error(plan));
+            diagnostics.extend(self.released_credentials_error(plan).await);
+        }
         diagnostics
     }
 
@@ -205,7 +210,8 @@ impl Resource for UserResource {
 
         let ownership = self.session.ownership();
         let credentials = prior.object_names();
-        let credentials_to_keep = ownership.plan_change(&credentials, &ObjectNames::new());
+        // The credentials that another resource lists are noted in the private state, where `delete` finds them.
+        let credentials_to_keep = ownership.plan_change(&credentials, /* after */ &ObjectNames::new());
         store_kept_objects(private, &credentials_to_keep);
 
         if let Some(creation) = ownership.planned_password(&credentials) {
@@ -258,7 +264,8 @@ impl Resource for UserResource {
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(lock_name(username)).await;
-        let released_elsewhere = ownership.register_needed(&ObjectNames::new(), &planned.object_names());
+        let released_elsewhere =
+            ownership.register_needed(/* before */ &ObjectNames::new(), &planned.object_names());
         let mut result = create_credentials(&*connection.admin, username, &credentials, &released_elsewhere).await;
         if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::DuplicateResource)) {
             // Another apply has just created the user. A second attempt succeeds if the password is the same.
@@ -285,25 +292,14 @@ impl Resource for UserResource {
         let username = planned.username.text();
         let what = format!("update user {username:?}");
 
-        let ownership = self.session.ownership();
-        let _guard = ownership.lock_object(lock_name(username)).await;
-        let released_elsewhere = ownership.register_needed(&prior.object_names(), &planned.object_names());
-        let unwanted_credentials = prior.object_names().difference(&planned.object_names()).cloned().collect();
-        let needed_elsewhere = ownership.release(&unwanted_credentials, &ObjectNames::new());
+        let _guard = self.session.ownership().lock_object(lock_name(username)).await;
         // The plan's list of credentials to keep is only for a removal, so an update clears it.
         store_kept_objects(&mut private, &ObjectNames::new());
-
-        let mechanisms_to_set = planned.mechanisms_to_set(&prior, &released_elsewhere);
-        let mechanisms_to_delete = planned.mechanisms_to_delete(&prior, &needed_elsewhere);
-
-        // Taking the password out of the configuration looks like a change of the password, but the credentials stay as they are.
-        let only_forgets_password = released_elsewhere.is_empty()
-            && planned.password(&config).is_none()
-            && planned.can_reuse_credentials_of(&prior);
-        let has_nothing_to_set = mechanisms_to_set.is_empty() || only_forgets_password;
-        if has_nothing_to_set && mechanisms_to_delete.is_empty() {
+        let Some(CredentialChanges { mechanisms_to_set, mechanisms_to_delete }) =
+            self.register_update(&prior, &planned, &config)
+        else {
             return ResourceOutcome::new(Some(planned), private);
-        }
+        };
 
         let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &private).await {
             Ok(connection) => connection,
@@ -357,7 +353,7 @@ impl Resource for UserResource {
             return ResourceOutcome::deleted();
         }
 
-        match connection.admin.alter_credentials(&username, &[], &mechanisms_to_delete).await {
+        match connection.admin.alter_credentials(&username, /* set */ &[], &mechanisms_to_delete).await {
             Ok(()) => ResourceOutcome::deleted(),
             Err(error) if error.is_not_found() => ResourceOutcome::deleted(),
             Err(error) => ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
@@ -383,6 +379,12 @@ impl Resource for UserResource {
     }
 }
 
+/// What an update has to change in the cluster.
+struct CredentialChanges {
+    mechanisms_to_set: BTreeSet<ScramMechanism>,
+    mechanisms_to_delete: Vec<ScramMechanism>,
+}
+
 impl UserResource {
     pub(crate) fn new(session: Session) -> Self {
         Self { session }
@@ -399,33 +401,51 @@ impl UserResource {
         UserModel { password: Field::Null, password_wo_version: Field::Null, ..state }
     }
 
-    /// Registers a new user's password, and reports conflicts with the resources of the same user that were planned before.
-    async fn conflict_errors(&self, plan: &ResourcePlan<UserModel>) -> Diagnostics {
-        let mut diagnostics = Diagnostics::new();
+    /// Tells [`crate::ownership`] which credentials an update needs and gives up. Returns `None` if it needs no request.
+    fn register_update(&self, prior: &UserModel, planned: &UserModel, config: &UserModel) -> Option<CredentialChanges> {
+        let ownership = self.session.ownership();
+        let released_elsewhere = ownership.register_needed(&prior.object_names(), &planned.object_names());
+        let unwanted_credentials = prior.object_names().difference(&planned.object_names()).cloned().collect();
+        let needed_elsewhere = ownership.release(&unwanted_credentials, /* kept_by_plan */ &ObjectNames::new());
+
+        let mechanisms_to_set = planned.mechanisms_to_set(prior, &released_elsewhere);
+        let mechanisms_to_delete = planned.mechanisms_to_delete(prior, &needed_elsewhere);
+
+        // Taking the password out of the configuration looks like a change of the password, but the credentials stay as they are.
+        let only_forgets_password = released_elsewhere.is_empty()
+            && planned.password(config).is_none()
+            && planned.can_reuse_credentials_of(prior);
+        let has_nothing_to_set = mechanisms_to_set.is_empty() || only_forgets_password;
+        if has_nothing_to_set && mechanisms_to_delete.is_empty() {
+            return None;
+        }
+        Some(CredentialChanges { mechanisms_to_set, mechanisms_to_delete })
+    }
+
+    /// Registers a new user's password. Checks the takeover if another resource has planned to remove the credentials.
+    async fn plan_creation(&self, plan: &ResourcePlan<UserModel>) -> Option<Diagnostic> {
         let ownership = self.session.ownership();
         let planned_credentials = plan.state.object_names();
+        let is_takeover = ownership.is_removal_planned(&planned_credentials);
 
-        // Another resource may remove the credentials that this one needs.
-        let is_removed = ownership.is_removal_planned(&planned_credentials);
-        if plan.is_create() {
-            let password = plan.state.password(&plan.config);
-            ownership.plan_password(&planned_credentials, password.as_ref());
-            if is_removed {
-                diagnostics.extend(self.takeover_error(&plan.state, password).await);
-            }
-        } else if is_removed && !plan.has_changes() {
-            // Terraform does not apply an unchanged resource, so this one could not set its credentials again.
-            diagnostics.push(removed_elsewhere_error(plan.state.username.text()));
-        }
+        let password = plan.state.password(&plan.config);
+        ownership.plan_password(&planned_credentials, password.as_ref());
+        if is_takeover { self.takeover_error(&plan.state, password).await } else { None }
+    }
 
-        // Another resource may create the credentials that this one gives up.
-        if let Some(prior) = &plan.prior {
-            let released_credentials = prior.object_names().difference(&planned_credentials).cloned().collect();
-            if let Some(creation) = ownership.planned_password(&released_credentials) {
-                diagnostics.extend(self.takeover_error(prior, creation.password).await);
-            }
-        }
-        diagnostics
+    /// The error if another resource has planned to remove the credentials of an unchanged one. Terraform does not apply an
+    /// unchanged resource, so it could not set them again.
+    fn lost_credentials_error(&self, plan: &ResourcePlan<UserModel>) -> Option<Diagnostic> {
+        let is_removed = self.session.ownership().is_removal_planned(&plan.state.object_names());
+        if is_removed && !plan.has_changes() { Some(removed_elsewhere_error(plan.state.username.text())) } else { None }
+    }
+
+    /// Checks the takeover if another resource has planned to create credentials that this plan gives up.
+    async fn released_credentials_error(&self, plan: &ResourcePlan<UserModel>) -> Option<Diagnostic> {
+        let prior = plan.prior.as_ref()?;
+        let released_credentials = prior.object_names().difference(&plan.state.object_names()).cloned().collect();
+        let creation = self.session.ownership().planned_password(&released_credentials)?;
+        self.takeover_error(prior, creation.password).await
     }
 
     /// Warns if the configured password no longer works after the cluster was restored from a backup. Without a restore
@@ -657,7 +677,7 @@ async fn create_credentials(
         admin.create_credentials(username, &credentials_to_add).await?;
     }
     if !credentials_to_overwrite.is_empty() {
-        admin.alter_credentials(username, &credentials_to_overwrite, &[]).await?;
+        admin.alter_credentials(username, &credentials_to_overwrite, /* delete */ &[]).await?;
     }
     Ok(Creation::Done)
 }

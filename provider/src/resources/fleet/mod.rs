@@ -3,6 +3,9 @@
 //! The *engine*, which is the crate `lockgate_fleet`, compares the configuration with the hosts themselves, not with
 //! Terraform's state. But Terraform runs an apply only when an attribute changes. So the computed attribute `versions`
 //! becomes unknown in every plan whose apply has to touch the hosts.
+//!
+//! The *private state* is data that Terraform stores with the resource and never shows. Here it tells the next plan what a
+//! refresh or a failed update has found.
 
 mod definition;
 mod engine;
@@ -21,7 +24,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lockgate_fleet::{FleetError, HostProblem, HostState, HostStatus};
+use lockgate_fleet::{FleetDefinition, FleetError, HostProblem, HostState, HostStatus};
 use lockgate_tfplugin::{
     Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
 };
@@ -100,13 +103,7 @@ impl Resource for FleetResource {
 
         let problems = connection_problems(&statuses);
         store_unreachable_hosts(&mut private, &problems);
-
-        let mut consequence = "The state of their brokers was not refreshed.".to_owned();
-        let all_unreachable = problems.len() == statuses.len();
-        if all_unreachable && state.is_cluster() {
-            consequence = format!("{consequence} {RECOVERY_ADVICE}");
-        }
-        let warning = unreachable_warning(&problems, statuses.len(), &consequence);
+        let warning = refresh_warning(&state, &problems, statuses.len());
 
         let state = refreshed_state(state, &statuses, &fleet.host_keys());
         ResourceOutcome::new(Some(state), private).with(warning)
@@ -115,7 +112,7 @@ impl Resource for FleetResource {
     /// A failed creation returns no state, because Terraform would taint the fleet and destroy it in the next apply.
     /// Without a state, the next apply continues where this one has stopped.
     async fn create(&self, planned: FleetModel, config: FleetModel) -> ResourceOutcome<FleetModel> {
-        match self.roll_out("create the fleet", None, &planned, &config).await {
+        match self.roll_out("create the fleet", /* prior */ None, &planned, &config).await {
             Ok(FinishedRollout { state, warnings }) => {
                 ResourceOutcome::new(Some(state), PrivateState::default()).with(warnings)
             }
@@ -144,7 +141,8 @@ impl Resource for FleetResource {
             Err(errors) => {
                 private.set(UNFINISHED, "true");
                 store_added_hosts(&mut private, &prior, &planned);
-                ResourceOutcome::new(Some(unfinished_state(prior, &planned)), private).with(errors)
+                let prior_with_added_hosts = unfinished_state(prior, &planned);
+                ResourceOutcome::new(Some(prior_with_added_hosts), private).with(errors)
             }
         }
     }
@@ -171,10 +169,19 @@ impl FleetResource {
         Self { session, engine: Arc::new(SshEngine) }
     }
 
+    /// Opens the hosts of `definition` with the SSH login of a stored state, to read or stop them.
+    async fn open_hosts(
+        &self,
+        definition: FleetDefinition,
+        state: &FleetModel,
+    ) -> Result<Box<dyn OpenFleet>, FleetError> {
+        let ssh_secrets = secrets(state, /* config */ None);
+        self.engine.open(definition, ssh_secrets, Purpose::Operate).await
+    }
+
     /// Connects to the hosts of a stored state, and reads their status. The status of an unreachable host has a `problem`.
     async fn read_status(&self, state: &FleetModel) -> Result<FleetStatus, FleetError> {
-        let definition = known_definition(state, &state.host_keys.entries()).expect("a state has known values only");
-        let fleet = self.engine.open(definition, secrets(state, None), Purpose::Operate).await?;
+        let fleet = self.open_hosts(stored_definition(state), state).await?;
         let statuses = fleet.status().await?;
         Ok(FleetStatus { fleet, statuses })
     }
@@ -220,16 +227,30 @@ impl FleetResource {
         }
 
         // Open the fleet again, with only the hosts that answered.
-        let mut definition =
-            known_definition(state, &state.host_keys.entries()).expect("a state has known values only");
+        let mut definition = stored_definition(state);
         definition.hosts.retain(|name, _| problems.iter().all(|problem| problem.host != *name));
-        let fleet = self.engine.open(definition, secrets(state, None), Purpose::Operate).await.map_err(errors)?;
+        let fleet = self.open_hosts(definition, state).await.map_err(errors)?;
         fleet.stop().await.map_err(errors)?;
 
         let consequence =
             "Their brokers were not stopped. If these machines still exist, stop the service lockgate there.";
         Ok(unreachable_warning(&problems, statuses.len(), consequence))
     }
+}
+
+/// Converts a stored state to the engine's description of the fleet.
+fn stored_definition(state: &FleetModel) -> FleetDefinition {
+    known_definition(state, &state.host_keys.entries()).expect("a state has known values only")
+}
+
+/// The warning about the hosts that did not answer a refresh, if there are any.
+fn refresh_warning(state: &FleetModel, problems: &[HostProblem], host_count: usize) -> Option<Diagnostic> {
+    let mut consequence = "The state of their brokers was not refreshed.".to_owned();
+    let all_unreachable = problems.len() == host_count;
+    if all_unreachable && state.is_cluster() {
+        consequence = format!("{consequence} {RECOVERY_ADVICE}");
+    }
+    unreachable_warning(problems, host_count, &consequence)
 }
 
 fn all_unreachable_error(what: &str, state: &FleetModel, problems: &[HostProblem]) -> Diagnostic {
@@ -297,7 +318,9 @@ fn refreshed_state(
         }
     }
 
-    FleetModel { versions: text_map(versions), host_keys: rollout::pinned_keys(&state, shown_keys), ..state }
+    // A key that the state already has stays, whichever key its host has just shown.
+    let host_keys = rollout::pinned_keys(&state, shown_keys);
+    FleetModel { versions: text_map(versions), host_keys, ..state }
 }
 
 /// The attribute `versions`: the version of each host whose broker runs.

@@ -5,7 +5,8 @@
 //! - The *preview* connects to the hosts and lists what an apply would change. A host has *drifted* if it needs a change.
 //! - Planning the attribute `versions` as unknown makes Terraform run an update, and makes that update touch the hosts.
 //! - A *single broker* is a host of a fleet without `cluster`. Its disk has the only copy of its records.
-//! - The *engine* is the crate `lockgate_fleet`, which inspects and changes the hosts over SSH.
+//! - The *engine* is the crate `lockgate_fleet`, which inspects and changes the hosts over SSH. A *definition* is a fleet's
+//!   attributes in the engine's types.
 //!
 //! [`FleetResource::plan_hosts`] first refuses what `deletion_protection` forbids. It then makes `versions` unknown for any
 //! of three reasons: an attribute that concerns the hosts has changed, the last apply has failed, or a host has drifted.
@@ -162,7 +163,7 @@ fn checkable_definition(config: &FleetModel) -> Option<FleetDefinition> {
             });
         }
     }
-    known_definition(&config, &BTreeMap::new())
+    known_definition(&config, /* host_keys */ &BTreeMap::new())
 }
 
 /// Whether a change concerns the hosts, and not only the state.
@@ -280,13 +281,14 @@ fn protected_removal_error(prior: &FleetModel, planned: &FleetModel) -> Option<D
     None
 }
 
-/// Whether an apply has to change the host.
+/// Whether the host needs a restart without any change, or a change that does not come from a write-only value.
 fn has_drifted(host: &HostPlan, config: &FleetModel) -> bool {
-    if host.changes.is_empty() {
-        return host.restart;
-    }
+    let needs_only_restart = host.changes.is_empty() && host.restart;
+    needs_only_restart || host.changes.iter().any(|change| !comes_from_write_only_value(change, config))
+}
 
-    host.changes.iter().any(|change| !comes_from_write_only_value(change, config))
+fn shows_drift(preview: &FleetPlan, config: &FleetModel) -> bool {
+    preview.hosts.values().any(|host| has_drifted(host, config))
 }
 
 /// Whether the change rewrites a file from `environment` or `metrics_token`. These values may differ in every run, so such
@@ -316,13 +318,23 @@ fn installs_program(preview: &FleetPlan, prior: &FleetModel, planned: &FleetMode
     changes_version || has_new_machine
 }
 
+/// The planned definition, without the hosts that have unknown attributes or did not answer the last refresh.
+/// `None` if no host remains, or if an attribute of the whole fleet is unknown.
+fn inspectable_definition(plan: &ResourcePlan<FleetModel>, private: &PrivateState) -> Option<FleetDefinition> {
+    let keys = kept_keys(plan.prior.as_ref(), &plan.state);
+    let mut definition = known_definition(&plan.state, &keys)?;
+    let unreachable_hosts = listed_hosts(private, UNREACHABLE);
+    definition.hosts.retain(|name, _| !unreachable_hosts.contains(&name.as_str()));
+    if definition.hosts.is_empty() { None } else { Some(definition) }
+}
+
 impl FleetResource {
     /// Plans the computed attributes, and previews the changes of the hosts. An unknown `versions` makes Terraform apply
     /// an update even if the configuration is unchanged.
     pub(super) async fn plan_hosts(&self, plan: &mut ResourcePlan<FleetModel>, private: &PrivateState) -> Diagnostics {
         let Some(prior) = &plan.prior else {
             // A new fleet gets no preview, since its machines may not exist yet. The apply inspects all hosts before it changes one.
-            plan.state.host_keys = planned_keys(None, &plan.state);
+            plan.state.host_keys = planned_keys(/* prior */ None, &plan.state);
             return self.check_program(&plan.state).await.into();
         };
 
@@ -333,19 +345,14 @@ impl FleetResource {
             return deletion_protection_error(prior, "replace it").into();
         }
 
-        if let Some(error) = protected_removal_error(prior, &plan.state) {
-            return error.into();
-        }
-
-        // A protected single broker may not get another machine either.
-        let mut diagnostics = Diagnostics::from(self.check_machines(prior, &plan.state, private).await);
+        let mut diagnostics = Diagnostics::from(self.check_single_brokers(prior, &plan.state, private).await);
         if diagnostics.has_errors() {
             return diagnostics;
         }
 
         let last_apply_failed = private.get(UNFINISHED).is_some();
-        let changes_hosts = affects_hosts(prior, &plan.state) || last_apply_failed;
-        if changes_hosts {
+        let needs_apply_without_drift = affects_hosts(prior, &plan.state) || last_apply_failed;
+        if needs_apply_without_drift {
             plan.state.host_keys = planned_keys(Some(prior), &plan.state);
             plan.state.versions = Field::Unknown;
         } else {
@@ -353,36 +360,47 @@ impl FleetResource {
             plan.state.versions = prior.versions.clone();
         }
 
-        if !self.session.ownership().is_planning() {
-            // This is the plan that Terraform repeats during the apply, or a plan without a refresh. It shows no warnings, and
-            // needs the preview only if `versions` is not unknown already.
-            if !changes_hosts && self.may_have_drifted(plan, private).await {
+        let has_refreshed = self.session.ownership().is_planning();
+        if !has_refreshed {
+            // This is the plan that Terraform repeats during the apply, or one with `-refresh=false`. It shows no warnings.
+            if !needs_apply_without_drift && self.may_have_drifted(plan, private).await {
                 plan.state.versions = Field::Unknown;
             }
             return Diagnostics::new();
         }
 
-        let preview = match self.preview(plan, private).await {
-            Ok(preview) => preview,
+        match self.preview(plan, private).await {
+            Ok(preview) => {
+                if shows_drift(&preview, &plan.config) {
+                    plan.state.versions = Field::Unknown;
+                }
+                diagnostics.extend(self.preview_warnings(&preview, prior, &plan.state).await);
+            }
             Err(error) => {
                 let detail = format!("{error}\nThe apply changes nothing until this is fixed.");
                 diagnostics.push(Diagnostic::warning("The hosts of the fleet cannot be changed now", detail));
-                return diagnostics;
             }
-        };
-
-        if preview.hosts.values().any(|host| has_drifted(host, &plan.config)) {
-            plan.state.versions = Field::Unknown;
         }
-
-        diagnostics.extend(self.preview_warnings(&preview, prior, &plan.state).await);
         diagnostics
+    }
+
+    /// Refuses to remove a protected single broker or to give it another machine. Warns if its machine is not known yet.
+    async fn check_single_brokers(
+        &self,
+        prior: &FleetModel,
+        planned: &FleetModel,
+        private: &PrivateState,
+    ) -> Option<Diagnostic> {
+        if let Some(error) = protected_removal_error(prior, planned) {
+            return Some(error);
+        }
+        self.check_machines(prior, planned, private).await
     }
 
     /// Whether a host has drifted. A failed preview counts as drift, so that the apply runs and reports the failure.
     async fn may_have_drifted(&self, plan: &ResourcePlan<FleetModel>, private: &PrivateState) -> bool {
         match self.preview(plan, private).await {
-            Ok(preview) => preview.hosts.values().any(|host| has_drifted(host, &plan.config)),
+            Ok(preview) => shows_drift(&preview, &plan.config),
             Err(_) => true,
         }
     }
@@ -420,16 +438,9 @@ impl FleetResource {
         }
     }
 
-    /// Asks the engine which changes an apply would make. Hosts that have unknown attributes, or that did not answer the last
-    /// refresh, are left out. The preview is empty if no host remains, or if an attribute of the whole fleet is unknown.
+    /// Asks the engine which changes an apply would make. The preview is empty if no host can be inspected.
     async fn preview(&self, plan: &ResourcePlan<FleetModel>, private: &PrivateState) -> Result<FleetPlan, FleetError> {
-        let keys = kept_keys(plan.prior.as_ref(), &plan.state);
-        let Some(mut definition) = known_definition(&plan.state, &keys) else { return Ok(FleetPlan::default()) };
-        let unreachable_hosts = listed_hosts(private, UNREACHABLE);
-        definition.hosts.retain(|name, _| !unreachable_hosts.contains(&name.as_str()));
-        if definition.hosts.is_empty() {
-            return Ok(FleetPlan::default());
-        }
+        let Some(definition) = inspectable_definition(plan, private) else { return Ok(FleetPlan::default()) };
 
         let covers_all_hosts = plan.state.hosts.known().is_some_and(|hosts| hosts.len() == definition.hosts.len());
         let fleet = self.engine.open(definition, secrets(&plan.state, Some(&plan.config)), Purpose::Install).await?;

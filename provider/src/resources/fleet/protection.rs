@@ -1,4 +1,5 @@
 //! With `deletion_protection`, a plan must not replace the machine of a single broker, which has the only copy of its records.
+//! A *single broker* is one that belongs to no cluster.
 //!
 //! A *host* is an entry of the attribute `hosts`, and its *machine* is the computer behind it. The check first compares each
 //! host's prior and planned attributes. If those show only a new address, it connects to see whether the machine is the same.
@@ -27,6 +28,8 @@ use super::{ADDED, FleetResource, listed_hosts};
 enum Machine {
     Same,
     Replaced,
+    /// The plan no longer has the host.
+    Removed,
     /// The host has a new address, which may or may not lead to the same machine.
     Moved,
     /// The whole host is known only after apply.
@@ -37,10 +40,7 @@ enum Machine {
 fn compare(name: &str, prior_host: &Field<HostModel>, hosts: &BTreeMap<String, Field<HostModel>>) -> Machine {
     // The host may have been renamed, so it is looked up by its address first, and then by its name.
     let host_at_same_address = host_at(&address_of(name, prior_host), hosts);
-    let Some(planned_host) = host_at_same_address.or_else(|| hosts.get(name)) else {
-        // The host is removed, not replaced. `plan_hosts` checks removals.
-        return Machine::Same;
-    };
+    let Some(planned_host) = host_at_same_address.or_else(|| hosts.get(name)) else { return Machine::Removed };
     let Some(planned_host) = planned_host.known() else { return Machine::Unknown };
 
     // If both the prior and the planned host have a `machine_id`, the ids decide. An unknown id counts as a new one.
@@ -74,6 +74,12 @@ fn host_at<'a>(address: &str, hosts: &'a BTreeMap<String, Field<HostModel>>) -> 
     None
 }
 
+/// Whether a failed update has added the host to the state, and the state knows of no broker that runs there.
+fn never_had_broker(name: &str, prior: &FleetModel, private: &PrivateState) -> bool {
+    let is_from_failed_update = listed_hosts(private, ADDED).contains(&name);
+    is_from_failed_update && !prior.versions.entries().contains_key(name)
+}
+
 impl FleetResource {
     /// Refuses a plan that replaces the machine of a protected single broker, or warns if that is not known yet.
     ///
@@ -93,14 +99,10 @@ impl FleetResource {
             return None;
         }
 
-        let hosts_added_by_failed_update = listed_hosts(private, ADDED);
-        let running_versions = prior.versions.entries();
         let mut replaced_hosts = Vec::new();
         let mut unknown_hosts = Vec::new();
         for (name, prior_host) in prior.hosts.known()? {
-            let never_had_broker =
-                hosts_added_by_failed_update.contains(&name.as_str()) && !running_versions.contains_key(name);
-            if never_had_broker {
+            if never_had_broker(name, prior, private) {
                 continue;
             }
 
@@ -110,9 +112,11 @@ impl FleetResource {
             };
             match machine {
                 Machine::Same => {}
+                // The caller has already checked removals.
+                Machine::Removed => {}
                 Machine::Moved => {
-                    let is_same_machine = self.has_moved(name, prior, planned).await;
-                    if !is_same_machine {
+                    let old_machine_has_moved = self.has_moved(name, prior, planned).await;
+                    if !old_machine_has_moved {
                         replaced_hosts.push(name.as_str());
                     }
                 }
@@ -147,9 +151,11 @@ impl FleetResource {
 
     /// Connects to one host and returns its SSH host key. Returns `None` if the host is unreachable or has no broker.
     async fn key_of_broker(&self, name: &str, fleet: &FleetModel) -> Option<String> {
-        let mut definition = known_definition(fleet, &BTreeMap::new())?;
+        // The SSH keys in the state are not passed on, because the caller compares the keys itself.
+        let mut definition = known_definition(fleet, /* host_keys */ &BTreeMap::new())?;
         definition.hosts.retain(|host, _| host == name);
-        let connection = self.engine.open(definition, secrets(fleet, None), Purpose::Operate).await.ok()?;
+        let ssh_secrets = secrets(fleet, /* config */ None);
+        let connection = self.engine.open(definition, ssh_secrets, Purpose::Operate).await.ok()?;
 
         let status = connection.status().await.ok()?.remove(name)?;
         let has_broker = status.problem.is_none() && status.state != HostState::New;

@@ -9,6 +9,7 @@
 //!
 //! The *engine* is the crate `lockgate_fleet`, which works on the hosts of a *definition* over SSH.
 //! A *key* is a machine's public SSH key. A *pinned* key is one that is kept in the state, to be required from then on.
+//! A *single broker* is one that belongs to no cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,22 +58,21 @@ struct PresentHosts {
     keys: BTreeMap<String, String>,
 }
 
-/// The machines that an apply takes out of the fleet.
-struct LeftMachines {
-    /// A definition with which they can be reached.
-    definition: FleetDefinition,
-    /// Their host names in the prior state.
-    names: BTreeSet<String>,
-}
+/// Entries of the attribute `hosts`, by host name.
+type Hosts = BTreeMap<String, Field<HostModel>>;
 
 impl Rollout<'_> {
     pub(super) async fn run(&self) -> Result<FinishedRollout, Diagnostics> {
         let errors = |error: FleetError| fleet_errors(self.what, &error);
-        let mut definition = definition(self.planned, &kept_keys(self.prior, self.planned));
-        let secrets = secrets(self.planned, Some(self.config));
-        self.wait_for_new_machines(&mut definition, &secrets).await.map_err(errors)?;
+        let keys_of_unchanged_machines = kept_keys(self.prior, self.planned);
+        let mut planned_definition = definition(self.planned, &keys_of_unchanged_machines);
+        let fleet_secrets = secrets(self.planned, Some(self.config));
 
-        let fleet = self.engine.open(definition, secrets, Purpose::Install).await.map_err(errors)?;
+        let keys_of_new_machines =
+            self.wait_for_new_machines(&planned_definition, &fleet_secrets).await.map_err(errors)?;
+        require_keys(&mut planned_definition, keys_of_new_machines);
+
+        let fleet = self.engine.open(planned_definition, fleet_secrets, Purpose::Install).await.map_err(errors)?;
         fleet.apply().await.map_err(errors)?;
 
         let statuses = fleet.status().await.map_err(errors)?;
@@ -89,29 +89,21 @@ impl Rollout<'_> {
     }
 
     /// Waits until the machines that are new in the state accept a login, because the same apply may have created them.
-    /// Adds the keys that they show to the definition, so that later connections must find the same ones.
+    /// Returns the keys that they show, by host name.
     async fn wait_for_new_machines(
         &self,
-        definition: &mut FleetDefinition,
+        definition: &FleetDefinition,
         secrets: &FleetSecrets,
-    ) -> Result<(), FleetError> {
+    ) -> Result<BTreeMap<String, String>, FleetError> {
         let mut new_machines = definition.clone();
         new_machines.hosts.retain(|name, _| !is_same_machine(name, self.prior, self.planned));
         if new_machines.hosts.is_empty() {
-            return Ok(());
+            return Ok(BTreeMap::new());
         }
 
         let fleet = self.engine.open(new_machines, secrets.clone(), Purpose::Operate).await?;
         self.wait_for_login(&*fleet).await?;
-
-        for (name, key) in fleet.host_keys() {
-            if let Some(host) = definition.hosts.get_mut(&name)
-                && host.host_key.is_none()
-            {
-                host.host_key = Some(key);
-            }
-        }
-        Ok(())
+        Ok(fleet.host_keys())
     }
 
     /// Waits until all machines of `fleet` answer and accept the login.
@@ -130,7 +122,7 @@ impl Rollout<'_> {
         let total_timeout = first_wait + LOGIN_DELAY;
         while result.is_err() && started_at.elapsed() < total_timeout {
             tokio::time::sleep(LOGIN_RETRY_INTERVAL).await;
-            result = fleet.wait_until_reachable(Duration::ZERO).await;
+            result = fleet.wait_until_reachable(/* limit */ Duration::ZERO).await;
         }
         result
     }
@@ -138,14 +130,16 @@ impl Rollout<'_> {
     /// Stops the brokers of left machines. One that does not answer causes only a warning, since it may no longer exist.
     async fn stop_left_machines(&self, present_hosts: &PresentHosts) -> Result<Diagnostics, FleetError> {
         let Some(prior) = self.prior else { return Ok(Diagnostics::new()) };
-        let Some(LeftMachines { mut definition, names }) = self.left_machines(prior, &present_hosts.keys) else {
+        let left_hosts = self.left_machines(prior);
+        if left_hosts.is_empty() {
             return Ok(Diagnostics::new());
-        };
+        }
 
-        let secrets = secrets(self.planned, Some(self.config));
-        let fleet = self.engine.open(definition.clone(), secrets.clone(), Purpose::Operate).await?;
+        let mut definition = self.definition_for_stopping(prior, &left_hosts, &present_hosts.keys);
+        let fleet_secrets = secrets(self.planned, Some(self.config));
+        let fleet = self.engine.open(definition.clone(), fleet_secrets.clone(), Purpose::Operate).await?;
         let mut left_statuses = fleet.status().await?;
-        left_statuses.retain(|host, _| names.contains(host));
+        left_statuses.retain(|host, _| left_hosts.contains_key(host));
 
         let hosts_to_stop = self.hosts_to_stop(&left_statuses, &fleet.host_keys(), present_hosts);
 
@@ -157,7 +151,7 @@ impl Rollout<'_> {
         } else if !hosts_to_stop.is_empty() {
             // `stop` acts on all hosts of a definition, so it gets one with only these hosts.
             definition.hosts.retain(|host, _| hosts_to_stop.contains(host));
-            self.engine.open(definition, secrets, Purpose::Operate).await?.stop().await?;
+            self.engine.open(definition, fleet_secrets, Purpose::Operate).await?.stop().await?;
         }
 
         let consequence = "If a machine no longer exists, there is nothing to do: the other brokers have taken over. Otherwise \
@@ -200,41 +194,41 @@ impl Rollout<'_> {
         present_hosts.statuses.values().any(|present_status| present_status.broker == Some(broker_id))
     }
 
-    /// Finds the machines whose addresses are no longer in the fleet. `None` if there are none.
-    fn left_machines(&self, prior: &FleetModel, present_keys: &BTreeMap<String, String>) -> Option<LeftMachines> {
-        let present_hosts = self.planned.hosts.known()?;
-        let present_addresses: Vec<_> = present_hosts.iter().map(|(name, host)| address_of(name, host)).collect();
-        let mut left_hosts = prior.hosts.known()?.clone();
+    /// The prior hosts whose addresses are no longer in the fleet.
+    fn left_machines(&self, prior: &FleetModel) -> Hosts {
+        let Some(planned_hosts) = self.planned.hosts.known() else { return Hosts::new() };
+        let present_addresses: Vec<_> = planned_hosts.iter().map(|(name, host)| address_of(name, host)).collect();
+        let mut left_hosts = prior.hosts.known().cloned().unwrap_or_default();
         left_hosts.retain(|name, host| !present_addresses.contains(&address_of(name, host)));
-        let left_names: BTreeSet<_> = left_hosts.keys().cloned().collect();
-        if left_names.is_empty() {
-            return None;
-        }
+        left_hosts
+    }
 
+    /// A definition with the left hosts, and if possible also with the present ones.
+    fn definition_for_stopping(
+        &self,
+        prior: &FleetModel,
+        left_hosts: &Hosts,
+        present_keys: &BTreeMap<String, String>,
+    ) -> FleetDefinition {
         // A host whose address has changed is both a present and a left host. The old machine is the one to stop, so the
         // left host and its prior key take the place of the present host and its key.
-        let mut all_hosts = present_hosts.clone();
+        let mut all_hosts = self.planned.hosts.known().cloned().unwrap_or_default();
         all_hosts.extend(left_hosts.clone());
         let mut keys = present_keys.clone();
-        keys.retain(|name, _| !left_names.contains(name));
-        keys.extend(prior.host_keys.entries().into_iter().filter(|(name, _)| left_names.contains(name)));
+        keys.retain(|name, _| !left_hosts.contains_key(name));
+        keys.extend(prior.host_keys.entries().into_iter().filter(|(name, _)| left_hosts.contains_key(name)));
 
         // Include the present hosts, so that no other run restarts one of their brokers while the left ones stop. If the
         // combination is not a valid definition, use the left hosts alone.
         let combined_definition = self.definition_with_hosts(all_hosts, &keys);
-        let definition = match self.engine.validate(&combined_definition) {
+        match self.engine.validate(&combined_definition) {
             Ok(()) => combined_definition,
-            Err(_) => self.definition_with_hosts(left_hosts, &keys),
-        };
-        Some(LeftMachines { definition, names: left_names })
+            Err(_) => self.definition_with_hosts(left_hosts.clone(), &keys),
+        }
     }
 
     /// The definition of the planned fleet, with other hosts.
-    fn definition_with_hosts(
-        &self,
-        hosts: BTreeMap<String, Field<HostModel>>,
-        keys: &BTreeMap<String, String>,
-    ) -> FleetDefinition {
+    fn definition_with_hosts(&self, hosts: Hosts, keys: &BTreeMap<String, String>) -> FleetDefinition {
         let fleet = FleetModel { hosts: Field::Known(hosts), ..self.planned.clone() };
         definition(&fleet, keys)
     }
@@ -242,6 +236,17 @@ impl Rollout<'_> {
 
 fn definition(fleet: &FleetModel, keys: &BTreeMap<String, String>) -> FleetDefinition {
     known_definition(fleet, keys).expect("an apply has known values only")
+}
+
+/// Gives each host without a key the one that it has shown, so that later connections must find the same key.
+fn require_keys(definition: &mut FleetDefinition, shown_keys: BTreeMap<String, String>) {
+    for (name, key) in shown_keys {
+        if let Some(host) = definition.hosts.get_mut(&name)
+            && host.host_key.is_none()
+        {
+            host.host_key = Some(key);
+        }
+    }
 }
 
 /// Computes the attribute `host_keys`. With `ssh.new_hosts = "pin"`, it has the keys of the hosts without a configured key.
