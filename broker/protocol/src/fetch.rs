@@ -2,7 +2,7 @@
 //!
 //! Field order and versions follow Kafka's `FetchResponse.json`.
 //!
-//! A [`FrameEncoder`] writes fields into its buffer `frame`, and links records in without copying them. In *flexible*
+//! A `FrameEncoder` writes fields into its buffer `frame`, and links records in without copying them. In *flexible*
 //! versions, each struct ends with its tagged fields: their number, and then the tag, size and value of each.
 //! `put_no_tags` ends a struct that has none.
 
