@@ -1,4 +1,4 @@
-//! The task of a shard that learns which writes are durable.
+//! The task that learns which writes of a *shard*, a SlateDB database with many partitions, are durable.
 //!
 //! Only this task acknowledges writes. In the order of the writes, it advances the partitions' durable end offsets,
 //! notifies callers, and releases memory.
@@ -49,9 +49,9 @@ pub(super) struct GroupEnd {
     pub(super) flushed: Option<Instant>,
     /// The size of all batches of the group.
     pub(super) bytes: usize,
-    /// The shard's undurable bytes at the time when the group ended.
+    /// The bytes that were appended to the shard but not yet in the bucket when the group ended.
     pub(super) bytes_in_flight: usize,
-    /// The id of the shard's newest data object at the time when the group ended.
+    /// The newest *data object*, an object with batches that are kept outside of SlateDB, when the group ended.
     pub(super) last_object: ObjectId,
     /// Notifies the callers that wait until the bucket has the group.
     pub(super) callers: Vec<oneshot::Sender<()>>,
@@ -62,6 +62,7 @@ impl GroupEnd {
     fn report_stored(&self, shard: &ShardContext) {
         shard.objects.advance_last_durable(self.last_object);
         if let Some(flush_start) = self.flushed {
+            // The throttle's window limits the bytes that wait for the bucket. It follows the bucket's speed.
             shard.throttle.adjust_window(flush_start.elapsed(), self.bytes, self.bytes_in_flight);
         }
     }
@@ -254,6 +255,7 @@ impl PendingWrites {
             ends.add(&batches);
             let oldest_pending_since = self.writes.front().map(|write| write.since);
             shard.memory.release(batches, oldest_pending_since, &shard.settings);
+            // Throttled producers may have room now.
             shard.throttle.wake();
         }
         callers

@@ -1,7 +1,8 @@
 //! Tells whether the bytes of a data object, or of one of SlateDB's files, are intact.
 //!
-//! A data object consists of *runs*: consecutive batches of one partition. SlateDB has a *row* (a key and its value)
-//! that lists the object's runs, and a *pointer* to each of its batches.
+//! A *shard* is a SlateDB database with many partitions. Its *data objects* store batches outside of SlateDB, in
+//! *runs*: consecutive batches of one partition. SlateDB has a *row* (a key and its value) that lists an object's runs,
+//! and a *pointer* to each of its batches.
 //!
 //! Both identify a batch by its last offset. So a run of two batches, with the offsets 0 to 9 and 10 to 19, has
 //! `first_offset` 9 and `last_offset` 19.
@@ -97,7 +98,8 @@ pub(super) async fn matches_pointers(
         }
         let Some(damaged_offset) = find_last_damaged_batch(bytes, shard, name, run).await? else { continue };
 
-        // Damage below the log start does not count: pointers to deleted records stay until a merge.
+        // Damage below the log start does not count: pointers to deleted records stay until SlateDB merges their files.
+        // The headers are the rows that describe the partitions.
         let shard_headers = Headers::read(shard).await?;
         if let Some(partition) = shard_headers.partitions.get(&run.partition)
             && damaged_offset >= partition.row.log_start
@@ -115,6 +117,7 @@ async fn find_last_damaged_batch(
     name: ObjectName,
     run: &ObjectRun,
 ) -> Result<Option<i64>, StoreError> {
+    // The keys of all pointers into this object begin with `name.prefix`.
     let batch_keys = keys::batch_range(name.prefix, run.partition, run.first_offset..run.last_offset + 1);
     let mut cursor = Cursor::new(shard, name.prefix, batch_keys.start.clone());
     let mut last_damaged_offset = None;
@@ -132,8 +135,8 @@ async fn find_last_damaged_batch(
     Ok(last_damaged_offset)
 }
 
-/// Whether the source's data object may overwrite the target's copy: only if the copy is damaged, or is a prefix of the
-/// source.
+/// Whether the source's data object may overwrite the target's copy: only if the copy is damaged, or if the source
+/// begins with all of the copy's batches.
 ///
 /// A bucket that was rolled back by hand reuses object names. So a copy with different, intact batches is another
 /// object, which earlier restore points may need.

@@ -1,20 +1,15 @@
 //! Backups: copies of restore points in another bucket.
 //!
-//! A restore point (*point* for short) has a *record*, a JSON object that describes it. In each shard, it has a
-//! manifest, *files* (SlateDB's SSTs), and data objects. Its *origin* is the cluster in which it was created. Points
-//! with the same origin share their objects in the backup.
+//! A restore point (*point* for short) is the state of all *shards*, the cluster's SlateDB databases, at one instant.
+//! Its *record* is a JSON object that describes it. In each shard, it has *files* (SSTs), a manifest that lists them,
+//! and the *data objects* with batches that the files point to. Points of the same *origin*, the cluster in which they
+//! were created, share their objects in the backup.
 //!
-//! [`PointStore::copy_from`] has these steps:
+//! A copy transfers and verifies the objects that the backup lacks, and writes the record last. A deletion removes the
+//! record first. It then starts with all listed objects, and strikes off those that a kept point needs. To learn which
+//! data objects those are, it *scans* (reads) the point's files, which are grouped by the prefix of their keys.
 //!
-//! 1. It lists both buckets, copies the manifests, and plans which other objects the backup lacks.
-//! 2. It copies and verifies those objects, and then writes the record.
-//! 3. If only some points are to be kept, it deletes the records of older ones, and then the objects that no point
-//!    needs.
-//!
-//! Deletion works by elimination: every listed object starts as a candidate in [`Unused`], and those that a kept point needs are
-//! struck off. Files belong to a key *prefix*, and have to be *scanned* to learn which data objects of that prefix they need.
-//!
-//! A [`Snapshot`] is one shard as a manifest describes it. `data(point)` is the part of a bucket that has the point's shards.
+//! A [`Snapshot`] is one shard as a manifest describes it. `data(point)` is the folder with the point's shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -220,6 +215,7 @@ impl Unused {
             }
         }
 
+        // The folder `records` has the data objects, not the records of points.
         let records = folders.folder("records");
         let unused_objects = self.listed.objects.into_entries().map(move |(name, _size)| name.path(&records));
         delete_all(data, unused_objects.chain(unused_files.into_keys()).chain(unused_manifests.into_keys())).await?;
@@ -272,6 +268,7 @@ async fn plan_copy(
         .map(|(number, manifest)| async move {
             let mut listings = Listings::read(source, target, number).await?;
             let shard = listings.source.snapshot(source, number, manifest).await?;
+            // Fails if the shard was created again since the point, so that the id names another manifest.
             from.check_manifest(point, &shard)?;
             let plan = plan_shard(shard, target, trusted_point, &mut listings).await?;
             Ok::<_, StoreError>((plan, listings.target))

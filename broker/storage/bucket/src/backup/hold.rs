@@ -1,5 +1,5 @@
-//! A shard's part in a restore point: its broker *holds*, or pauses, the shard's writer, and stores a checkpoint of all
-//! earlier writes.
+//! Saves the state of one *shard*, a SlateDB database with many partitions, for a restore point. The broker *holds*
+//! (pauses) the task that writes to the shard, and stores a SlateDB checkpoint of all earlier writes.
 //!
 //! The hold only fixes which writes come before the checkpoint. The checkpoint is queued behind them on their way to
 //! SlateDB, so the writer can continue without waiting for the bucket.
@@ -8,8 +8,8 @@
 //! 2. The writer queues the [`PendingCheckpoint`], and waits in [`Pause::wait`].
 //! 3. When all shards are held, the caller calls [`ShardHold::release`]. The writer confirms that it was still held,
 //!    and continues.
-//! 4. The caller waits until the checkpoint is stored, and then writes the restore point's *record* to the
-//!    [`PointStore`].
+//! 4. The caller waits until the checkpoint is stored, and then writes the *record*, a JSON object that describes the
+//!    restore point, to the [`PointStore`].
 //!
 //! [`run_checkpoint_cleanup`] removes checkpoints that have no record.
 
@@ -56,7 +56,7 @@ pub(crate) struct Pause {
 }
 
 /// A checkpoint that is not stored yet. While one exists, the shard drops no data. Otherwise records that are deleted
-/// after the hold could vanish from the files before the checkpoint pins those files.
+/// after the hold could vanish from SlateDB's files before the checkpoint protects those files.
 pub(crate) struct PendingCheckpoint {
     /// The id of the restore point.
     point: String,
@@ -65,7 +65,7 @@ pub(crate) struct PendingCheckpoint {
     /// Sends the result to the [`ShardHold`]. It is an `Option` so that it can be moved out of a type that implements
     /// `Drop`.
     stored: Option<oneshot::Sender<CheckpointResult>>,
-    /// The id of the shard's last data object before the hold.
+    /// The last *data object*, an object with batches that are kept outside of SlateDB, before the hold.
     pub(crate) last_object: ObjectId,
 }
 
@@ -148,7 +148,7 @@ impl PendingCheckpoint {
     pub(crate) async fn begin(self, shard: &ShardContext) {
         let name = PointCheckpoint::name(&self.point, self.last_object);
         let options = CheckpointOptions { name: Some(name), ..CheckpointOptions::default() };
-        // Without this flush, the checkpoint would pin objects of the write-ahead log. Listings of that log begin at
+        // Without this flush, the checkpoint would keep objects of the write-ahead log. Listings of that log begin at
         // its oldest object, so they would get longer.
         let begin_result = match shard.db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await {
             Ok(()) => shard.db.begin_checkpoint(CheckpointScope::All, &options).await,
@@ -196,6 +196,7 @@ pub(crate) async fn run_checkpoint_cleanup(shard: Arc<ShardContext>, stop: Cance
 
 /// Deletes the shard's checkpoints whose restore points have no record.
 pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreError> {
+    // `expiry_now_ms` is the earlier of this broker's and the cluster's time, so a fast clock deletes nothing too soon.
     let cutoff_ms = shard.clock.expiry_now_ms() - UNRECORDED_CHECKPOINT_AGE.as_millis() as i64;
     let mut checkpoints = PointCheckpoint::all(&shard.db.manifest());
     // Younger checkpoints are spared, because their records may not be written yet.
@@ -204,6 +205,7 @@ pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreE
         return Ok(());
     }
 
+    // `moves` only supplies the shard's bucket and number here.
     let bucket = &shard.moves.bucket;
     let recorded_points = PointStore::of_cluster(bucket.clone()).ids().await?;
     let path = shard_path(bucket, shard.moves.number);

@@ -1,7 +1,10 @@
 //! Compact lists of a shard's objects: those that exist in a bucket, and those that a restore point needs.
 //!
-//! *Files* are SlateDB's SSTs. Each belongs to one key *prefix*, and has *rows* (keys with their values) that describe
-//! the data objects of that prefix. A restore point needs the data objects that have a row in its files.
+//! A *shard* is a SlateDB database with many partitions. It consists of *files* (SSTs) in the folder `compacted`, and
+//! of *data objects* with batches in the folder `records`. Each data object is described by a *row*, a key with its
+//! value, in a file. A restore point needs the data objects that have a row in its files.
+//!
+//! Files and data objects are grouped by *prefix*: the first bytes of their rows' keys.
 
 use std::collections::BTreeMap;
 

@@ -27,7 +27,7 @@ use crate::check::snapshot::list;
 use crate::{rejected, unknown};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
-/// The age at which a lock expires. A holder that cannot renew its lock stops working well before that.
+/// The age at which a lock expires. A command that cannot renew its lock stops working well before that.
 const LIFETIME: Duration = Duration::from_secs(90);
 /// The age at which an empty lock expires. Release 0.3 writes empty locks, and renews them only once a minute.
 const EMPTY_LOCK_LIFETIME: Duration = Duration::from_secs(300);

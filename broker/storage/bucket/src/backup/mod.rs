@@ -1,5 +1,6 @@
 //! Restore points and backups.
 //!
+//! A cluster stores its partitions in *shards*: SlateDB databases, whose files point to *data objects* with batches.
 //! A restore point (*point* for short) is a checkpoint of SlateDB in each shard, all of one instant, and a *record*: a
 //! JSON object that names those checkpoints. A *backup* is another bucket with copies of points.
 //!
@@ -7,7 +8,7 @@
 //! | --- | --- |
 //! | the writers of all shards are paused at the same time, and each shard stores a checkpoint | [`hold`] |
 //! | the point's record is written last; checkpoints without one are removed | [`PointStore`], [`hold`] |
-//! | a checkpoint keeps SlateDB's files, and the sweep keeps the data objects that those files refer to | [`pinned`] |
+//! | the files of a checkpoint, and the data objects that they point to, are kept from deletion | [`pinned`] |
 //! | listings show which of these objects a bucket has | [`inventory`], [`verify`] |
 //! | objects that a target lacks are copied and verified | [`plan`], [`transfer`], [`window`], [`checksums`] |
 //! | a copy to a backup ends by writing the point's record there | [`copy`], [`lock`] |
@@ -89,7 +90,7 @@ pub struct RestorePoint {
     /// Identifies the cluster in which the point was created. Objects of different clusters can have the same names,
     /// so a backup has a folder for each origin.
     pub origin: u32,
-    /// The id of the manifest with the point's checkpoint, by shard number.
+    /// The id of the manifest (SlateDB's list of files) with the point's checkpoint, by shard number.
     pub manifests: BTreeMap<u32, u64>,
     /// The content of the trust files, by name.
     pub trust_files: BTreeMap<String, String>,
@@ -128,7 +129,7 @@ impl RestorePoint {
     }
 
     /// Computes a cluster's `origin`. `restored_ms` is the time when the cluster was restored, or 0. `catalog_id` is
-    /// empty if release 0.4 or an earlier one created the catalog, so that such a cluster keeps its origin.
+    /// empty if release 0.4 or an earlier one created the cluster's metadata, so that such a cluster keeps its origin.
     pub fn origin_of(bucket: &Bucket, cluster_id: &str, restored_ms: i64, catalog_id: &str) -> u32 {
         crc32c::crc32c(format!("{} {cluster_id} {restored_ms}{catalog_id}", bucket.object_url("")).as_bytes())
     }
@@ -344,7 +345,7 @@ impl PointStore {
         put(&self.bucket, &self.folder().join(point.id.as_str()), json.to_string()).await
     }
 
-    /// Deletes the record. In a cluster, the owners of the shards then free the objects.
+    /// Deletes the record. In a cluster, the brokers then free the objects.
     pub async fn delete(&self, id: &str) -> Result<(), StoreError> {
         let path = self.folder().join(id);
         if get(&self.bucket, &path).await?.is_none() {

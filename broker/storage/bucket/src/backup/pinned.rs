@@ -1,12 +1,12 @@
-//! The objects that a restore point *pins*, or keeps from deletion, in a shard: the point's manifest, the files that it
-//! names, and the data objects that have a *row* (a key of SlateDB that describes the object) in those files.
+//! Finds the data objects that restore points *pin*, or keep from deletion.
 //!
-//! SlateDB's checkpoint protects the manifest and the files. Data objects are deleted by the sweep once they are
-//! *dead*, that is, no longer used by the running shard. So the sweep asks [`PinnedObjects`] first which of them no
-//! restore point needs.
+//! A *shard* is a SlateDB database with many partitions. Its *data objects* store batches outside of SlateDB, and each
+//! is described by a *row*: a key with its value. An object's name consists of the *prefix* (first bytes) of that key,
+//! and an id that grows with each upload.
 //!
-//! A data object's name consists of the key *prefix* under which its row is stored, and an id that grows with each upload.
-//! A [`Snapshot`] reads the shard as one manifest describes it.
+//! A restore point is a SlateDB checkpoint, which protects a manifest and the files in it, but no data objects. So
+//! before the shard deletes a *dead* object, one that it no longer uses, it asks [`PinnedObjects`] whether a restore
+//! point still has the object's row. A [`Snapshot`] reads the shard as one manifest describes it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -181,8 +181,8 @@ impl PinnedObjects {
         if dead.is_empty() || !context.registry.read().formats.contains(&Feature::Backups) {
             return Ok(dead);
         }
-        // A pending checkpoint may have rows of these objects, so all have to stay. A checkpoint that begins after this
-        // check cannot have them, because the objects are already dead.
+        // A checkpoint that is still being stored may have rows of these objects, so all have to stay. One that begins
+        // after this check cannot have them, because the objects are already dead.
         if context.registry.read().pending_checkpoints > 0 {
             return Ok(Vec::new());
         }
@@ -275,6 +275,7 @@ impl PointLookup<'_> {
         match self.snapshots.entry(manifest) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
             Entry::Vacant(entry) => {
+                // `moves` only supplies the shard's bucket and number here.
                 let shard_number = context.moves.number;
                 let snapshot = Snapshot::of_manifest(&context.moves.bucket, shard_number, manifest).await?;
                 Ok(entry.insert(snapshot))

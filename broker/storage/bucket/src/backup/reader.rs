@@ -1,10 +1,12 @@
-//! Reads the batches of single partitions from a restore point's objects, without opening a shard. It writes nothing.
+//! Reads the batches of single partitions directly from a restore point's objects. It writes nothing.
 //!
-//! [`PointReader`] loads the *headers* of all shards: the *rows* (keys of SlateDB with their values) that describe
-//! partitions, their segments and their state. A [`PartitionReader`] then reads one segment after the other. Each batch
-//! has a row too, whose value is either the batch or a pointer into a data object.
-//! Rows, SlateDB's files and data objects are grouped by key *prefix*. A [`Snapshot`] is a shard at the restore point.
-//! Reads do not fail at a damaged file, but record it there, with its prefix.
+//! A *shard* is a SlateDB database with many partitions, and a *row* is a key with its value. [`PointReader`] loads the
+//! *headers* of all shards: the rows that describe partitions, their segments and their state. A [`PartitionReader`]
+//! then reads one segment after the other. The row of a batch has either the batch, or a pointer into a *data object*,
+//! which stores batches outside of SlateDB.
+//!
+//! A [`Snapshot`] is a shard at the restore point. Reads skip damaged files, and record them in the snapshot with their
+//! *prefix*: the first bytes, which all keys of a file share. The headers have the prefix `META`.
 //!
 //! A partition can move between shards, and leave batches behind. A *home* is a shard together with the number under
 //! which the partition is stored there.
@@ -121,7 +123,7 @@ impl PointReader {
         Ok(shard)
     }
 
-    /// Finds a partition that the catalog assigns to `shard`. It is empty if that shard had not created it yet.
+    /// Finds a partition that is assigned to `shard`. It is empty if that shard had not created it yet.
     pub fn partition(&self, id: PartitionId, shard: u32) -> Result<PointPartition, StoreError> {
         // In a damaged shard, a missing row would not prove that the partition is empty.
         self.check_headers_intact(shard)?;
@@ -131,8 +133,8 @@ impl PointReader {
             return Ok(PointPartition { log_start: 0, state: Vec::new(), home, segments: Vec::new() });
         };
 
-        // A seal means that the partition is moving to another shard. Once that shard has imported the partition, it
-        // has a newer row and may have more batches. So the sealed row may be used only if no such row was lost.
+        // A *seal* makes the row read-only for a move to the shard `seal.target`. Once that shard has imported the
+        // partition, it has a newer row and may have more batches. So this row may be used only if no such row was lost.
         if let Some(seal) = row.moves.seal {
             self.check_headers_intact(seal.target)?;
             if seal.is_imported {
@@ -144,6 +146,7 @@ impl PointReader {
         for (key, value) in self.shard(home.shard)?.state.range(keys::state_range(home.number)) {
             let state_row =
                 StateRow::decode(value).ok_or_else(|| corrupt("the partition's state cannot be decoded"))?;
+            // The entry's own key follows the bytes that identify the partition.
             state.push(StateEntry { key: key.slice(keys::STATE_PREFIX_LEN..), value: state_row.value });
         }
 

@@ -1,5 +1,8 @@
 //! Builds the objects of a new cluster from a restore point.
 //!
+//! A cluster consists of *shards*: SlateDB databases, each with a *manifest* that lists its files. The *catalog* is the
+//! cluster's metadata. A shard's *writer epoch* is also the leader epoch of its partitions.
+//!
 //! 1. [`Restore::open`] plans the copy of each shard. It copies shard 0, which has the catalog, to a bucket in memory
 //!    and opens it.
 //! 2. The caller changes the catalog there, through [`Restore::store`].
@@ -142,6 +145,7 @@ impl Restore {
         let mut ends = BTreeMap::<_, PartitionEnd>::new();
         for plan in &self.plans {
             // A partition that has moved is stored in several shards, so the maximum over all of them counts.
+            // `Headers` has the stored description, or `row`, of each partition and segment of a shard.
             for partition in retry(|| Headers::read(&plan.source)).await?.partitions.values() {
                 let end = ends.entry(partition.row.id).or_default();
                 // A partition that is set aside keeps its data, but its id no longer refers to that data.
@@ -161,7 +165,7 @@ impl Restore {
         self.from.status_after(&self.point, &self.plans).await
     }
 
-    /// The key prefixes in which damage was found so far.
+    /// The ranges of keys in which damage was found so far, each given by the prefix that its keys share.
     pub fn damaged_scope(&self) -> Scope {
         let mut prefixes = Vec::new();
         for plan in &self.plans {
@@ -178,7 +182,7 @@ impl Restore {
         transfers: &Arc<Transfers>,
     ) -> Result<(), StoreError> {
         let bucket = target.bucket;
-        // Holding and releasing the writes makes a checkpoint, whose manifest has the caller's changes.
+        // Pausing and resuming the writes makes a SlateDB checkpoint, whose manifest has the caller's changes.
         let hold = self.catalog.hold_writes(&self.point.id).await?;
         let (_shard, catalog_manifest) = hold.release().await?;
         self.catalog.abort();
@@ -274,6 +278,7 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreEr
     // checkpoint flushes all writes to files.
     let mut manifest = Manifest {
         writer_epoch: source_manifest.writer_epoch + epoch_step,
+        // The sequence number of the additional writes below.
         last_write: source_manifest.last_write + 1,
         trees: source_manifest.trees,
         ..Manifest::default()
@@ -282,8 +287,8 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreEr
     let new_shard = Snapshot::empty(&plan.target, shard.number);
     // The keys that differ from the original shard's are written to an additional file.
     let mut files = FileWriter::new(&new_shard, manifest.writer_epoch, manifest.last_write, time_ms);
-    // The list of journal members is deleted, because they are brokers of the original cluster. If the new cluster
-    // asked them for the journal, they would refuse the original owner from then on.
+    // Journal members are the brokers that keep copies of the shard's newest writes. Their list is deleted, because
+    // they belong to the original cluster: if the new one asked them, they would refuse the original writer from then on.
     files.add(WriteOp::Delete(keys::journal_members())).await?;
     files.add(WriteOp::Put(keys::format(Feature::Backups), FORMAT_ROW)).await?;
     let new_files = files.finish().await?;
@@ -294,7 +299,8 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreEr
         return Ok(());
     }
 
-    // The new files go to the front, because L0 files are listed newest first.
+    // A tree has the files of one key prefix, and both keys above begin with `META`. The new files go to the front,
+    // because SlateDB lists its unmerged (L0) files newest first.
     let header_tree = manifest.trees.entry(SegmentPrefix::META.to_bytes()).or_default();
     header_tree.l0.splice(..0, new_files);
 

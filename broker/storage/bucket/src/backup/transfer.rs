@@ -4,22 +4,14 @@
 //! does not work, the object *passes through* this process: it is downloaded and uploaded. A *fault* is damage to an
 //! object, and is returned as `Ok(Some(fault))`; `Ok(None)` means that the object is intact.
 //!
-//! [`Transfers::run`] starts a [`Job`] for each object, which is one of SlateDB's *files* or a data object. A *large*
-//! file is streamed in parts; all other objects are held in memory as a whole. A [`Fingerprint`] is the store's own
-//! checksum of an object.
-//! A data object's *row* is its entry in SlateDB, which lists its batches. A *point* is a restore point.
+//! A plan covers one *shard*, a SlateDB database, at a restore point (*point* for short). [`Transfers::run`] starts a
+//! [`Job`] for each of its objects, which are of two kinds:
 //!
-//! A job's methods call each other as follows:
+//! - A *file* is an SST. A *large* file is streamed in parts; all other objects are held in memory as a whole.
+//! - A *data object* has batches. Its *row* is the entry in SlateDB that lists them.
 //!
-//! ```text
-//! attempt              does the planned action
-//!   copy               tries the copier, and falls back on pass_through
-//!   pass_through       upload_whole or upload_in_parts, and then check_target
-//!   check_target       accepts a fingerprint that the backup has recorded, or else calls read
-//!   read               downloads the object from either bucket, and verifies it, by one of:
-//!     load             downloads a whole object, and leaves the verification to read
-//!     stream           downloads and verifies a large file part by part
-//! ```
+//! Both are grouped by *prefix*: the first bytes of their keys in SlateDB. A [`Fingerprint`] is derived from the store's
+//! own checksum of an object, so it is known without a download.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -304,6 +296,7 @@ impl Job {
         let fault = match self.action {
             Action::Verify => return Ok(self.read(&self.source.bucket).await?.fault),
             Action::Copy => self.copy().await?,
+            // The target has, or should have, a copy. It is replaced only if it is damaged or missing.
             Action::Mend => {
                 let existing_copy = self.check_target().await?;
                 if existing_copy.fault.is_none() {
@@ -466,6 +459,7 @@ impl Job {
 
         if self.should_upload(fault) {
             let mut options = PutOptions::default();
+            // Tells the HTTP client to expect a late response, and not to retry early.
             options.extensions.insert(BulkUpload);
             self.target
                 .store

@@ -1,9 +1,11 @@
-//! Reads the newest version of each row of a segment prefix, in key order, by merging the prefix's files and the
-//! write-ahead log. Unlike SlateDB's scans, it notes a damaged block and continues after it.
+//! Scans a *shard*, a SlateDB database, in key order. Unlike SlateDB's scans, it records a damaged block in the shard's
+//! `Snapshot` and continues after it.
 //!
-//! A *row* is a key of SlateDB with its value or tombstone. Each file, and the write-ahead log, is a *source* of sorted
-//! rows. Each step of the merge takes one row from the source with the smallest next key, and reinserts that source at
-//! its new position.
+//! A *row* is a key with its value or tombstone. A cursor returns the newest version of each row whose key begins with
+//! one *prefix*. SlateDB keeps each prefix in separate files (SSTs), which its *manifest* lists.
+//!
+//! The cursor merges *sources* of sorted rows: each file, and the write-ahead log. Each step takes one row from the
+//! source with the smallest next key, and reinserts that source at its new position.
 //!
 //! Reads of SlateDB are wrapped in [`decoded`], which returns `None` for damaged bytes, and an error only if the bucket
 //! is unavailable.
@@ -56,7 +58,7 @@ struct Position {
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum SourceId {
-    /// Sorts before the files, so the log wins over a file's row with the same sequence number, which a fenced owner
+    /// Sorts before the files, so the log wins over a file's row with the same sequence number, which a fenced broker
     /// may have written.
     WriteAheadLog,
     /// The index of a file among those of the prefix.
@@ -130,6 +132,7 @@ impl<'a> Cursor<'a> {
             if let Some(next) = source.rows.front() {
                 self.sources.insert(Position::of(next, position.source), source);
             }
+            // Lets other tasks run while the rows come from memory.
             tokio::task::coop::consume_budget().await;
 
             // A file that was only just opened had no row to take.
@@ -213,6 +216,7 @@ pub(crate) struct OpenedFile {
 /// Opens a file, and checks its footer, filter, index and statistics. The manifest repeats what the footer says, so a
 /// file with an unreadable footer can still be opened.
 pub(crate) async fn open_file(shard: &Snapshot, file: &StoredFile) -> Result<OpenedFile, StoreError> {
+    // SlateDB asks for each block separately. This store reads ahead to save requests.
     let store = WindowStore::new(&shard.bucket.store, &file.meta);
     let cache = SplitCache::new().with_meta_cache(Some(Arc::new(ClockCache::new(INDEX_CACHE_BYTES))));
     let reader = SstReader::new(shard.path.clone(), store.clone(), Some(Arc::new(cache.build())), None);

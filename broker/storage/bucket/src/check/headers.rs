@@ -1,10 +1,13 @@
-//! Reads the *headers* of a shard, and reconstructs those that are lost. Headers are the *rows* (keys of SlateDB with
-//! their values) that describe partitions and segments. Their keys name a partition by its *number* in the shard.
-//! Rows are grouped by key *prefix*: headers have [`SegmentPrefix::META`], and each segment names that of its batches.
+//! Reads the *headers* of a shard, which describe its partitions and segments, and reconstructs those that are lost.
 //!
-//! Lost rows are derived from the shard's batches, and from the rows that moves have left in other shards. In a move,
-//! the old shard *seals* its row, which makes it read-only, and *lends* its batches; the new shard *imports* the row
-//! and *borrows* them. A borrowed segment names the lender as its *home*.
+//! A *shard* is a SlateDB database with many partitions, each of which has a *number* there. Headers and batches are
+//! *rows*: keys with their values. A key begins with a *prefix*: headers have [`SegmentPrefix::META`], and each segment
+//! names that of its batches.
+//!
+//! Lost headers are derived from the batches, and from the headers that a moved partition has in other shards. In a
+//! move, the old shard *seals* the partition, which makes it read-only, and the new shard *imports* (copies) its
+//! headers. The batches stay in the old shard, their *home*, and are read from there. This is a *loan*: the old shard
+//! *lends* them, and the new one *borrows* them. `made_by` is the number of the move that created a row.
 //!
 //! For example, move 1 takes a partition with the offsets `0..100` from shard 3 to shard 5:
 //!
@@ -51,7 +54,7 @@ pub(crate) struct Headers {
     /// The lowest partition number that was never used.
     pub next_number: PartitionNumber,
     pub partitions: BTreeMap<PartitionNumber, StoredPartition>,
-    /// Formats, journal members and the state of partitions.
+    /// The headers that are not decoded here, such as format versions and the state of partitions.
     pub others: BTreeMap<Bytes, Bytes>,
     /// The highest sequence number of the rows.
     pub last_write: u64,
@@ -154,7 +157,7 @@ impl Headers {
         broken.map(StoredPartition::offsets).collect()
     }
 
-    /// For shard 0: its first partition is the catalog, even if the row that says so is lost.
+    /// For shard 0: its first partition is the catalog (the cluster's metadata), even if the row that says so is lost.
     fn identify_catalog(&mut self) {
         for partition in self.partitions.values_mut() {
             if partition.is_placeholder() && partition.row.id.index == 0 {
@@ -191,6 +194,7 @@ impl Headers {
             let row = PartitionRow { moves: RowMoves { made_by: seal.number, seal: None }, ..source.row };
             imports.push(StoredPartition {
                 row,
+                // The source's segments from the log start on. Each one with batches names the shard that has them.
                 segments: exported_segments(&source.segments, row.log_start, *home).collect(),
             });
         }
@@ -448,6 +452,7 @@ impl StoredPartition {
 
         let ends_with_own_segment = contiguous.last().is_some_and(|last| last.row.home.is_none());
         if !ends_with_own_segment {
+            // An empty segment for the next append.
             contiguous.push(first_own_segment(previous_end));
         }
         self.segments = contiguous;

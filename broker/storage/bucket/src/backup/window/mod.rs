@@ -16,7 +16,7 @@ pub(super) struct Window {
     /// Has one permit for each byte of the window that is not reserved.
     free_bytes: Semaphore,
     max_bytes: usize,
-    /// A watch channel, so that a new transfer can wait for a late one to end.
+    /// A watch channel, so that a new transfer can wait for the end of one that has exceeded `TARGET_TIME`.
     state: watch::Sender<State>,
 }
 
@@ -75,6 +75,7 @@ impl Reservation {
     fn was_link_fast(&self, state: &State) -> bool {
         let transferred_bytes = state.done_bytes - self.done_before;
         let fraction_of_window = (transferred_bytes as f64 / state.size as f64).min(1.0);
+        // For example, a quarter of the window has to be transferred within a quarter of the time.
         self.began.elapsed() < TARGET_TIME.mul_f64(fraction_of_window)
     }
 }
