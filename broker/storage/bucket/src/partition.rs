@@ -1,10 +1,12 @@
-//! A partition of an open shard, in memory: its log segments, its newest batches, and which handle may append.
+//! A partition in memory: its log segments, its newest batches, and which handle may append.
 //!
-//! A [`BucketPartition`] belongs to the shard's [`super::registry::PartitionRegistry`], and outlives the handles to it. The partition
-//! and each of its segments are stored as a *row*, an entry in SlateDB. This module only returns the writes for those rows; its
-//! callers send them. A partition that has moved to another shard is *sealed* here; one that has moved here was *imported*.
+//! A *shard* is a SlateDB database in the bucket that holds many partitions. The partition and each of its segments are described by
+//! a *row*, an entry of that database. This module only returns the writes for those rows; its callers send them. A partition that
+//! has moved to another shard is *sealed* here; one that has moved here was *imported*. One that is *set aside* keeps its data, but
+//! its id no longer leads to it.
 //!
-//! A segment's *prefix* is the start of its batches' keys: a retention class and a time span, see [`SegmentPrefix`].
+//! A segment's *prefix* is the start of its batches' keys. It groups batches that expire at about the same time, by the *class* of
+//! their topic's retention and the *time span* of their append.
 //!
 //! Each opening starts a new *generation*, and returns a handle for it. [`PartitionLog`] has several ways to end a handle.
 //! All of them make [`PartitionLog::check_usable`] fail:
@@ -63,6 +65,7 @@ const UNOPENED_OPTIONS: PartitionOptions = PartitionOptions {
 };
 
 pub(super) struct BucketPartition {
+    /// Identifies the partition in the shard's keys.
     pub(super) number: PartitionNumber,
     pub(super) id: PartitionId,
     pub(super) log: Mutex<PartitionLog>,
@@ -126,6 +129,7 @@ pub(super) struct PartitionLog {
     failure: Option<HandleFailure>,
     options: PartitionOptions,
     pub(super) log_start: Offset,
+    /// The moves that brought the partition into this shard, and took it away.
     pub(super) moves: RowMoves,
     /// The segments, oldest first. There is at least one, and the last one is open.
     pub(super) segments: Vec<BucketSegment>,
@@ -372,12 +376,14 @@ impl PartitionLog {
         self.options.may_be_compacted
     }
 
-    /// Whether batches may go into data objects. Log compaction would leave such objects mostly unused, but not deletable.
+    /// Whether batches may go into *data objects*, which hold many batches outside SlateDB. Log compaction would leave such objects
+    /// mostly unused, but not deletable.
     pub(super) fn may_use_objects(&self) -> bool {
         !self.options.internal && !self.options.may_be_compacted
     }
 
-    /// Records that a write follows, and returns its route. The caller has to send that write before it releases the lock.
+    /// Records that a write follows, and returns its *route*: whether the journal gets it. The caller has to send that write before
+    /// it releases the lock.
     ///
     /// For example, if the second of four writes bypasses the journal, the routes are `Journal`, `Bucket`, `Withheld` and
     /// `Journal`. `Withheld` keeps that write and all later ones from the journal until the bucket has it.
@@ -477,7 +483,7 @@ impl PartitionLog {
         let time_span = class.time_span(now_ms).max(self.latest_time_span(class).unwrap_or(0));
 
         let mut prefix = SegmentPrefix { class, time_span };
-        // A prefix whose merge fails gets no new records: its L0 files would pile up and slow the producers.
+        // Skip prefixes whose files SlateDB fails to merge: more files would pile up there and slow the producers.
         while merges.blocks(prefix) && prefix.time_span < u32::MAX {
             prefix.time_span += 1;
         }

@@ -2,6 +2,9 @@
 //!
 //! Each opening of a partition starts a new *generation*, which invalidates the earlier handles. The *durable end* is the offset
 //! below which all records are durable.
+//!
+//! The partition is stored in a *shard*, a SlateDB database in the bucket, where a *row* describes each of its segments. Batches may
+//! lie outside SlateDB, in *data objects*. The *journal* is other brokers that keep the newest writes until the bucket has them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,6 +54,7 @@ impl BucketPartitionHandle {
         log.check_batch(batch, bytes.len())?;
 
         let is_internal = log.is_internal();
+        // Only internal topics can be refused here. The producers of other topics are throttled instead.
         let is_reserved = self.shard.memory.reserve(bytes.len(), is_internal);
         if !is_reserved {
             return Err(rejected(format_args!(
@@ -61,6 +65,7 @@ impl BucketPartitionHandle {
 
         let now_ms = self.shard.clock.now_ms();
         let has_data_objects = self.shard.objects.are_enabled();
+        // The start of the batch's key, which groups batches that expire at about the same time.
         let prefix = log.prefix_at(now_ms, has_data_objects, &self.shard.registry.failing_merges);
         let AppendOps { ops, end, bytes: size } = log.append(self.partition.number, batch, bytes, now_ms, prefix);
 
@@ -69,6 +74,7 @@ impl BucketPartitionHandle {
         let callback =
             WriteCallback::Appended(AppendedBatch { partition, end, bytes: size, is_internal, may_use_objects });
         // The writes are sent under the lock, so that the writer task receives the appends of a partition in order.
+        // `next_route` decides whether the journal gets them.
         let send_result = self.shard.send(ops, log.next_route(), callback);
         if let Err(StoreError::Unknown(reason)) = &send_result {
             log.fail(reason);
@@ -118,7 +124,7 @@ async fn wait_for_durable_end(durable: &mut watch::Receiver<DurableEnd>, end: Of
 impl PartitionStore for BucketPartitionHandle {
     fn append(&self, batch: NewBatch<'_>, _flush: FlushTiming) -> Result<(), StoreError> {
         let [head, rest] = batch.parts;
-        // The batch is copied once here. The tail in memory and the write to SlateDB share this copy.
+        // The batch is copied once here. The cache of the newest batches and the write to SlateDB share this copy.
         let mut bytes = BytesMut::with_capacity(head.len() + rest.len());
         bytes.put_slice(head);
         bytes.put_slice(rest);
@@ -168,7 +174,7 @@ impl PartitionStore for BucketPartitionHandle {
     }
 
     fn is_foreign(&self, offsets: Range<Offset>) -> bool {
-        // A segment names a home if its batches are in a shard that the partition has moved away from.
+        // `home` is set if the segment is foreign: its batches are in a shard that the partition has moved away from.
         self.partition.log.lock().segments_in(offsets).iter().any(|segment| segment.row.home.is_some())
     }
 
@@ -206,7 +212,7 @@ impl PartitionStore for BucketPartitionHandle {
     ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             let result = self.replace_segments(offsets.clone(), batches).await;
-            // The replacement may have left data objects unused. The sweep is told even after an error, whose outcome may be unknown.
+            // The sweep deletes the data objects that are now unused. It is told even after an error, whose outcome may be unknown.
             self.shard.objects.sweep.add_replacement(self.partition.number, offsets);
             result
         })

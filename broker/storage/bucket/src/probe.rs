@@ -1,6 +1,6 @@
 //! Checks that an object store supports conditional writes, before a broker uses it.
 //!
-//! All fencing depends on them. Some stores accept a condition and ignore it, or check it some time before the write.
+//! They keep two brokers from writing the same data. Some stores accept a condition and ignore it, or check it too early.
 //!
 //! The probe tests one object with a sequence of writes, and several more with *races* of concurrent writes. Each write has a unique
 //! content, its *stamp*, so that reading the object back shows which write has won. A local directory is tested only for

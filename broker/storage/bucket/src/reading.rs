@@ -1,5 +1,7 @@
 //! Reading a partition: its *tail*, the newest batches, from memory, and older batches from the bucket. This module also reads a
 //! partition's stored *state*, such as its producers' sequence numbers.
+//!
+//! The partition is stored in a *shard*, a SlateDB database in the bucket. A *row* is an entry of that database.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -76,7 +78,7 @@ impl BucketPartitionHandle {
     ) -> Result<bool, StoreError> {
         let scan = self.scan_until_full(read).await?;
 
-        // The check for lost batches needs an offset at which a batch is known to end. A full scan has stopped before that offset.
+        // The check for lost batches needs an offset at which a batch is known to end. A scan that hit the size limit stopped before it.
         let batch_boundary = self.last_batch_boundary(read, tail_start);
         let reached_end = if scan.is_full { None } else { batch_boundary };
 
@@ -176,7 +178,7 @@ impl ShardContext {
     }
 }
 
-/// Converts the error of a read. A failed read does not end the shard, because the acknowledger task detects a takeover by itself.
+/// Converts the error of a read. It need not close the shard: another task detects when another broker has taken over.
 pub(super) fn read_error(error: slatedb::Error) -> StoreError {
     match error.kind() {
         slatedb::ErrorKind::Closed(_) => unknown(format_args!("the shard is closed: {error}")),

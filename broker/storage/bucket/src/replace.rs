@@ -1,10 +1,10 @@
 //! Replacing closed segments by compacted ones.
 //!
 //! The caller supplies the batches that log compaction has kept. They are compared with the stored ones, and the differences go to
-//! SlateDB in one write, together with the segments' new descriptions, their *rows*.
+//! the partition's *shard*, a SlateDB database, in one write, together with the segments' new descriptions, their *rows*.
 //!
-//! Invariant: a batch keeps its key, so it stays under the segment prefix that it was appended with. Adjacent segments with
-//! the same prefix become one; others stay separate.
+//! A segment's *prefix* is the start of its batches' keys, which depends on the topic's retention and the time of the append.
+//! A batch keeps its key. So adjacent segments with the same prefix become one, and others stay separate.
 //!
 //! A *foreign* segment has its batches in the shard that the partition has moved away from. Replacing it writes all remaining
 //! batches into this shard, so the new segment is never foreign.
@@ -47,6 +47,7 @@ impl BucketPartitionHandle {
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> Result<(), StoreError> {
         let old_segments = self.closed_segments(&offsets)?;
+        // Whether the partition has moved here from another shard decides the format in which `put_op` writes the new rows.
         let moves = self.partition.log.lock().moves;
         // The comparison scans SlateDB, so wait until all old batches can be read from there.
         self.wait_durable(offsets.end).await?;
@@ -120,8 +121,8 @@ impl BucketPartitionHandle {
             let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) else { continue };
             match unmatched.remove(&last_offset) {
                 Some(bytes) if *bytes == row.value => {}
-                // The batch has changed, or SlateDB has only a pointer into a data object. Overwriting such a pointer with the batch
-                // lets the object be deleted.
+                // The batch has changed, or SlateDB has only a pointer to it, into a separate object of the bucket. Overwriting the
+                // pointer with the batch lets that object be deleted.
                 Some(bytes) => ops.push(WriteOp::Put(row.key, bytes.clone())),
                 // Log compaction has removed the batch.
                 None => ops.push(WriteOp::Delete(row.key)),
@@ -142,6 +143,7 @@ impl BucketPartitionHandle {
         ops: Vec<WriteOp>,
     ) -> Result<(), StoreError> {
         let Some((first, last)) = first_and_last(old) else { return Ok(()) };
+        // Only a foreign segment has a `home`: the shard with its batches.
         let has_foreign = old.iter().any(|segment| segment.row.home.is_some());
 
         let durable_write = {
@@ -154,11 +156,13 @@ impl BucketPartitionHandle {
             };
 
             log.segments.splice(old_indexes, new);
+            // `tail` caches the newest batches, and must not serve the replaced ones.
             log.tail.remove_below(last.row.end);
             // Scans now look for the foreign batches in this shard. The counter makes them wait until SlateDB has the write.
             if has_foreign {
                 log.unwritten_replacements += 1;
             }
+            // `next_route` decides whether other brokers keep a copy of the write until the bucket has it.
             self.shard.write_durably(ops, log.next_route())?
         };
         durable_write.await?;

@@ -324,6 +324,7 @@ impl ObjectStore for CountingStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         match options.mode {
             PutMode::Create => {
+                // This retries if the store reports a conflict although the object does not exist. Each attempt is counted.
                 create_if_absent(self, location, || self.put_once(location, payload.clone(), options.clone())).await
             }
             _ => self.put_once(location, payload, options).await,

@@ -1,9 +1,9 @@
-//! *Rows*: the values of a shard's keys other than batches. Each begins with the version of its format.
+//! *Rows*: the values other than batches in a *shard*, a SlateDB database with many partitions. Each begins with its format's version.
 //!
 //! Version 2 of a partition's and a segment's row adds fields to version 1. Only partitions that take part in a move have it.
 //!
-//! When a partition moves to another shard, the *target*, its row in the old shard is *sealed*. Its batches stay there, in their
-//! *home*, as a *loan* to the target.
+//! When a partition moves to another shard, the *target*, its row in the old shard is *sealed*: marked as moved away. The target
+//! *imports* the partition without its batches, and reads those from the old shard, their *home*.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lockgate_log::store::{Offset, PartitionId};
@@ -28,7 +28,7 @@ const PARTITION_ROW_LEN: usize = 42;
 const SEGMENT_ROW_V1_LEN: usize = 38;
 /// Bytes of a segment's row in version 2.
 pub(super) const SEGMENT_ROW_LEN: usize = 48;
-/// Value of [`super::keys::format`].
+/// The value of a key whose presence says that the shard uses an optional format.
 pub(super) const FORMAT_ROW: Bytes = Bytes::from_static(&[VERSION]);
 
 /// Data of a whole shard.
@@ -42,9 +42,9 @@ pub(super) struct ShardRow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PartitionRow {
     pub(super) id: PartitionId,
-    /// Whether it was set aside because the catalog does not know it: the data is kept, but the id no longer leads to it.
+    /// Whether it was set aside because the cluster's metadata lacks it: the data is kept, but the id no longer leads to it.
     pub(super) aside: bool,
-    /// The log start, below which records may already be deleted. In a sealed row, it is the start of the loan.
+    /// The log start, below which records may already be deleted. In a sealed row, the batches kept for the target start here.
     pub(super) log_start: Offset,
     pub(super) moves: RowMoves,
 }
@@ -57,7 +57,7 @@ pub(super) struct RowMoves {
     pub(super) seal: Option<Seal>,
 }
 
-/// Marks a partition that has left the shard, which keeps its batches as a loan.
+/// Marks a partition that has left the shard. Its batches stay here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seal {
     /// The move that has sealed the row.
@@ -75,7 +75,7 @@ impl RowMoves {
     }
 }
 
-/// The sealed row under whose partition number a segment's batches are stored.
+/// Where a moved partition has left a segment's batches: the old shard, and the partition's number in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SegmentHome {
     pub(super) shard: u32,
@@ -91,10 +91,10 @@ pub(super) enum Compacted {
     Yes = 2,
 }
 
-/// A log segment, all of it under one segment prefix. The last one of a partition is open: it is written again with every
-/// append, and its end is the end of the log.
+/// A log segment. The last one of a partition is open: it is written again with every append, and its end is the end of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentRow {
+    /// The start of the keys of all its batches: the class of the topic's retention, and the time span of the appends.
     pub(super) prefix: SegmentPrefix,
     pub(super) end: Offset,
     pub(super) bytes: u64,
@@ -107,10 +107,10 @@ pub(super) struct SegmentRow {
     pub(super) home: Option<SegmentHome>,
 }
 
-/// An entry of a partition's state.
+/// An entry of a partition's state, such as a producer's sequence numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StateRow {
-    /// End of the log when the entry got this value. A checkpoint of an earlier end must not replace it.
+    /// End of the log when the entry got this value. A snapshot of the state at an earlier end must not replace it.
     pub(super) end: Offset,
     /// The caller's value; empty for a removed entry.
     pub(super) value: Bytes,

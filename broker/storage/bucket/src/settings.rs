@@ -1,5 +1,10 @@
-//! Settings of shards, and how they configure SlateDB. The figures come from experiments with SlateDB on a local store with a
-//! latency of 30-50 ms and on an S3 emulator.
+//! Settings of *shards*: SlateDB databases in the bucket, each with many partitions and one broker that writes it, its *owner*.
+//! Other brokers, the *members* of its *journal*, keep the newest writes until the bucket has them.
+//!
+//! SlateDB collects writes in a *memtable*, flushes that to *L0 files*, and *merges* those into larger files. Each key *prefix* has
+//! files of its own, and the *manifest* lists them all.
+//!
+//! The figures come from experiments on a local store with a latency of 30-50 ms and on an S3 emulator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +27,7 @@ use crate::limits::{MEMTABLE_BYTES_PER_MERGE, MIN_LARGE_MERGES, SMALL_MERGES};
 const MAX_L0_FILES: usize = 128 + super::throttle::BLOCKED_L0_FILES;
 /// L0 files of a shard that are uploaded at once. Each may be in memory as a whole.
 const CONCURRENT_L0_UPLOADS: usize = 2;
-/// Prefixes that are drained in one round, beside the merges.
+/// Prefixes with only deleted records whose files are dropped in one round, beside the merges.
 const MAX_DRAINS: usize = 8;
 /// A merge reads this many pieces of each source file ahead.
 const MERGE_FETCH_TASKS: usize = 2;
@@ -106,13 +111,14 @@ impl BucketSettings {
     /// it is unchanged.
     pub(super) fn slatedb(&self, local: bool) -> Settings {
         Settings {
-            // `flusher` flushes on demand.
+            // The shard's own task flushes on demand.
             flush_interval: None,
             // The manifest is read several times within `garbage_age`, because an older one may name files that are deleted.
             manifest_poll_interval: self.manifest_poll.min(self.garbage_age / 4),
             manifest_update_timeout: MANIFEST_UPDATE_TIMEOUT,
             l0_sst_size_bytes: self.l0_bytes,
             l0_flush_parallelism: CONCURRENT_L0_UPLOADS,
+            // Even the smallest file gets a filter, which lets reads skip it.
             min_filter_keys: 0,
             l0_max_ssts: MAX_L0_FILES,
             l0_max_ssts_per_key: MAX_L0_FILES,
@@ -141,7 +147,7 @@ impl BucketSettings {
 
     pub(super) fn compactor(&self) -> CompactorOptions {
         let intervals = poll_intervals(self);
-        // The limit is above the broker's slots, because SlateDB does not call the scheduler once it is reached.
+        // The limit is above the number of merges that the broker allows, because SlateDB stops asking for work once it is reached.
         let max_concurrent_compactions = self.large_merges() + SMALL_MERGES + MAX_DRAINS;
 
         let worker = CompactionWorkerOptions {
@@ -183,8 +189,8 @@ pub struct ShardEnvironment {
 }
 
 impl ShardEnvironment {
-    /// An environment without a journal and without threads for cold reads. `cache_bytes` is the size of the cache for
-    /// data that was read from the bucket.
+    /// An environment without a journal and without separate threads for *cold reads*, those from the bucket. `cache_bytes` is the
+    /// size of their cache.
     pub fn new(settings: BucketSettings, clock: Arc<ClusterClock>, cache_bytes: u64) -> Self {
         let cold_reads = ColdReads::on_shared_runtime(cache_bytes);
         let merges = Arc::new(BrokerMerges::new(&settings));

@@ -1,4 +1,4 @@
-//! A shard: a SlateDB database with one owner.
+//! A *shard*: a SlateDB database in the bucket that holds many partitions. Only one broker, its *owner*, may write it.
 //!
 //! [`Shard::open`] opens the database, reads its *headers* (the descriptions of partitions and segments), and spawns the
 //! shard's tasks. It also recovers the previous owner's *journal*: the writes that other brokers, the journal's *members*,
@@ -12,8 +12,8 @@
 //! | [`Shard::close`] | are awaited, with a timeout | are ended and awaited |
 //! | [`Shard::abort`] | have an unknown outcome | end in the background |
 //!
-//! Invariant: opening a shard fences every earlier owner. The writer epoch of the opening is the leader epoch of all partitions
-//! in the shard.
+//! Invariant: opening a shard fences every earlier owner, by raising the *writer epoch* in SlateDB's *manifest*, its list of files.
+//! That epoch is the leader epoch of all partitions in the shard.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
@@ -58,8 +58,8 @@ use super::throttle::run_manifest_refresher;
 use super::writer::{ShardWriter, WriteCommand, WriteOp, WriteRoute};
 use super::{rejected, unknown};
 
-/// Longest interval between two flushes of the memtable. The next owner replays all writes since the last one, and reads one
-/// object for each flush of the write-ahead log, however small it is.
+/// Longest interval between two flushes of the *memtable*, SlateDB's buffer of writes. The next owner replays all writes since the
+/// last one, and reads one object for each flush of the write-ahead log, however small it is.
 const MAX_MEMTABLE_AGE: Duration = Duration::from_secs(60);
 
 /// An open shard, until [`Shard::close`] or [`Shard::abort`]. Dropping it is the same as aborting it.
@@ -68,7 +68,7 @@ pub struct Shard {
     pub(super) context: Arc<ShardContext>,
     /// The state of partitions that was read ahead of their opening.
     pub(super) preloaded: PreloadedState,
-    /// Asks the writer to pause for a restore point.
+    /// Asks the writer task to pause for a *restore point*, a snapshot of all shards at one instant.
     pub(super) holds: mpsc::UnboundedSender<HoldRequest>,
     /// The work of [`Shard::stop_writes`], which all its callers wait for.
     last_writes: OnceLock<Shared<BoxFuture<'static, Result<(), StoreError>>>>,
@@ -100,6 +100,7 @@ impl Shard {
         environment: ShardEnvironment,
     ) -> Result<Arc<Self>, StoreError> {
         let timeout = environment.settings.open_timeout;
+        // With this, the timeout counts from the bucket's last response.
         let progress = Progress::default();
         let opening = open_database(bucket.clone(), number, expected_epoch, environment.clone(), progress.clone());
         let database = wait_for_opening(&progress, timeout, number, tokio::spawn(opening)).await?;
@@ -128,6 +129,7 @@ impl Shard {
             .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
         let partitions = load_partitions(&db, number, &environment, progress).await?;
 
+        // Data objects hold batches outside SlateDB, which has only pointers to them.
         let objects = DataObjects::new(
             bucket.store.clone(),
             &shard_path(bucket, number),
@@ -316,7 +318,7 @@ impl TaskSpawner<'_> {
         self.spawn(Box::pin(run_sweep(context.clone(), self.stop.clone())));
         // Frees the batches that partitions have left here when they moved to other shards.
         self.spawn(Box::pin(run_loans(context.clone(), self.stop.clone())));
-        // Removes the checkpoints of deleted restore points.
+        // Releases the files that SlateDB keeps for restore points that were deleted.
         self.spawn(Box::pin(run_checkpoint_cleanup(context.clone(), self.stop.clone())));
     }
 
@@ -349,6 +351,7 @@ async fn load_partitions(
 ) -> Result<ShardPartitions, StoreError> {
     let ShardEnvironment { settings, clock, journal, .. } = environment;
     let reading = async {
+        // Caches the files' filters, which the following scans need.
         warm_headers(db).await;
         try_join(read_journal(db, number, journal.as_deref(), settings.open_timeout), ShardHeaders::read(db)).await
     };

@@ -1,4 +1,7 @@
-//! Back pressure: slows the producers of a shard evenly, before they append.
+//! Back pressure: evenly slows the producers of a *shard*, a SlateDB database in the bucket, before they append.
+//!
+//! SlateDB collects writes in *memtables*, flushes those to *L0 files*, and then *merges* the files. Each key *prefix* (SlateDB's
+//! *segment*) has files of its own, which the *manifest* lists. Batches may bypass all this in separate *data objects*.
 //!
 //! There are two limits, for two causes:
 //!
@@ -10,8 +13,7 @@
 //!   into data objects. They are limited to a rate, which is halved again and again as the backlog grows. So SlateDB does
 //!   not reach its own limits, at which it would stop all writes.
 //!
-//! A *group* is the writes that [`super::writer`] has collected for one flush. The *inline share* is the fraction of recent bytes
-//! that were inline. An *L0 file* is a flushed memtable that waits to be merged; each segment prefix (see [`super::keys`]) has its own.
+//! A *group* is the writes that go to the bucket together. The *inline share* is the fraction of recent bytes that were inline.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -333,7 +335,7 @@ async fn refresh_manifest_while_throttled(shard: &ShardContext) {
         shard.throttle.too_many_l0_files.notified().await;
         while shard.throttle.l0_files.load(Ordering::Relaxed) > FREE_L0_FILES {
             tokio::time::sleep(MANIFEST_REFRESH_INTERVAL.min(shard.settings.manifest_poll)).await;
-            // The acknowledger task sees a changed manifest, and updates `l0_files`.
+            // Another task watches for a changed manifest, and updates `l0_files`.
             if let Err(error) = shard.db.refresh_manifest().await {
                 tracing::debug!(%error, "manifest not read");
             }

@@ -1,17 +1,17 @@
-//! The task of a shard that orders its writes.
+//! The task that orders the writes of a *shard*, a SlateDB database in the bucket that holds many partitions.
+//!
+//! The *journal* copies the newest writes to other brokers, its *members*, which keep them until the bucket has them. A command's
+//! *route* says whether they get it. A *data object* holds batches outside SlateDB, which has only pointers to them.
 //!
 //! Changes are collected at three levels:
 //!
 //! - A *command* has the changes of one caller. A caller that is cancelled cannot take it back or leave it incomplete.
 //! - A *write* combines the commands that arrived together. It gets a sequence number, and goes to the journal at once.
-//! - A *group* has the writes of one flush. The batches of its large runs are uploaded as data objects;
-//!   [`super::committer`] then writes the group to SlateDB as one batch, with the number of its last write.
+//! - A *group* has the writes of one flush. Where it has much data of a partition, those batches are uploaded in data objects.
+//!   The *committer* task then writes the group to SlateDB at once, with the number of its last write.
 //!
-//! A *run* is a group's batches of one partition. The *window* is the limit that [`super::throttle`] sets for the shard's bytes
-//! that are not in the bucket yet.
-//!
-//! A command is *readable* when SlateDB has it, and *durable* when it would survive a crash. [`super::acknowledger`] reports
-//! durability: for a journaled batch when the journal's *members* (other brokers) have it, and otherwise when the bucket has it.
+//! A command is *readable* when SlateDB has it, and *durable* when it would survive a crash. The *acknowledger* task reports
+//! durability: for a journaled batch when the members have it, and otherwise when the bucket has it.
 //! A *withheld* write gets a sequence number, but is not sent to the members.
 //!
 //! For example, in a shard with a journal and data objects, whose last write had the number 7:
@@ -78,7 +78,7 @@ pub(super) enum WriteRoute {
     Withheld,
 }
 
-/// A batch that was appended. Its row is the first change of its command.
+/// A batch that was appended. The first change of its command stores it.
 pub(super) struct AppendedBatch {
     pub(super) partition: Arc<BucketPartition>,
     pub(super) end: Offset,
@@ -252,7 +252,8 @@ impl ShardWriter {
         }
     }
 
-    /// Queues the checkpoint of a restore point behind all writes so far, and accepts no commands until the hold is released.
+    /// Pauses for a snapshot of all shards: queues this shard's part, a SlateDB checkpoint, behind all writes so far, and accepts no
+    /// commands until the pause ends.
     async fn hold(&mut self, HoldRequest { mut checkpoint, pause }: HoldRequest) {
         if self.unflushed.is_some() {
             self.flush();
@@ -286,8 +287,8 @@ impl ShardWriter {
         Some(due)
     }
 
-    /// The size at which a group is flushed. It is at most half of the window, so that producers can fill the next group
-    /// during the upload.
+    /// The size at which a group is flushed. Producers wait once the bucket lacks `window` bytes, so a group takes at most half of
+    /// that, and they can fill the next one during the upload.
     fn full_group_bytes(&self) -> usize {
         FULL_GROUP_BYTES.min(self.shard.throttle.window() / 2)
     }

@@ -1,5 +1,5 @@
-//! Writes *rows* (keys with their values) to new SST files of a shard, without opening it. To build a file, a temporary database in
-//! memory takes the rows and flushes them. Its only file is then uploaded.
+//! Writes *rows* (keys with their values) to new SST files of a *shard*, a SlateDB database in the bucket, without opening it.
+//! To build a file, a temporary database in memory takes the rows and flushes them. Its only file is then uploaded.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ const SEEDS_PER_FILE: u64 = 1 << 12;
 
 pub(crate) struct FileWriter<'a> {
     shard: &'a Snapshot,
-    /// All rows get the sequence number and time of the shard's last write. So the later writes in its journal can still be
-    /// applied, and the clock of the repairing machine has no effect.
+    /// All rows get the sequence number and time of the shard's last write. So later writes, which only other brokers have kept,
+    /// can still be applied, and the clock of the repairing machine has no effect.
     last_write: u64,
     last_write_ms: i64,
     /// The seed for the name of the next file.
@@ -57,7 +57,7 @@ impl<'a> FileWriter<'a> {
             shard,
             last_write,
             last_write_ms,
-            // Each writer epoch has its own range of seeds.
+            // The epoch rises with each repair, so each repair has its own range of seeds.
             seed: epoch << 32,
             max_bytes: FILE_BYTES,
             ops: Vec::new(),
@@ -104,6 +104,7 @@ impl<'a> FileWriter<'a> {
         db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await.map_err(unknown)?;
         db.close().await.map_err(unknown)?;
 
+        // SlateDB lists freshly flushed files in level 0.
         let files = db.manifest().l0().clone();
         assert_eq!(files.len(), 1, "one write becomes one file");
         let path = file_path(&self.shard.path, files[0].sst.id);

@@ -4,7 +4,7 @@
 //! They are FlatBuffers. Each field is a pair of its position in SlateDB's schema and its value. A comment has the field's
 //! name in that schema where the value does not tell it.
 //!
-//! A manifest describes all files in one list. Each *segment*, the keys with one prefix, refers to its files by *views*: pairs
+//! A *manifest* lists all files of a database. Each *segment*, the keys with one prefix, refers to its files by *views*: pairs
 //! of an id of their own and the file's id.
 
 use std::collections::BTreeMap;
@@ -24,8 +24,9 @@ const COMPOSITE_FILTER: u8 = 1;
 /// The files of a segment prefix, newest first.
 #[derive(Default)]
 pub(crate) struct Tree {
+    /// The files that were flushed from memory and are not merged yet.
     pub(crate) l0: Vec<SsTableView>,
-    /// The sorted runs, each with its id.
+    /// The *sorted runs*, each with its id: series of merged files whose keys do not overlap.
     pub(crate) runs: Vec<(u32, Vec<SsTableView>)>,
 }
 
@@ -41,6 +42,7 @@ impl Tree {
 
 #[derive(Default)]
 pub(crate) struct Manifest {
+    /// Raising an epoch fences the previous writer or compactor.
     pub(crate) writer_epoch: u64,
     pub(crate) compactor_epoch: u64,
     /// The files have all writes up to this object of the write-ahead log.
@@ -51,7 +53,7 @@ pub(crate) struct Manifest {
     pub(crate) last_write: u64,
     /// The files, by segment prefix.
     pub(crate) trees: BTreeMap<Bytes, Tree>,
-    /// The checkpoints of restore points, which have a name and do not expire.
+    /// The earlier manifests that are kept for restoring the cluster. These checkpoints have a name and do not expire.
     pub(crate) checkpoints: Vec<Checkpoint>,
 }
 
@@ -131,7 +133,7 @@ impl Manifest {
         ])
     }
 
-    /// Encodes an empty list of compactions: those of the last owner may name files that are gone.
+    /// Encodes an empty list of compactions: the earlier ones may name files that are gone.
     pub(crate) fn encode_compactions(&self) -> Bytes {
         encode(vec![
             (0, U64(self.compactor_epoch)),

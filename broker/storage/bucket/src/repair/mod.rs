@@ -1,14 +1,13 @@
-//! Makes a damaged shard readable again, and accepts the loss.
+//! Makes a damaged *shard*, a SlateDB database with many partitions, readable again, and accepts the loss.
 //!
-//! 1. A manifest with a higher epoch fences the owner. This *lock manifest* names an unknown format of keys, so no release opens the shard.
-//! 2. An empty object at the end of the write-ahead log stops the owner's last writes. SlateDB's list of compactions is emptied,
-//!    and damaged boundaries of its garbage collector are reset.
-//! 3. The readable data of the damaged segment prefixes is written to new files, see [`rewrite`].
-//! 4. Objects that may contain lost records, and that garbage collection would now delete, are copied to `set-aside/<shard>/<epoch>/`.
-//! 5. The next manifest names the new files, and ends the repair.
+//! The shard's *owner* is the broker that writes it, and its *epoch* rises with each owner. Its *manifest* lists its files; each key
+//! *prefix* has files of its own. *Data objects* hold batches outside those files; `checksums` makes checks read them all. The *floor*
+//! is an object that records an epoch and a write-ahead log id that the shard has reached.
 //!
-//! A *segment prefix* is a range of keys with files of its own. An *epoch* counts a shard's owners, and the *floor* is an object
-//! that records an epoch and a write-ahead log id that the shard has reached. `checksums` makes checks read all data objects.
+//! 1. A *lock manifest* with a higher epoch fences the owner. It names an unknown format of keys, so no broker opens the shard.
+//! 2. The readable data of the damaged prefixes is written to new files.
+//! 3. Objects that may contain lost records are copied to `set-aside/<shard>/<epoch>/`, safe from garbage collection.
+//! 4. The next manifest names the new files, and ends the repair.
 //!
 //! Invariant: nothing is deleted, and the shard's content changes only in the last step. An interrupted repair can be repeated, and
 //! of two concurrent ones the earlier fails.
@@ -83,10 +82,9 @@ async fn repair_shard(
         return Ok(None);
     }
 
-    // Steps 1 and 2.
     let LockManifest { id: lock_manifest_id, mut manifest } = retry(|| fence(bucket, number)).await?;
 
-    // A partition that has moved has rows in several shards, so the scan also gets those of the others.
+    // A partition that has moved is described in several shards, so the scan also gets the entries of the others.
     let moved_rows = read_moved_rows(bucket).await?;
     let scan = retry(|| ShardScan::new(bucket, number, &moved_rows, checksums)).await?;
     let shard = &scan.shard;
@@ -96,7 +94,7 @@ async fn repair_shard(
 
     let report = find_damage_under_lock(&scan, damage, report_before).await?;
 
-    // Steps 3 to 5.
+    // Orphans are data objects that may hold lost batches, to which the new files no longer point.
     let orphans = rewrite::rewrite(&scan, &report.prefixes, &mut manifest).await?;
     let set_aside = format!("set-aside/{number}/{}", manifest.writer_epoch);
     copy_endangered(shard, &report, orphans, &bucket.path(&set_aside)).await?;
@@ -170,7 +168,7 @@ async fn copy_endangered(
     stream::iter(copies).buffer_unordered(PARALLEL_COPIES).try_collect::<()>().await.map_err(unknown)
 }
 
-/// Steps 1 and 2: fences the owner.
+/// Fences the owner, stops its last writes, and empties SlateDB's list of compactions.
 async fn fence(bucket: &Bucket, number: u32) -> Result<LockManifest, StoreError> {
     let mut shard = Snapshot::read(bucket, number).await?;
     let lock = write_lock_manifest(bucket, &mut shard).await?;
@@ -231,6 +229,7 @@ async fn write_lock_manifest(bucket: &Bucket, shard: &mut Snapshot) -> Result<Lo
         let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
         epoch_raise.apply(&mut manifest);
         if is_manifest_lost {
+            // `trees` are the files of each prefix.
             manifest.trees.clear();
         }
 

@@ -1,8 +1,8 @@
-//! Writes the rows of a repaired shard: the batches that can still be read, empty batches in place of lost ones, and *headers*
-//! (the rows of the shard, its partitions and its segments) that match them.
+//! Writes the content of a repaired *shard*, a SlateDB database with many partitions: the batches that can still be read, empty
+//! batches in place of lost ones, and matching *headers*, which describe the shard, its partitions and their segments.
 //!
-//! A *row* is a key of SlateDB with its value. A *gap* is a range of lost offsets. An *orphan* is a data object that may still contain
-//! lost batches, to which no row points any more.
+//! A *row* is a key of SlateDB with its value. A *gap* is a range of lost offsets. A *data object* holds batches outside SlateDB, and
+//! rows point to them. An *orphan* is a data object that may still contain lost batches, to which no row points any more.
 //!
 //! Each key prefix has its own files. Those of the headers and of damaged prefixes are replaced. Intact prefixes only get their
 //! rows from the write-ahead log as additional files.
@@ -34,7 +34,7 @@ type GapEnds = BTreeMap<(PartitionNumber, Offset), Offset>;
 enum NewFiles {
     /// They have all rows of the prefix, and replace its old files as one sorted run.
     Replacing(Vec<SsTableView>),
-    /// They have only the rows from the write-ahead log, and become the prefix's newest L0 files.
+    /// They have only the rows from the write-ahead log, and become the prefix's newest unmerged (L0) files.
     Additional(Vec<SsTableView>),
 }
 
@@ -48,8 +48,8 @@ struct Rewrite<'a> {
     orphans: BTreeSet<ObjectName>,
 }
 
-/// Replaces the files of the headers and of the `damaged` prefixes, and adds files for the write-ahead log. Returns the data
-/// objects that the sweep would delete although they may have lost records.
+/// Replaces the files of the headers and of the `damaged` prefixes in `manifest`, the shard's list of files, and adds files for the
+/// write-ahead log. Returns the orphans, which a broker would delete as unused.
 pub(super) async fn rewrite(
     scan: &ShardScan,
     damaged: &BTreeSet<SegmentPrefix>,
@@ -206,7 +206,7 @@ impl Rewrite<'_> {
         Ok(())
     }
 
-    /// The readable entries of a partition's state.
+    /// The readable entries of a partition's state, such as its aborted transactions.
     fn state(&self, number: PartitionNumber) -> impl Iterator<Item = StateEntry> {
         self.scan.headers.others.range(keys::state_range(number)).filter_map(|(key, row)| {
             Some(StateEntry { key: key.slice(keys::STATE_PREFIX_LEN..), value: StateRow::decode(row)?.value })

@@ -1,11 +1,11 @@
-//! Decides what a shard's compactor does next: it drains segment prefixes without live records, and starts the merges of
-//! [`super::super::merges`] for which the broker has a slot.
+//! Chooses the next compactions of a *shard*, a SlateDB database with many partitions.
 //!
-//! A *drain* removes a prefix's files from the manifest without reading them. SlateDB calls both drains and merges *compactions*.
-//! *Live* records are those that are not deleted. Their sizes, `live_bytes`, are `None` while they are unknown; no prefix is drained then.
+//! Each key *prefix* (SlateDB's *segment*) has files of its own, which the *manifest* lists: *L0 files*, flushed from memory, and
+//! sorted *runs*. There are two kinds of compactions:
 //!
-//! A *segment prefix* is a range of keys with files of its own: *L0 files*, which are flushed memtables, and sorted *runs*, which
-//! merges write. A *slot* is the permission to run one merge of a [`MergeKind`]; all shards of a broker share the slots.
+//! - A *merge* combines files into a run. It needs a *slot*, one of the permits that all shards of a broker share.
+//! - A *drain* drops all files of a prefix unread, once it has no *live* (undeleted) records. Nothing is drained while their sizes,
+//!   `live_bytes`, are unknown (`None`).
 //!
 //! SlateDB calls `propose` at each poll, and has its *worker* carry out the merges among the returned [`CompactionSpec`]s.
 
@@ -29,6 +29,7 @@ use super::ShardRetention;
 
 impl CompactionSchedulerSupplier for ShardMerges {
     fn compaction_scheduler(&self, options: &CompactorOptions) -> Box<dyn CompactionScheduler + Send + Sync> {
+        // This signal makes SlateDB poll at once.
         let poll_signal = self.polls.coordinator();
         Box::new(RetentionScheduler {
             retention: self.retention.clone(),
@@ -71,7 +72,7 @@ impl CompactionScheduler for RetentionScheduler {
         let mut planner = self.planner.lock();
         let granted_merges = self.acquire_slots(planner.plan(&kept_prefixes), &running_kinds);
 
-        // SlateDB itself resubmits the merges that the last owner has left unfinished. Its worker has to be woken for those too.
+        // SlateDB itself resubmits the merges that the previous broker has left unfinished. Its worker has to be woken for those too.
         let has_submitted = compactions.iter().any(|compaction| compaction.status() == CompactionStatus::Submitted);
         self.polls.set_has_new_merges(has_submitted || !granted_merges.is_empty());
 
@@ -125,6 +126,7 @@ impl RetentionScheduler {
                 prefix,
                 l0: segment.l0().iter().map(|file| source(SourceId::SstView(file.id), file.estimate_size())).collect(),
                 runs: runs.map(|run| source(SourceId::SortedRun(run.id), run.estimate_size())).collect(),
+                // Whether the period in which the prefix gets new records has ended.
                 is_over: self.retention.is_time_span_over(prefix),
                 // The map has no entry for a prefix without live records.
                 live_bytes: live_bytes.map(|live| live.get(&prefix).copied().unwrap_or(0)),
@@ -175,7 +177,7 @@ fn merge_spec(merge: &Merge, new_run: u32) -> CompactionSpec {
 /// Whether no live record is stored under this prefix.
 fn can_be_drained(prefix: SegmentPrefix, live_bytes: Option<&HashMap<SegmentPrefix, u64>>) -> bool {
     let Some(live_bytes) = live_bytes else { return false };
-    // The prefixes without time spans, those of metadata and of compacted topics, stay in use for ever.
+    // The prefixes of metadata and of compacted topics are not tied to a period, and stay in use for ever.
     prefix.class.has_time_spans() && !live_bytes.contains_key(&prefix)
 }
 

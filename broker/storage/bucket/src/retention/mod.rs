@@ -1,27 +1,18 @@
-//! Retention on the bucket: the path from a trimmed record to a deleted object.
+//! Frees the space of deleted records in a *shard*, a SlateDB database in the bucket that holds many partitions.
 //!
-//! 1. **The log start moves** ([`trim`]). [`lockgate_log`] decides which records expire. The partition's row with the new log
-//!    start is durable before any record below it may be dropped, so a crash never restores an old log start without its
-//!    records.
-//! 2. **Segment prefixes become empty.** Every batch is stored under a [`SegmentPrefix`]: the retention class of its topic and
-//!    the time span of its append. Records with the same prefix expire at about the same time. [`ShardRetention::live_bytes`]
-//!    tells which prefixes still have records above a log start.
-//! 3. **Empty prefixes are drained** ([`compaction_scheduler`]). SlateDB removes all their files from the manifest, without
-//!    reading or writing records.
-//! 4. **Compaction drops single records** ([`compaction_filter`]), where deleted and kept records share a prefix. The scheduler
-//!    compacts a prefix for this alone when most of its bytes are deleted records.
-//! 5. **A checkpoint keeps the files for a while**, because reads in progress may need them. SlateDB's compactor writes one
-//!    whenever it removes files from the manifest, also for merged files whose records all stay. The checkpoint keeps the part
-//!    of the write-ahead log that was not in data files yet, too. Its `checkpoint_lifetime` is set in `settings.rs`.
-//! 6. **SlateDB's garbage collector deletes the objects** ([`garbage_collector`]) that no manifest or checkpoint names.
-//! 7. **The sweep deletes data objects** ([`super::objects::sweep`]), of which steps 3 to 6 remove only the pointers. It needs
-//!    only step 1: an object is deleted `garbage_age` after a sweep has found all its batches deleted or replaced.
+//! A batch's key begins with a *prefix*: the class of its topic's retention, and the time span of its append. So the records of a
+//! prefix expire at about the same time. Each prefix has files of its own, which SlateDB's *manifest* lists.
 //!
-//! Invariants: only the partitions' owner drops data, and only after it has read all headers. Steps 3, 4 and 7 depend on durable
-//! log starts and never on timestamps. They never decide what a compacted topic keeps, because SlateDB's compaction sees only
-//! a part of a log. Steps 3 and 7 stop while a partition is damaged, and a partition that was set aside keeps its records.
-//! For a partition that has moved away, step 1 is the shrinking of its [loan](super::moves). Steps 6 and 7 keep what a
-//! [restore point](super::backup) needs.
+//! - `trim` stores a partition's new log start.
+//! - `compaction_scheduler` removes a prefix's files from the manifest once all its records are deleted.
+//! - `compaction_filter` drops single batches, where deleted and kept ones share a prefix.
+//! - `garbage_collector` deletes the removed files after a delay, because reads in progress may need them.
+//!
+//! Batches that are stored outside SlateDB are deleted by `objects::sweep`.
+//!
+//! Invariants: only the shard's *owner*, the broker that writes it, drops data, and only once it knows all partitions. It goes by
+//! durable log starts, never by timestamps or record keys, so a crash cannot restore a log start without its records. It keeps
+//! what a *restore point*, a snapshot of the cluster, needs.
 
 mod compaction_filter;
 mod compaction_scheduler;
@@ -77,7 +68,7 @@ impl ShardRetention {
             // One map lookup serves all adjacent segments of a prefix: this runs at every poll of the compactor, and an old shard
             // has millions of segments.
             for segments in log.segments.chunk_by(|one, next| one.row.prefix == next.row.prefix) {
-                // A segment that names a home is a loan, whose bytes are counted by that home.
+                // If `home` is set, the batches are in a shard that the partition has moved away from, and count there.
                 let live_segments =
                     segments.iter().filter(|segment| segment.row.end > log_start && segment.row.home.is_none());
                 let bytes: u64 = live_segments.map(|segment| segment.row.bytes).sum();
@@ -87,8 +78,8 @@ impl ShardRetention {
             }
         }
 
-        // A restore point that is being taken may need records below the log starts that were just read. This is checked
-        // last, because it may have begun during the loop.
+        // `pending_checkpoints` counts the restore points that are being taken. They may need records below the log starts that were
+        // just read. This is checked last, because one may have begun during the loop.
         if self.registry.read().pending_checkpoints > 0 {
             return None;
         }
