@@ -1,17 +1,18 @@
-//! Keys of a shard. Their format never changes: SlateDB separates files by the first bytes, and no key is rewritten.
+//! The keys of a *shard*, a SlateDB database with many partitions. Their encoding never changes, because no key is rewritten.
 //!
-//! All numbers are big-endian, so that keys are sorted by their numeric values. Every key begins with a [`SegmentPrefix`];
-//! SlateDB keeps the keys of each prefix in separate files, which can be dropped as a whole:
+//! Every key begins with a [`SegmentPrefix`]: a *class* of similar retention times, and the *time span* of the append. SlateDB keeps
+//! each prefix in separate files, which can be dropped as a whole. Numbers are big-endian, so that keys sort by them. Sizes (in
+//! parentheses) are in bytes.
 //!
 //! | key | value |
 //! | --- | --- |
 //! | `00 00000000` `00` | shard: [`super::rows::ShardRow`] |
-//! | `00 00000000` `00` `01` | journal members, see [`super::journal`] |
-//! | `00 00000000` `00` `02` | the shard has format 5 |
-//! | `00 00000000` `00` `03` | the shard has format 6 |
+//! | `00 00000000` `00` `01` | *journal members*: the brokers that keep new writes until the bucket has them |
+//! | `00 00000000` `00` `02` | marks storage format 5, which adds *data objects*: files of batches outside SlateDB |
+//! | `00 00000000` `00` `03` | marks storage format 6 |
 //! | `00 00000000` `01` number (4) | partition: [`super::rows::PartitionRow`] |
 //! | `00 00000000` `02` number (4) first offset (8) | log segment: [`super::rows::SegmentRow`] |
-//! | `00 00000000` `03` number (4) caller's key | entry of the partition's state: [`super::rows::StateRow`] |
+//! | `00 00000000` `03` number (4) caller's key | the partition's *state*, such as a producer's sequence: [`super::rows::StateRow`] |
 //! | class (1) time span (4) number (4) last offset (8) | a record batch, verbatim, or a [`super::objects::layout::BatchPointer`] |
 //! | class (1) time span (4) `FFFFFFFF` epoch (4) counter (4) | data object: [`super::objects::layout::ObjectRow`] |
 //!
@@ -94,7 +95,7 @@ impl RetentionClass {
     ];
     const FIRST_TIMED: u8 = 2;
     /// The lengths of the time spans (ms) of the classes 9 to 13, which replace the classes 4 to 8 in format 5. A shorter span
-    /// collects fewer files, and so needs fewer merges.
+    /// collects fewer files, so SlateDB has to merge them less often.
     const SHORT_SPANS: [i64; 5] = [HOUR, HOUR, 6 * HOUR, 2 * DAY, 14 * DAY];
     const FIRST_SHORT: u8 = Self::FIRST_TIMED + Self::TIMED.len() as u8;
     /// Class 4, the first one that format 5 replaces.
@@ -198,8 +199,7 @@ pub(super) fn journal_members() -> Bytes {
     key.freeze()
 }
 
-/// The header of a feature's format. Earlier releases refuse to open a shard with it: they would send pointers to consumers,
-/// serve a partition that has moved away, or hold a catalog that they cannot read.
+/// The key that marks a feature's storage format as in use. Earlier releases would misread such a shard, and refuse to open it.
 pub(super) fn format(feature: Feature) -> Bytes {
     let mut key = meta_key(KIND_SHARD, 1);
     key.put_u8(feature.format().expect("only features with a format have a header") - FORMAT_OFFSET);

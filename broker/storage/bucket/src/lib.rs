@@ -1,18 +1,17 @@
-//! Partitions on object storage: one SlateDB database per shard, with many partitions in each.
+//! Stores partitions in a bucket of an object store. They are grouped into *shards*, each of which is one SlateDB database.
 //!
 //! ```text
 //! <url>/shards/<n>/         shard n; `keys` describes its content
-//! <url>/shards/<n>/records/ its data objects, see `objects`
-//! <url>/floors/<n>          the epoch and write-ahead log object that it has reached, see `floor`
-//! <url>/private/points/<id> a restore point, see `backup`
+//! <url>/shards/<n>/records/ its batches that are stored outside SlateDB, see `objects`
+//! <url>/floors/<n>          how far it was written, to detect lost objects, see `floor`
+//! <url>/private/points/<id> a state to which the cluster can be restored, see `backup`
 //! <url>/probe/<id>          short-lived test objects of `probe`
 //! ```
 //!
-//! Owner: [`BucketStore`] has the shards that this broker owns. [`ShardPlacement`] decides which shard a partition is in, and
-//! the cluster decides which broker owns a shard; it adds and removes shards with [`BucketStore::insert`] and
-//! [`BucketStore::remove`].
+//! A shard has one *owner*, the broker that opened it last. Opening makes the writes of all earlier owners fail.
 //!
-//! Invariant: a shard has one owner, the broker that opened it last. Opening fences every earlier owner.
+//! [`BucketStore`] has the shards that this broker owns. The cluster adds and removes them with [`BucketStore::insert`] and
+//! [`BucketStore::remove`]. [`ShardPlacement`] says which shard a partition is in.
 
 mod acknowledger;
 mod backup;
@@ -149,6 +148,7 @@ impl BucketStore {
 
     /// Makes the partitions of a shard available. Returns the replaced shard with the same number, which the caller closes.
     pub fn insert(&self, shard: Arc<Shard>) -> Option<Arc<Shard>> {
+        // The shard reaches other shards through this store, when partitions move between them.
         shard.context.moves.attach(self.this.clone());
         if let Some(observer) = self.flush_observer.get() {
             _ = shard.context.memory.flush_observer.set(observer.clone());
@@ -156,7 +156,7 @@ impl BucketStore {
         self.shards.write().insert(shard.number(), shard)
     }
 
-    /// Makes the partitions of a shard unavailable. Open handles work until the shard is closed.
+    /// Makes the partitions of a shard unavailable. Those that are already open work until the shard is closed.
     pub fn remove(&self, number: u32) -> Option<Arc<Shard>> {
         self.shards.write().remove(&number)
     }
@@ -185,10 +185,12 @@ impl Store for BucketStore {
         async move { self.shard_of(id)?.open_partition(id, options, PartitionPlacement::default()).await }.boxed()
     }
 
+    /// The partitions that cannot move to another shard because they are damaged, each with the reason.
     fn immovable(&self, ids: Vec<PartitionId>) -> BoxFuture<'_, HashMap<PartitionId, String>> {
         self.ask_for_damage(ids).boxed()
     }
 
+    /// All brokers use the same bucket, so partitions can move between them.
     fn is_shared(&self) -> bool {
         true
     }
@@ -211,6 +213,7 @@ impl Store for BucketStore {
         .boxed()
     }
 
+    /// Keeps a partition's data, but frees its id. Returns a text that says where the data is.
     fn set_aside(&self, id: PartitionId) -> BoxFuture<'_, Result<String, StoreError>> {
         async move { self.shard_of(id)?.set_aside(id).await }.boxed()
     }

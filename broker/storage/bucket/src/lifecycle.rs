@@ -1,4 +1,4 @@
-//! Creating, opening, deleting and setting aside the partitions of a shard.
+//! Creates, opens and deletes the partitions of a *shard*: a SlateDB database that only one broker, its *owner*, writes.
 //!
 //! Callers name a partition by its *id*: topic and index. Within a shard, its keys are stored under a *number*, which is never reused.
 //! The partition's *row* is the entry in SlateDB that links the number to the id. In memory, each row is a [`BucketPartition`] in the
@@ -17,8 +17,7 @@
 //! deleting and setting aside each start a new generation.
 //!
 //! Each change updates the registry and queues its write under the registry's lock. It waits for the bucket after releasing the lock.
-//! A write's *route* says whether it also goes to the *journal*: other brokers that keep it until the bucket has it.
-//! The *sweep* is the task that deletes unneeded data objects.
+//! A write is *durable* once the bucket has it. Its *route* says whether other brokers, the *journal*, keep a copy until then.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -130,8 +129,8 @@ impl Shard {
         partition.check_undamaged()?;
 
         if options.may_be_compacted {
-            // Log compaction tells the sweep which offsets it has replaced, so that their data objects get deleted. An earlier owner or
-            // handle may have ended before it could do so. Therefore the sweep has to examine all offsets once.
+            // The *sweep* is the task that deletes unused objects of batches from the bucket. Log compaction tells it which offsets it
+            // has replaced, but an earlier owner or handle may have ended before doing so. So the sweep examines all offsets once.
             let all_offsets = 0..i64::MAX;
             self.context.objects.sweep.add_replacement(partition.number, all_offsets);
         }
@@ -170,7 +169,7 @@ impl Shard {
         Ok(())
     }
 
-    /// The shard's epoch plus the offset that the partition has got from its moves.
+    /// The shard's epoch, which rises with each owner, plus a correction that the partition has got from its moves between shards.
     fn partition_leader_epoch(&self, placement: &PartitionPlacement) -> Result<i32, StoreError> {
         match self.epoch().checked_add(placement.epoch_offset) {
             Some(epoch) if epoch >= 0 => Ok(epoch),

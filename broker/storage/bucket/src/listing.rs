@@ -1,15 +1,16 @@
-//! Lists SlateDB's folders of numbered objects from an offset.
+//! Lists SlateDB's folders of numbered objects, skipping the low numbers that are already deleted.
 //!
 //! A bucket with versions keeps a delete marker for each deleted object, and has to skip all markers in front of the first
 //! object to answer a listing. SlateDB always lists whole folders.
+//!
+//! A *shard* is one SlateDB database, and its *owner* is the broker that writes it.
+//! A *fence* is the empty object that a new owner writes first to the write-ahead log. The *boundary* is the number up to which
+//! SlateDB has deleted a folder's objects.
 //!
 //! | folder | listed for | first listing starts |
 //! | --- | --- | --- |
 //! | `wal/` | garbage collection; fencing and replay read objects by their numbers | before this owner's fence |
 //! | `manifest/`, `compactions/` | garbage collection, and to find the newest object | before SlateDB's boundary of deleted ones |
-//!
-//! A *fence* is the empty object that a new owner writes first to the write-ahead log. The *boundary* is the number up to which
-//! SlateDB has deleted a folder's objects.
 //!
 //! Each later listing starts at the oldest object that the previous listing found, not counting fences. An occasional listing of
 //! the whole folder in the background finds older garbage.

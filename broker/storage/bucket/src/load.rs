@@ -1,5 +1,7 @@
-//! Loads the *headers* of a shard when it is opened: the *rows* (keys of SlateDB with their values) that describe the shard, its
-//! partitions and their segments.
+//! Loads the partitions of a *shard* (a SlateDB database) when it is opened.
+//!
+//! A *row* is a key with its value. The *headers* are the rows that describe the shard, its partitions and their segments. The
+//! *journal* is the copy that other brokers keep of the newest writes, until the bucket has them.
 //!
 //! 1. [`ShardHeaders::read`] scans them.
 //! 2. [`ShardHeaders::apply`] adds the writes recovered from the journal. That avoids a second scan of what may be millions of rows.
@@ -25,7 +27,7 @@ use super::{corrupt, unknown};
 pub(super) struct ShardHeaders {
     /// The latest time at which a header was written (cluster clock, ms since 1970; `i64::MIN` in a new shard).
     pub(super) written_ms: i64,
-    /// The number that the next new partition gets.
+    /// The number that the next new partition gets. Keys name partitions by these numbers, which are never reused.
     next_number: PartitionNumber,
     /// The features whose storage format the shard uses.
     formats: HashSet<Feature>,
@@ -76,6 +78,7 @@ impl ShardHeaders {
         let unsupported_row = || unsupported(key);
         match ShardKey::parse(key).ok_or_else(unsupported_row)? {
             ShardKey::Shard => self.next_number = ShardRow::decode(value).ok_or_else(unsupported_row)?.next_number,
+            // Such a key is only a marker, whose value is always the same.
             ShardKey::Format(_) if FORMAT_ROW != value => return Err(unsupported_row()),
             ShardKey::Format(feature) => {
                 self.formats.insert(feature);
@@ -159,9 +162,10 @@ impl ShardHeaders {
             let partition = Arc::new(BucketPartition::new(number, row, segments, damage));
             partitions.by_number.insert(number, partition.clone());
             if row.moves.seal.is_some() {
-                // The partition has moved to another shard.
+                // The partition has moved to another shard. Its row here is *sealed*: it takes no more writes.
                 partitions.sealed.insert((row.id, number), partition);
             } else if !row.aside {
+                // Only these partitions can be opened. One that was set `aside` keeps its data, but is not found by its id.
                 let duplicate = partitions.by_id.insert(row.id, partition);
                 if duplicate.is_some() {
                     return Err(corrupt(format_args!(

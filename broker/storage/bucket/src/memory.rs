@@ -4,6 +4,8 @@
 //! - *Recent* batches are durable, and stay in memory for the consumers at the end of the log.
 //! - SlateDB's *memtables* have the writes that are not in its files yet.
 //!
+//! A *shard* is a SlateDB database with many partitions. Its *journal* is the brokers that keep its writes until the bucket has them.
+//!
 //! [`ShardMemory`] counts them for one shard, and keeps the totals in [`BrokerMemory`] up to date until it is closed:
 //!
 //! | bytes | counted from | until |
@@ -12,8 +14,6 @@
 //! | undurable and sent to the journal's brokers | `add_journaled` | `remove_journaled` |
 //! | recent | `release` | newer batches of any shard displace them |
 //! | in memtables | `add_to_memtable` | `release_memtable` |
-//!
-//! The *journal* is the brokers that keep a shard's newest writes until the bucket has them.
 //!
 //! The limits in [`BucketSettings`] apply to all shards of a broker together. Nothing here waits:
 //!
@@ -76,7 +76,7 @@ impl BrokerMemory {
         self.undurable.load(Ordering::Acquire)
     }
 
-    /// Estimated bytes of the rows that are not in SlateDB's files yet.
+    /// Estimated bytes of the writes that are not in SlateDB's files yet.
     pub fn memtable_bytes(&self) -> usize {
         self.memtables.load(Ordering::Acquire)
     }
@@ -94,7 +94,7 @@ impl BrokerMemory {
         active.iter().max_by_key(|(_, bytes)| **bytes).map(|(shard, _)| *shard)
     }
 
-    /// Wakes the shards' flushers if one of the memtables has to be flushed.
+    /// Wakes each shard's flushing task if one of the memtables has to be flushed.
     pub(super) fn check_memtables(&self, settings: &BucketSettings) {
         if self.next_to_flush(settings).is_some() {
             self.memtables_full.notify_waiters();
@@ -203,7 +203,7 @@ impl ShardMemory {
         }
     }
 
-    /// Removes the shard from the broker's totals. This cannot wait for the drop, because handles may long outlive their shard.
+    /// Removes the shard from the broker's totals. This cannot wait for the drop, which open partitions may delay for long.
     pub(super) fn close(&self) {
         let mut usage = self.usage.lock();
         if usage.is_open() {

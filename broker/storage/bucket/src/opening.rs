@@ -1,4 +1,4 @@
-//! Opens the SlateDB database of a shard, and says why if that fails.
+//! Opens a *shard*, a SlateDB database with many partitions, and says why if that fails. The broker that opens it becomes its *owner*.
 //!
 //! Each opening raises the database's *writer epoch*. That *fences* earlier owners: their writes fail from then on.
 
@@ -32,6 +32,7 @@ use super::{corrupt, unknown};
 
 pub(super) struct OpenDatabase {
     pub(super) db: Db,
+    /// The table of the shard's partitions in memory. It is still empty.
     pub(super) registry: Arc<PartitionRegistry>,
     /// The id of the last write-ahead log object that this owner has written.
     pub(super) wal_ids: watch::Receiver<u64>,
@@ -53,7 +54,7 @@ pub(super) async fn open_database(
     let store = DatabaseStore::new(&bucket, &path).with_progress(progress);
     let store = Arc::new(store.with_merges(polling_clock.clone(), broker_merges.uploads.clone()));
 
-    // `ShardMerges` tells the compactor which files to merge, and which rows to drop.
+    // `ShardMerges` tells the compactor which files to merge, and which entries to drop.
     let retention = ShardRetention { registry: registry.clone(), clock };
     let shard_merges = Arc::new(ShardMerges {
         retention,
@@ -66,16 +67,18 @@ pub(super) async fn open_database(
         .with_scheduler_supplier(shard_merges.clone())
         .with_compaction_filter_supplier(shard_merges);
 
+    // `cold_reads` has the queue and the cache for reads that go to the bucket.
     let mut builder = Db::builder(path, cold_reads.queued_store(store.clone()))
         .with_sst_block_size(settings.block_size())
         .with_settings(settings.slatedb(bucket.local))
+        // Keys with different first bytes get separate files, which can be dropped as a whole.
         .with_segment_extractor(Arc::new(SegmentPrefixExtractor))
         .with_compactor_builder(compactor)
         // All shards share one cache, each under its own number.
         .with_db_cache(cold_reads.cache.clone(), u64::from(number))
         .with_system_clock(polling_clock)
         .with_filter_policies(filter_policies())
-        // A flush caches no data blocks, because new records are read from memory, see `tail`.
+        // A flush caches no data blocks, because each partition keeps its newest batches in memory.
         .with_block_cache_policy(
             BlockCachePolicy::default().with_flush_targets(&[CacheTarget::Index, CacheTarget::Filters]),
         );

@@ -1,5 +1,7 @@
-//! Merges that fail, usually because one of their files is damaged. SlateDB repeats them for ever, and no other merge of L0
-//! files can start under the same segment prefix. So new records go to the next prefix, and producers do not wait.
+//! Detects failing *merges* (SlateDB's compactions) in a *shard* (one SlateDB database). The usual cause is a damaged file.
+//!
+//! SlateDB keeps separate files for each *prefix*, the first bytes of a key. It repeats a failed merge for ever, which blocks the
+//! merging of that prefix's new files. So new records go to the next prefix, and producers do not wait.
 //!
 //! SlateDB does not report a failure; it only schedules the merge again. So failures are inferred from each merge's status.
 

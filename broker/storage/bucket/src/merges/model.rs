@@ -1,4 +1,7 @@
-//! Runs the planner and the slots for days on a model of a shard, in which only the sizes of files exist.
+//! Simulates days of *merges* (compactions) in a *shard* (a SlateDB database). Of each file, only the size is modelled.
+//!
+//! A flushed memtable becomes an *L0 file*, and a merge writes a sorted *run*. Files are grouped by key *prefix*: a *class* of
+//! similar retention times, and the *time span* of the append. The planner proposes merges, and the *slots* limit how many run at once.
 
 use lockgate_log::store::PartitionOptions;
 use lockgate_log::store::conformance::options;
@@ -33,6 +36,7 @@ impl Outcome {
     }
 }
 
+/// Replaces the sources of a merge, which are marked as busy, by one run. Returns the bytes written.
 fn finish(files: &mut PrefixFiles, merge: &Merge, new_run: u32) -> u64 {
     let bytes = merge.sources.iter().map(|source| source.bytes).sum();
     let run = Source { id: SourceId::SortedRun(merge.replaced_run.unwrap_or(new_run)), bytes, is_busy: false };
@@ -108,7 +112,7 @@ fn class(retention_ms: i64) -> RetentionClass {
 #[test]
 fn default_retention_is_written_about_four_times_and_never_throttled() {
     let day = simulate(class(7 * DAY_MS), 1, 1);
-    // The rest up to 4.5 is for manifests and headers.
+    // The rest up to 4.5 is for metadata, which the model leaves out.
     assert!((3.4..4.2).contains(&day.bytes_written()), "{day:?}");
     assert!(day.most_l0_files <= 20 && day.most_runs <= 56, "{day:?}");
     let week = simulate(class(7 * DAY_MS), 7, 16);

@@ -1,10 +1,10 @@
-//! Chooses the files of a segment prefix that are merged next.
+//! Chooses the files that are *merged* (compacted) next in a *shard*, a SlateDB database with many partitions.
+//!
+//! Files are grouped by key *prefix*. A prefix has the records that were appended in one *time span* and have a similar retention.
+//! *Headers*, the entries that describe partitions and segments, have a prefix of their own.
 //!
 //! A flushed memtable becomes an *L0 file*, and a merge writes a sorted *run*. A *cleanup* is a series of merges that rewrites
-//! all files of a prefix in order to drop deleted records.
-//!
-//! A prefix groups the records that were appended in one *time span* and have a similar retention. *Headers*, which describe
-//! partitions and segments, have a prefix of their own. *Live* records are those that are not deleted.
+//! all files of a prefix in order to drop deleted records. The other records are *live*.
 //!
 //! | files | are merged |
 //! | --- | --- |
@@ -98,7 +98,7 @@ pub(crate) struct PrefixFiles {
     pub(crate) runs: Vec<Source>,
     /// Whether the prefix's time span has ended.
     pub(crate) is_over: bool,
-    /// Bytes of its live batches, also of those in data objects. `None` while this is not known.
+    /// Bytes of its live batches, including those stored outside SlateDB. `None` while this is not known.
     pub(crate) live_bytes: Option<u64>,
 }
 

@@ -1,8 +1,8 @@
 //! Ends the waits of SlateDB's compactor as soon as it has something to do.
 //!
-//! The compactor's coordinator, which proposes and commits merges, and its worker, which runs them, each poll the bucket at a
-//! fixed interval. Short intervals cost requests while a shard is idle, and long ones limit its throughput. All changes that they
-//! look for come from this process, so the shard's clock ends their waits after such a change.
+//! The compactor *merges* the files of a *shard* (one SlateDB database). Its *coordinator* proposes and commits merges, and its
+//! *worker* runs them. Both poll the bucket at a fixed interval: a short one costs requests, and a long one limits throughput. All
+//! changes that they look for come from this process, so they can be woken after each change.
 //!
 //! SlateDB gets [`MergePolls`] as its clock. For those two tickers it uses a [`PollClock`], whose sleep can be cut short.
 
@@ -65,7 +65,7 @@ impl MergePolls {
         self.has_new_merges.store(has_new_merges, Ordering::Release);
     }
 
-    /// Reacts to a new manifest, which may have new L0 files or runs.
+    /// Reacts to a new manifest, SlateDB's list of its files, which may have new files to merge.
     pub(crate) fn manifest_written(&self) {
         self.coordinator.wake.notify_one();
     }

@@ -1,6 +1,7 @@
-//! The slots for merges, which all shards of a broker share. Shards get them in the order in which they asked.
+//! Limits how many *merges* (SlateDB's compactions) run at once. A *slot* is the permission to run one. All *shards* (SlateDB
+//! databases) of a broker share the slots, and get them in the order in which they asked.
 //!
-//! The slots limit memory. A large merge buffers 1 MiB and the index of each of its up to 16 sources, and 10 MiB of its output.
+//! The slots limit memory. A large merge buffers 1 MiB and the index of each of its up to 16 inputs, and 10 MiB of its output.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,11 +13,11 @@ use crate::limits::SMALL_MERGES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MergeKind {
-    /// A merge of headers, or of few bytes. These have their own slots.
+    /// A merge of metadata, or of few bytes. These have their own slots.
     Small,
-    /// A large merge of L0 files.
+    /// A large merge of L0 files, which are flushed memtables.
     L0,
-    /// A merge of sorted runs. These may take minutes, so they get at most half of the slots for large merges.
+    /// A merge of sorted runs, the results of earlier merges. These may take minutes, so they get at most half of the large slots.
     Runs,
 }
 

@@ -1,7 +1,8 @@
-//! The target's step of a move: it fetches the rows of partitions, and writes them under new partition numbers.
+//! Imports partitions that move to this *shard* (a SlateDB database), the *target*, from another one, the *source*.
 //!
-//! A partition's *rows* are its entries in SlateDB other than batches: its own row, and those of its segments and its state. Its
-//! old shard, the *source*, has to *seal* the partition first, so that they no longer change.
+//! The batches stay where they are. Only the *rows* are copied: the entries that describe a partition, its segments and its *state*,
+//! such as producers' sequences. The source has to *seal* the partition first, so that they no longer change. The target stores them
+//! under a new *partition number*, and adds the partition to its *registry*, the table of partitions in memory.
 //!
 //! 1. The rows of the partitions that are not imported yet are fetched from their sources, page by page, without a lock.
 //! 2. Under the registry's lock, the partitions are added in memory, and one write for all of them is queued.
@@ -167,6 +168,7 @@ impl Shard {
             let PartitionMove { number, target, .. } = partition_move;
             return Err(rejected(format_args!("shard {} cannot import move {number} to {target}", self.number())));
         }
+        // The moves that this shard has seen of the partition tell whether this one is new.
         decide_import(&partitions.moves_of(partition_move.id), partition_move.number)
     }
 
@@ -188,7 +190,7 @@ impl Shard {
     }
 }
 
-/// The partition's newest row in this shard, with the number of the move that created it.
+/// The partition's newest row, with the move that created it. A partition that has moved away and back has several rows here.
 fn newest_row(partitions: &ShardPartitions, partition_move: &PartitionMove) -> Option<MovedRow> {
     let partition = partitions.rows_of(partition_move.id).next_back()?;
     let creating_move = partition.log.lock().moves.made_by;

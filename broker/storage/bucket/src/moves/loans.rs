@@ -1,11 +1,10 @@
-//! Frees the batches that moved partitions have left in this shard.
+//! Frees the batches that moved partitions have left in this *shard*, a SlateDB database that one broker, its *owner*, writes.
 //!
-//! When a partition moves away, its row here is *sealed*, and its batches stay as a *loan* to the new shard. This shard, their
-//! *home*, regularly asks the partition's current shard from which offset on it still needs them, and moves the log start of the
-//! sealed row there. [`super::super::retention`] and the sweep then delete the earlier batches like any expired records.
+//! A *row* is a partition's entry in the database. When the partition moves away, its row is *sealed*: it takes no more writes. Its
+//! batches stay here, in their *home*, as a *loan* that the new shard reads. The home regularly asks from which offset on they are
+//! still needed, and moves the sealed row's log start there. Earlier batches are then deleted like any expired records.
 //!
-//! A *row* is a partition's entry in the shard's database. A sealed row is *obsolete*, and is deleted, when its loan is empty and
-//! the shard has a newer row of the same partition.
+//! A sealed row is *obsolete*, and is deleted, when its loan is empty and the shard has a newer row of the same partition.
 //!
 //! The first answer also proves that the new shard has imported the partition, which the seal then records as `is_imported`.
 //!
@@ -45,7 +44,7 @@ impl Shard {
         for partition in self.context.sealed_rows() {
             let log = partition.log.lock();
             let segments = log.segments_in(log.log_start..log.end());
-            // A segment that names a home is part of another loan.
+            // `home` is set if the segment's batches were left behind by an earlier move. They are counted there.
             let own_segments = segments.iter().filter(|segment| segment.row.home.is_none());
             let bytes: u64 = own_segments.map(|segment| segment.row.bytes).sum();
             if bytes > 0 {
@@ -95,7 +94,7 @@ struct RoundPlan {
 
 struct ObsoleteRow {
     partition: Arc<BucketPartition>,
-    /// The row's moves at the time when it was found obsolete.
+    /// The moves that created and sealed the row. The deletion fails if the row has taken part in another one since.
     moves: RowMoves,
 }
 
@@ -178,7 +177,7 @@ impl LoanAnswers {
             return RowAction::Delete(moves);
         }
 
-        // Until the import is confirmed, even an empty loan has the partition's state to free; see `shrink_loan`.
+        // Until the import is confirmed, even an empty loan has something to free: the partition's state, such as producers' sequences.
         let has_nothing_to_free = is_empty && seal.is_imported;
         let has_answer = self.waiting.contains_key(&partition.number);
         if has_nothing_to_free || has_answer { RowAction::Skip } else { RowAction::Ask(seal) }
@@ -245,7 +244,7 @@ impl ShardContext {
     /// the outdated answer of a former owner is safe to apply.
     pub(super) async fn answer_loans(&self, loans: &[Loan]) -> Result<Vec<Option<Offset>>, StoreError> {
         let answers = loans.iter().map(|loan| self.answer_loan(loan)).collect();
-        // The answers may rest on imports, trims and replacements that are only in memory so far, and that a crash would undo.
+        // The answers may rest on changes that the bucket does not have yet, and that a crash would undo.
         self.wait_durable().await?;
         Ok(answers)
     }
@@ -279,6 +278,7 @@ impl ShardContext {
             if let Some(seal) = &mut log.moves.seal {
                 seal.is_imported = true;
             }
+            // The tail is the cache of the partition's newest batches.
             log.tail.remove_below(start);
             let freed_segment_starts = log.closed_below(start);
 

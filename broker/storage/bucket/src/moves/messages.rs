@@ -1,10 +1,10 @@
-//! The requests and responses between shards about moving partitions, and their encoding.
+//! The messages with which partitions move between *shards* (SlateDB databases), and their encoding.
 //!
-//! The old shard *seals* the partition against writes, and *exports* its segment list and state. It keeps the batches as a *loan*,
-//! which the new shard reads from there. A *row* is an entry of a shard's database.
+//! The old shard *seals* the partition against writes, and *exports* its segment list and its *state*, such as producers' sequences.
+//! The batches stay there, in their *home*, as a *loan* that the new shard reads. A *row* is an entry of a shard's database.
 //!
 //! Numbers are big-endian. A message begins with its kind. Lists and byte strings begin with their length (4), and an optional
-//! value with 0 or 1. A new kind or field needs a feature that all brokers have.
+//! value with 0 or 1. A new kind or field may be sent only when all brokers support it.
 
 use std::ops::Range;
 
@@ -53,6 +53,7 @@ pub(super) enum Response {
 pub(super) struct ExportRequest {
     pub(super) id: PartitionId,
     pub(super) number: MoveNumber,
+    /// The shard to which the partition moves.
     pub(super) target: u32,
     /// The offset from which the segments are wanted.
     pub(super) segments_from: Offset,
@@ -74,19 +75,20 @@ pub(super) struct ExportPage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LoanRead {
     pub(super) id: PartitionId,
-    /// The partition number of the sealed row.
+    /// The number under which the old shard stores the partition.
     pub(super) number: PartitionNumber,
+    /// The first bytes of the batches' keys.
     pub(super) prefix: SegmentPrefix,
     /// The range in which the last offsets of the wanted batches lie.
     pub(super) offsets: Range<Offset>,
-    /// The limit for the size of the batches, also those in data objects. The first one may be larger.
+    /// The limit for the size of the batches, including those of which only a pointer is sent. The first one may be larger.
     pub(super) max_bytes: u32,
 }
 
 /// The response to a [`LoanRead`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LentRows {
-    /// The last offset of each batch, and the batch or a pointer to it.
+    /// The last offset of each batch, and the batch or a pointer to its place in the bucket.
     pub(super) rows: Vec<(Offset, Bytes)>,
     /// Bytes of the next batch; 0 if the range has no more.
     pub(super) next_len: u32,

@@ -1,14 +1,16 @@
-//! Moves of partitions from a *source* shard to a *target* shard. A move copies no batch. It copies only the *rows* (entries in
-//! SlateDB) that describe the partition, its segments and its state. Later moves have higher numbers.
+//! Moves partitions between *shards*: SlateDB databases, each written by one broker, its *owner*.
+//!
+//! A move copies no batch from the *source* shard to the *target*. It copies only the *rows* (entries in SlateDB) that describe the
+//! partition, its segments and its state. Later moves have higher numbers.
 //!
 //! | step | shard | where |
 //! | --- | --- | --- |
 //! | damaged partitions are refused | source | [`admission`] |
-//! | the catalog stores the intent | | |
+//! | the *catalog* (the cluster's metadata) stores the intent | | |
 //! | the partition's row is sealed: it takes no more writes | source | [`seal`] |
 //! | the rows are fetched in pages, and written under a new partition number | target | [`export`], [`import`] |
 //! | the catalog stores the new shard, which opens the partition | | |
-//! | old segments are read from their *home*, which keeps the batches as a *loan* | | [`read`] |
+//! | old batches stay in their *home* shard as a *loan*, and are read from there | | [`read`] |
 //! | the home asks the new shard, the *borrower*, which batches it still needs, and deletes the rest | home | [`loans`] |
 //!
 //! A segment names its home directly, however often its partition has moved since. [`rules`] has the decisions, without I/O.
@@ -16,7 +18,7 @@
 //! Invariants:
 //!
 //! 1. At most one shard has an unsealed row of a partition. The source exports the rows only to the target that the seal names, and
-//!    only when the seal is in the bucket, because a journal may be lost.
+//!    only when the seal is *durable* (in the bucket). The *journal*, the copy of new writes on other brokers, may be lost.
 //! 2. A move seals only a row that is older than the move. It is imported only if the target has no row from this move or a later one.
 //! 3. The newest sealed row of a partition stays until its topic is deleted. It prevents that the partition is created again in
 //!    that shard, or imported by a delayed request.
@@ -54,6 +56,8 @@ use super::writer::{WriteOp, WriteRoute};
 use super::{BucketStore, Shard, keys, rejected};
 
 /// The shards of other brokers.
+///
+/// A *lease* is the time for which an owner may answer reads without asking the controller whether it still owns the shard.
 pub trait RemoteShards: Send + Sync + 'static {
     /// Sends a request to the owner of a shard, which checks its lease before and after [`Shard::serve`].
     fn call(&self, shard: u32, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>>;
@@ -64,7 +68,7 @@ pub trait RemoteShards: Send + Sync + 'static {
 
 /// How an open shard reaches others.
 pub(super) struct ShardMoves {
-    /// The bucket, which has the data objects of all shards.
+    /// The bucket, from which batches of other shards are read.
     pub(super) bucket: Bucket,
     /// The number of this shard.
     pub(super) number: u32,
@@ -166,8 +170,8 @@ impl ShardContext {
         })
     }
 
-    /// Queues the rows of seals or imports as one write. The caller holds the registry's lock, so that the write is queued
-    /// before other tasks see these rows in memory.
+    /// Queues the rows of seals or imports as one write. The caller holds the lock of `registry`, the table of partitions in memory,
+    /// so that the write is queued before other tasks see these rows.
     fn send_moved_rows(
         &self,
         mut ops: Vec<WriteOp>,
@@ -175,6 +179,7 @@ impl ShardContext {
         if ops.is_empty() {
             return MoveWrite::NothingToWrite;
         }
+        // This marker keeps releases that do not know moves from opening the shard.
         ops.push(WriteOp::Put(keys::format(Feature::PartitionMoves), FORMAT_ROW));
         // The write is withheld from the journal, because the journal may lack earlier writes of these partitions.
         match self.write_durably(ops, WriteRoute::Withheld) {

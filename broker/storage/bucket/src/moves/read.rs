@@ -1,7 +1,8 @@
-//! Reads the batches that a moved partition has left as a *loan* in its old shard, their *home*.
+//! Reads the batches that a moved partition has left in its old *shard* (a SlateDB database). These batches are called a *loan*,
+//! and the old shard is their *home*.
 //!
-//! The partition's handle sends the request, in `read_loan`. The home scans its database, in `read_lent_rows`, and answers with a
-//! *row* for each batch: either the batch itself, or a pointer into a data object, which the reader then gets from the bucket.
+//! The new shard sends the request, in `read_loan`. The home answers in `read_lent_rows`, with a *row* for each batch: either the
+//! batch itself, or a pointer into a *data object*, a file of batches that the reader then gets from the bucket.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -20,12 +21,12 @@ use super::invalid_response;
 use super::messages::{LentRows, LoanRead, ROW_OVERHEAD_BYTES, Request, Response};
 use crate::limits::MAX_SHARD_RESPONSE_BYTES;
 
-/// How long a request is retried, so that it outlasts a change of the home's owner.
+/// How long a request is retried, so that it outlasts the hand-over of the home from one broker to another.
 const HAND_OVER_TIME: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 impl BucketPartitionHandle {
-    /// Sends a read to the home. It is retried for a short time, because the home has no owner during a hand-over.
+    /// Sends a read to the home. It is retried for a short time, because no broker serves the home during a hand-over.
     async fn ask_home(&self, shard: u32, read: LoanRead) -> Result<Response, StoreError> {
         let retry_time = HAND_OVER_TIME.min(self.shard.settings.read_timeout / 2);
         let began = Instant::now();
@@ -42,6 +43,7 @@ impl BucketPartitionHandle {
     }
 
     /// Reads the rows of the batches whose last offsets are in `offsets`, up to `max_bytes`. The first batch may be larger.
+    /// `prefix` is the first bytes of their keys.
     ///
     /// Returns the rows, and the size of the first batch that did not fit. That size is `None` if the range has no more batches.
     pub(crate) async fn read_loan(
@@ -115,6 +117,7 @@ impl ShardContext {
     /// Fails unless the loan still has the whole range. Returning only the later batches would be wrong: the reader would assume
     /// that log compaction has removed the earlier ones.
     fn check_lent(&self, read: &LoanRead) -> Result<(), StoreError> {
+        // `sealed` has the partitions that have moved away from this shard.
         let partition = self.registry.read().sealed.get(&(read.id, read.number)).cloned();
         let partition = partition.ok_or_else(|| rejected("it has no loan of the partition"))?;
         partition.check_undamaged()?;
@@ -123,7 +126,7 @@ impl ShardContext {
         let offsets = &read.offsets;
         let mut segments = log.segments_in(offsets.clone()).iter();
         let is_within_log = log.log_start <= offsets.start && offsets.start < offsets.end && offsets.end <= log.end();
-        // A segment that names a home is part of another loan.
+        // `home` is set if the segment's batches were left behind by an earlier move. They have to be requested there.
         let is_lent =
             is_within_log && segments.all(|segment| segment.row.home.is_none() && segment.row.prefix == read.prefix);
         if !is_lent {

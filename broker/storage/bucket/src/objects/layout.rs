@@ -1,5 +1,9 @@
-//! Names of data objects, and the *rows* (values in SlateDB) that refer to them. A *run* is an object's batches of one partition.
-//! All numbers are big-endian.
+//! The names of *data objects*, and the *rows* (values in SlateDB) that refer to them.
+//!
+//! A data object is a file of batches that a *shard* (a SlateDB database) keeps outside SlateDB. A *run* is its batches of one
+//! partition. All its batches have the same key *prefix*: a *class* of similar retention times, and the *time span* of the append.
+//!
+//! Numbers are big-endian, and sizes (in parentheses) are in bytes.
 //!
 //! | | |
 //! | --- | --- |
@@ -24,7 +28,7 @@ const RUN_LEN: usize = 24;
 /// Identifies a data object in its shard. Later objects have larger ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ObjectId {
-    /// Writer epoch of the owner that uploaded it.
+    /// The shard's epoch at the upload. It rises each time a broker opens the shard.
     pub epoch: u32,
     /// Counts the objects of that epoch from 1.
     pub counter: u32,
@@ -40,7 +44,7 @@ impl ObjectId {
     }
 }
 
-/// The name of a data object: the segment prefix that all its batches share, and its id.
+/// The name of a data object: the key prefix that all its batches share, and its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ObjectName {
     pub prefix: SegmentPrefix,
@@ -75,8 +79,7 @@ impl ObjectName {
     }
 }
 
-/// The place of a batch in a data object. SlateDB stores it instead of the batch. The object has the same segment prefix as the
-/// batch's key.
+/// The place of a batch in a data object. SlateDB stores it instead of the batch. The object's prefix is that of the batch's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchPointer {
     pub object: ObjectId,

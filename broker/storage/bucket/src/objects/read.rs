@@ -1,4 +1,5 @@
-//! Reads the batches that pointers refer to. SlateDB's checksums do not cover them, so each batch is checked here.
+//! Reads batches from *data objects*: files that a *shard* (a SlateDB database) keeps outside SlateDB. SlateDB's checksums do not
+//! cover them, so each batch is checked here.
 //!
 //! Each batch has a *row* in SlateDB. Its value is the batch itself (*inline*), or a *pointer* to a range of a data object. A *run*
 //! is a series of rows that are all inline, or that point to adjacent ranges, which one request reads.
@@ -39,6 +40,7 @@ enum BatchValue {
 }
 
 impl BatchRow {
+    /// Decodes a row's value. `prefix`, the first bytes of the row's key, is also part of the name of its data object.
     pub(crate) fn decode(
         home: Option<u32>,
         prefix: SegmentPrefix,

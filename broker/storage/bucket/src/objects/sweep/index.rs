@@ -1,12 +1,14 @@
-//! The live data objects of a shard, in memory.
+//! An index in memory of the *data objects* (files of batches) of a *shard* (a SlateDB database with many partitions). The *sweep*,
+//! the task that deletes unused objects, learns from it which ones to examine.
 //!
-//! A *run* is an object's batches of one partition. Keeping all runs would need too much memory, so objects with adjacent names
-//! form a *block*, which keeps one summary for each partition. The summary tells without a request whether a run may have died.
+//! A *run* is an object's batches of one partition. It is *live* until all of them are deleted, or *replaced* by log compaction. An
+//! object without a live run is *dead*.
 //!
-//! A *name* consists of a key prefix, the epoch of the shard's owner and a *counter*, and sorts in that order. The names in a
-//! block differ only in their counters.
+//! Keeping all runs would need too much memory, so objects with adjacent names form a *block*, which keeps one summary for each
+//! partition. The summary tells without a request whether a run may have died.
 //!
-//! A run is *live* until all its batches are deleted, or *replaced* by log compaction. An object without a live run is *dead*.
+//! A *name* consists of a *prefix* (the first bytes of its batches' keys), the writer's epoch and a *counter*, and sorts in that
+//! order. The names in a block differ only in their counters.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,11 +1,12 @@
-//! The sweep: finds the dead data objects of a shard, and deletes them. [`task`] connects it to the shard.
+//! The *sweep* finds and deletes the unused *data objects* (files of batches in the bucket) of a *shard*: a SlateDB database that
+//! one broker, its *owner*, writes. [`task`] connects it to the shard.
 //!
 //! Each data object has a *row* in SlateDB, which lists its *runs*. A run is the object's batches of one partition. SlateDB also
 //! has a *pointer* to each of these batches, until log compaction *replaces* the batch.
 //!
 //! A run is *live* while one of its batches is neither replaced nor deleted. An object is *dead* if it has no live run,
 //! or no row. The row is absent if the shard's owner stopped between the upload and the write of the row, if retention
-//! has dropped all keys of the object's prefix, or if a sweep has removed the row.
+//! has dropped all keys with the same *prefix* (first bytes), or if a sweep has removed the row.
 //!
 //! For example, an object has the offsets 0 to 9 of partition A, and 50 to 59 of B. When A's log start reaches 10, its
 //! first run dies. When B is deleted too, the object dies. Both changes count only once they are *durable* (in the bucket).
@@ -15,13 +16,11 @@
 //!
 //! A round does this:
 //!
-//! 1. It deletes the objects that have been dead for `garbage_age`, unless a restore point has their rows.
-//! 2. It learns of objects: from the shard's uploads, and in a few rounds from a listing.
-//! 3. It reads the shard's last durable object, and ignores all later ones. Their rows may be on their way, or belong to a later
-//!    owner. Fencing does not stop a deletion, so this bound is all that protects them.
-//! 4. It reads the rows of those [blocks](index) (groups of adjacent objects) that have new objects or deleted batches.
-//! 5. It removes the rows of dead objects. The objects count as dead only when that write is durable, because all changes that
-//!    the round has read are then durable too.
+//! - It deletes the objects that have been dead for `garbage_age`, unless a *restore point* (a backup) needs them.
+//! - It learns of objects from the shard's uploads, and sometimes from a listing. It ignores those after the last durable one: their
+//!   rows may be on their way, or belong to a later owner. Nothing else keeps a former owner from deleting them.
+//! - It reads the rows of those [blocks](index) (groups of adjacent objects) that have new objects or deleted batches.
+//! - It removes the rows of dead objects. They count as dead only when that write is durable, and with it all that the round has read.
 
 mod index;
 #[cfg(test)]
@@ -111,9 +110,9 @@ trait SweptShard {
 /// The errors of a round. The next round tries again.
 #[derive(Debug, Default)]
 struct RoundErrors {
-    /// The first error of step 1.
+    /// The first error in deleting dead objects.
     deleting: Option<StoreError>,
-    /// The first error of steps 2 to 5.
+    /// The first error in searching for dead objects.
     searching: Option<StoreError>,
 }
 
@@ -150,6 +149,7 @@ impl Findings {
 }
 
 struct Sweeper {
+    /// How long a dead object is kept before it is deleted.
     garbage_age: Duration,
     /// The shard may have data objects, so a listing may find some.
     may_have_objects: bool,
@@ -198,7 +198,7 @@ impl Sweeper {
         }
     }
 
-    /// Step 1 of a round. It goes on after a failed deletion, and returns the first error.
+    /// Deletes the objects that have been dead for long enough. It goes on after a failed deletion, and returns the first error.
     async fn delete_dead(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
         let now = shard.now();
         let old_enough = self.dead.iter().filter(|(_, dead)| dead.since + self.garbage_age <= now);
@@ -226,7 +226,7 @@ impl Sweeper {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Steps 2 to 5 of a round. It goes on after a failed listing or block, and returns the first error.
+    /// Finds the objects that have died. It goes on after a failed listing or block, and returns the first error.
     async fn find_dead(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
         self.take_changes(shard);
         if !self.may_have_objects {
@@ -266,7 +266,7 @@ impl Sweeper {
         }
     }
 
-    /// Steps 4 and 5 for all blocks that have new objects, or a run that may have died. Returns the first error.
+    /// Examines all blocks that have new objects, or a run that may have died. Returns the first error.
     async fn examine_changed_blocks(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
         let name_ranges = self.index.changed(&self.replaced, |partition, offset| shard.is_deleted(partition, offset));
         let mut first_error = None;
@@ -279,7 +279,7 @@ impl Sweeper {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Step 3 of a round: moves the uploaded objects up to the last durable one into the index.
+    /// Moves the uploaded objects up to the last durable one into the index.
     fn index_durable_uploads(&mut self, shard: &impl SweptShard) {
         // This id is read before any row is. So if an object up to it turns out to have no row, it will never get one.
         let last_durable_id = shard.last_durable();
@@ -307,7 +307,7 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Steps 4 and 5 for adjacent blocks: updates their rows, and moves the dead objects from the index to `self.dead`.
+    /// Updates the rows of adjacent blocks, and moves their dead objects from the index to `self.dead`.
     async fn examine(&mut self, shard: &impl SweptShard, names: RangeInclusive<ObjectName>) -> Result<(), StoreError> {
         let Findings { live_objects, dead_objects, row_changes } = self.classify_objects(shard, &names).await?;
         if !row_changes.is_empty() || !dead_objects.is_empty() {

@@ -1,5 +1,7 @@
-//! The task of a shard that finds and deletes its unused data objects. [`Sweeper`] has the algorithm, and [`OpenShard`] gives it access
-//! to the real shard. A *row* is an entry in SlateDB: each data object has one, and so has the *pointer* to each of its batches.
+//! The *sweep*: the task that deletes the unused *data objects* (files of batches in the bucket) of a *shard* (a SlateDB database).
+//! [`Sweeper`] has the algorithm, which runs in *rounds*, and [`OpenShard`] gives it access to the real shard.
+//!
+//! A *row* is an entry in SlateDB. Each data object has one, and so has the *pointer* to each of its batches.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -98,7 +100,7 @@ struct DamagedRow;
 pub(super) struct OpenShard {
     shard: Arc<ShardContext>,
     opened: Instant,
-    /// Finds out which objects the restore points still need.
+    /// Finds out which objects are *pinned*: a backup still needs them.
     pinned: tokio::sync::Mutex<PinnedObjects>,
 }
 
@@ -115,6 +117,7 @@ impl OpenShard {
     ) -> Result<(), StoreError> {
         let read_error = |error: slatedb::Error| rejected(format_args!("reading rows failed: {error}"));
         let options = ScanOptions::default().with_read_ahead_bytes(READ_AHEAD_BYTES).with_cache_blocks(false);
+        // `catch_damage` turns a panic of SlateDB's decoders into an error.
         let mut rows = catch_damage(self.shard.db.scan_with_options(range, &options)).await.map_err(read_error)?;
         while let Some(row) = catch_damage(rows.next()).await.map_err(read_error)? {
             let result = ShardKey::parse(&row.key).ok_or(DamagedRow).and_then(|key| visit(key, &row.value));
@@ -129,6 +132,7 @@ impl SweptShard for OpenShard {
         self.opened.elapsed()
     }
 
+    /// The last object up to which all rows are in the bucket, or never will be.
     fn last_durable(&self) -> ObjectId {
         self.shard.objects.last_durable()
     }
@@ -174,6 +178,7 @@ impl SweptShard for OpenShard {
         Ok(rows)
     }
 
+    /// The object of each batch, by the batch's last offset. `prefix` is the first bytes of the batches' keys.
     async fn pointers(
         &self,
         prefix: SegmentPrefix,
@@ -194,7 +199,7 @@ impl SweptShard for OpenShard {
     }
 
     async fn write_rows(&self, rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Result<(), StoreError> {
-        // The write bypasses the journal, which may lack the replacements that these rows depend on.
+        // Other brokers get no copy of this write: they may lack the writes of log compaction that these rows depend on.
         self.shard.write_durably(row_ops(rows), WriteRoute::Bucket)?.await
     }
 
