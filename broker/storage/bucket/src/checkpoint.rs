@@ -20,11 +20,15 @@ use super::writer::WriteOp;
 impl BucketPartitionHandle {
     /// Stores `state`, which is the partition's state at the end offset `end`.
     pub(super) async fn store_state(&self, end: Offset, state: Vec<StateEntry>) -> Result<(), StoreError> {
+        // The bucket gets the batches up to `end` first.
         self.wait_durable(end).await?;
         let durable_write = {
             let mut log = self.partition.log.lock();
+            // Fails if the partition has failed, or was reopened since this handle was made.
             log.check_usable(self.generation)?;
             let ops = log.stored_state.checkpoint(self.partition.number, end, state);
+            // The shard is the partition's database. The route says whether other brokers keep a copy of the write
+            // until the bucket has it.
             self.shard.write_durably(ops, log.next_route())?
         };
         durable_write.await
@@ -65,7 +69,7 @@ impl StoredState {
         }
     }
 
-    /// Remembers the row as stored, and returns the write that stores it.
+    /// Remembers the row as stored, and returns the write that stores it. `number` identifies the partition in keys.
     fn put(&mut self, number: PartitionNumber, key: &[u8], row: StateRow) -> WriteOp {
         self.remember(key, &row);
         WriteOp::Put(keys::state(number, key), row.encode())

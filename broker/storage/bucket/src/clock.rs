@@ -1,8 +1,8 @@
 //! The clock of the cluster: the latest time that any broker has seen.
 //!
-//! SlateDB accepts no write with an earlier timestamp than the last one: it waits for twice the difference, but for at
-//! most 10 s, and then fails the write. If each broker used its *own* clock, the machine's wall clock, a new owner
-//! whose clock is behind would therefore stall or fail.
+//! Records are stored in *shards*: SlateDB databases that one broker at a time, the *owner*, writes. SlateDB stalls or
+//! fails a write with an earlier timestamp than the last one. So a new owner cannot use only its *own* clock, the
+//! machine's wall clock, which may be behind that of the previous owner.
 //!
 //! A shared maximum has a risk: one machine with a clock a year ahead would let retention delete everything. So times
 //! far ahead of the own clock are refused, and jumps of the own clock are ignored.
@@ -24,7 +24,8 @@ use tokio::time::Instant;
 
 /// Allowed difference between the clocks of brokers (ms).
 pub const MAX_SKEW_MS: i64 = 60_000;
-/// Sleeps up to this length end on time. SlateDB uses longer ones only between periodic checks, so they may be inexact.
+/// Sleeps up to this length end on time. SlateDB uses longer ones only between periodic checks, so their end is rounded
+/// to the nearest `TICK`.
 const MAX_EXACT_SLEEP: Duration = TICK.saturating_mul(4);
 
 /// The time of the cluster as this broker knows it. Shared by all its shards.

@@ -1,4 +1,5 @@
-//! The state that the tasks and partition handles of an open shard share: its database, queue of writes, and memory.
+//! The state that the tasks and partition handles of an open *shard* share. A shard is a SlateDB database with many
+//! partitions. It may have a *journal*: other brokers, the *members*, keep its newest writes until the bucket has them.
 //!
 //! A write passes four tasks. The *writer* collects writes into *groups*, the *committer* gives each group to SlateDB,
 //! the *flusher* has SlateDB store it in the bucket, and the *acknowledger* notifies the callers. A write is *durable*
@@ -31,15 +32,22 @@ use super::writer::{WriteCallback, WriteCommand, WriteOp, WriteRoute};
 pub(super) struct ShardContext {
     /// The database. Everyone may read it, but only the shard's own tasks write and flush.
     pub(super) db: Db,
+    /// SlateDB's number for this opening of the shard. It is also Kafka's leader epoch.
     pub(super) epoch: i32,
     pub(super) clock: Arc<ClusterClock>,
     pub(super) settings: BucketSettings,
+    /// The shard's partitions.
     pub(super) registry: Arc<PartitionRegistry>,
+    /// The *data objects*, which hold batches in the bucket outside of SlateDB.
     pub(super) objects: DataObjects,
+    /// Access to other shards, for partitions that move between them.
     pub(super) moves: ShardMoves,
+    /// The queue and limits for reading records from the bucket.
     pub(super) reads: ShardReads,
+    /// The damage that was found in the shard.
     pub(super) health: ShardHealth,
     pub(super) memory: ShardMemory,
+    /// Slows producers while storage cannot keep up.
     pub(super) throttle: Throttle,
     pub(super) stats: Arc<WriteStats>,
     /// Wakes the writer: the next flush may be due earlier.
@@ -117,6 +125,7 @@ impl ShardContext {
                 partition.fail(&reason);
             }
             self.stop.cancel();
+            // Take the shard's memory out of the broker's total, and let waiting producers see the failure.
             self.memory.close();
             self.throttle.wake();
         }
@@ -154,7 +163,7 @@ impl ShardContext {
         self.are_writes_stopped() || self.failed.borrow().is_some()
     }
 
-    /// Queues a write for the writer, without waiting.
+    /// Queues a write for the writer, without waiting. `route` says whether the journal's members get it.
     pub(super) fn send(&self, ops: Vec<WriteOp>, route: WriteRoute, callback: WriteCallback) -> Result<(), StoreError> {
         if self.are_writes_stopped() {
             return Err(unknown("the shard is released"));
@@ -203,8 +212,8 @@ impl ShardContext {
         }
     }
 
-    /// The sequence number of the last acknowledged write. The journal does not count while the bucket is too far
-    /// behind.
+    /// The sequence number of the last acknowledged write. The journal does not count while a write has waited too long
+    /// for the bucket.
     pub(super) fn acknowledged(&self, durable_sequence: u64) -> u64 {
         if self.memory.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
             durable_sequence

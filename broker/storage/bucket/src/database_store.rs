@@ -1,9 +1,9 @@
-//! The object store that SlateDB uses for a shard. It forwards requests to the bucket, and adds this:
+//! The object store of one SlateDB database, a *shard*. It forwards requests to the bucket, and adds this:
 //!
 //! - Listings skip deleted objects, see [`super::listing`].
 //! - Objects get checksums and are validated, see [`super::validation`].
-//! - Writes wake the compactor, and uploads count against its memory, see [`super::merges`].
-//! - Responses count as [`Progress`] of the shard's opening.
+//! - Writes wake SlateDB's *compactor*, which *merges* files, and uploads count against its memory.
+//! - Responses count as [`Progress`]: opening a shard times out only if the bucket stops responding.
 
 use std::fmt;
 use std::sync::Arc;
@@ -31,8 +31,11 @@ pub(super) struct DatabaseStore {
     store: Arc<dyn ObjectStore>,
     /// Whether listings start after the deleted objects. That helps only on S3, whose delete markers slow listings.
     lists_from_offset: bool,
+    /// The folder of the write-ahead log. Its objects are named by ascending ids, as are those of the next two.
     wal: Arc<NumberedFolder>,
+    /// The versions of SlateDB's list of files.
     manifests: Arc<NumberedFolder>,
+    /// The versions of the compactor's state.
     compactions: Arc<NumberedFolder>,
     /// Set only for an open shard, which runs merges.
     merges: Option<MergeHooks>,
@@ -54,6 +57,7 @@ impl DatabaseStore {
             store: bucket.store.clone(),
             lists_from_offset: bucket.url.get(..3).is_some_and(|scheme| scheme.eq_ignore_ascii_case("s3:")),
             wal: NumberedFolder::wal(bucket.store.clone(), shard),
+            // The boundary is the id up to which SlateDB's garbage collection has deleted a folder's objects.
             manifests: NumberedFolder::with_boundary(bucket.store.clone(), shard, "manifest"),
             compactions: NumberedFolder::with_boundary(bucket.store.clone(), shard, "compactions"),
             merges: None,
@@ -91,6 +95,7 @@ impl DatabaseStore {
     /// Handles a successful write: records a new write-ahead log id, or tells the compactor about new state.
     fn written(&self, location: &Path) {
         if location.prefix_matches(&self.wal.path) {
+            // The first write decides where listings of the folder start.
             self.wal.wal_written(location);
             let written_id = number(location).unwrap_or(0);
             self.wal_ids.send_modify(|highest_id| *highest_id = written_id.max(*highest_id));

@@ -1,7 +1,7 @@
 //! Tells missing batches from those that Kafka's compaction has removed, so that consumers never skip lost records.
 //!
-//! A *gap* is a range of offsets that no batch covers. What it means depends on the segment's *row*, its description in
-//! SlateDB:
+//! A partition is stored in a *shard*, a SlateDB database, with a *row* (a key and value) for each batch and segment.
+//! A *gap* is a range of offsets that no batch covers. What it means depends on what the segment's row says:
 //!
 //! - The segment was never compacted: records are lost. Even a mirrored topic has no gaps, because empty batches fill
 //!   them.
@@ -61,7 +61,7 @@ impl BucketPartitionHandle {
         let loaded_end = if has_all { end } else { None };
         for Gap { offsets: gap, batches_before } in find_gaps(from, &batches, loaded_end) {
             let Some(segment) = self.find_incomplete_segment(&gap).await? else {
-                // Compaction or a trim explains this gap.
+                // Compaction explains this gap, or a *trim*: the deletion of records below the log start.
                 continue;
             };
 
@@ -76,6 +76,7 @@ impl BucketPartitionHandle {
             return Ok(LoadedBatches { batches, has_all: false });
         }
 
+        // An earlier failure to read these offsets no longer counts as damage.
         self.shard.health.read_succeeded(self.partition.number, from, &batches);
         Ok(LoadedBatches { batches, has_all })
     }
@@ -129,6 +130,7 @@ impl BucketPartitionHandle {
 /// Whether a segment's bytes may be counted. Compacted topics are left out, because nearly all their segments would be
 /// read twice.
 fn is_countable(log: &PartitionLog, segment: &BucketSegment) -> bool {
+    // The class, a part of the batches' keys, shows whether they were written for a compacted topic.
     let expects_gaps = log.may_be_compacted() || segment.row.prefix.class == RetentionClass::COMPACTED;
     segment.row.compacted == Compacted::Unknown && !expects_gaps && segment.start >= log.log_start
 }

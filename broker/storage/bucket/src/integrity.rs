@@ -1,8 +1,10 @@
-//! Finds the missing objects that SlateDB would not notice. If all manifests are missing, SlateDB silently creates a
-//! new database. If an object of the write-ahead log is missing, it takes that hole for the end of the log.
+//! Finds the missing objects that SlateDB would not notice in a *shard*: a database that one broker, its *owner*, writes.
 //!
-//! A *fence* is the empty object that each new owner writes to the write-ahead log. The shard's *floor* is a writer
-//! epoch and a log object that the shard is known to have reached.
+//! If all *manifests* (the versions of its list of files) are missing, SlateDB silently creates a new database. If an
+//! object of the write-ahead log is missing, it takes that hole for the end of the log.
+//!
+//! Each new owner raises the *writer epoch* in the manifest, and writes an empty object, a *fence*, to the write-ahead
+//! log. The shard's *floor* is a separate object with an epoch and a log id that the shard is known to have reached.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -71,6 +73,7 @@ fn wal_names(ids: &RangeInclusive<u64>) -> String {
 
 /// Fails with `Corrupt` if opening the shard would lose writes.
 pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), StoreError> {
+    // The folder `compactions` has the state of SlateDB's *compactor*, which merges files.
     let (search_result, boundary_result) =
         tokio::join!(find_missing(bucket, shard), check_boundary(bucket, shard, "compactions"));
     match search_result? {
@@ -134,6 +137,7 @@ pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<M
 pub(super) async fn read_manifest(bucket: &Bucket, shard: u32) -> Result<Option<VersionedManifest>, StoreError> {
     let path = shard_path(bucket, shard);
     let admin = DatabaseStore::admin(bucket, &path);
+    // `catch_damage` turns a panic of SlateDB's decoders into an error.
     // The read's error is wrapped in `Ok`, so that an error of the boundary check takes precedence.
     let reading = catch_damage(admin.read_manifest(None)).map(Ok);
     let ((), manifest_result) = tokio::try_join!(check_boundary(bucket, shard, "manifest"), reading)?;
@@ -190,6 +194,7 @@ async fn search_wal(
     let is_whole_wal_lost = ids.is_empty() && has_compactor_run && !has_objects(bucket, &wal).await?;
 
     let first_needed_id = last_flushed_id.saturating_add(1);
+    // The floor and the manifest each name an id that the log has reached.
     let last_known_id = floor.wal_id.max(manifest.next_wal_sst_id().saturating_sub(1));
     let holes = holes(ids, first_needed_id, last_known_id);
     if !holes.is_empty() {

@@ -1,9 +1,11 @@
-//! Tracks the damage that a shard's owner has found, through failed reads and through a search for missing objects.
+//! Tracks the damage in *shards*: the SlateDB databases in the bucket, each written by one broker, its *owner*.
 //!
 //! - [`OfflineShards`] remembers the shards that could not be opened.
-//! - [`ShardHealth`] remembers the damage in an open shard.
-//! - [`Shard::search_regularly`] compares listings of the bucket with what the shard refers to: the files in its
-//!   manifest, and the data objects that have a *row* (a key in SlateDB). Both are grouped by key *prefix*.
+//! - [`ShardHealth`] remembers the failed reads and missing objects of an open shard.
+//! - [`Shard::search_regularly`] checks that the bucket lists all files and data objects that the shard refers to.
+//!
+//! SlateDB's *manifest* is the list of its files. A *data object* holds batches outside of SlateDB, and is described by
+//! a *row*: a key of SlateDB with its value. Files and data objects are grouped by *prefix*, the first bytes of a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +38,7 @@ const MAX_MISSING_OBJECTS: usize = 1_000;
 
 /// Rounds of garbage collection from one search to the next: an hour by default.
 const SEARCH_ROUNDS: u32 = 12;
-/// Pause before a damaged shard is opened again. An attempt may write a manifest and a fence.
+/// Pause before a damaged shard is opened again, because each attempt may write new objects to the bucket.
 const REOPEN_PAUSE: Duration = Duration::from_secs(10);
 
 /// The shards that a broker could not open because they are damaged.
@@ -172,7 +174,8 @@ impl Shard {
         self.context.health.missing.lock().clone()
     }
 
-    /// For shard 0: finds out, and remembers, whether it is empty although the cluster has had a catalog.
+    /// For shard 0, which stores the cluster's metadata (the *catalog*): finds out, and remembers, whether it is empty
+    /// although the cluster has had a catalog.
     pub async fn check_for_lost_catalog(&self) -> Result<bool, StoreError> {
         let is_lost = has_lost_catalog(&self.context.moves.bucket).await?;
         self.context.health.has_lost_catalog.store(is_lost, Ordering::Relaxed);
@@ -252,6 +255,7 @@ impl Shard {
         let last_durable_id = shard.objects.last_durable();
 
         let path = shard_path(bucket, self.number());
+        // SlateDB keeps its files in the folder `compacted`.
         let listed_files = list(&*bucket.store, &path.clone().join("compacted")).await?;
         let manifest_files = manifest.all_sst_views().map(|view| file_path(&path, view.sst.id));
         let mut missing: BTreeSet<_> =
@@ -333,19 +337,22 @@ impl Shard {
         Ok(ids)
     }
 
-    /// Writes the rows of partitions and segments, and the memtable, to new files, so that a repair loses nothing that
-    /// the owner still has in memory.
+    /// Writes the rows of partitions and segments, and SlateDB's write buffer, to new files, so that a repair loses
+    /// nothing that the owner still has in memory.
     pub async fn save_memory(&self) -> Result<(), StoreError> {
         {
             let partitions = self.context.registry.read();
+            // `sealed` has the partitions that have moved to another shard.
             for partition in partitions.by_id.values().chain(partitions.sealed.values()) {
                 let mut log = partition.log.lock();
-                // Segments below the log start are not written again, because a trim may be deleting their rows.
+                // Segments below the log start are not written again, because their rows may be being deleted.
                 let trimmed_count = log.closed_below(log.log_start).len();
                 let segment_ops =
                     log.segments[trimmed_count..].iter().map(|segment| segment.put_op(partition.number, log.moves));
+                // `aside` would keep the data, but detach it from the partition's id.
                 let partition_op = partition.put_op(&log, /* aside */ false);
                 let ops = segment_ops.chain([partition_op]).collect();
+                // The route says whether other brokers keep a copy of the write until the bucket has it.
                 self.context.send(ops, log.next_route(), WriteCallback::None)?;
             }
         }

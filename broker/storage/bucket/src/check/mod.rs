@@ -1,16 +1,16 @@
 //! Finds the missing and corrupt objects of a cluster, and the offsets that they make unreadable. It only reads.
 //!
-//! | step | where |
-//! | --- | --- |
-//! | floor, manifest, files and write-ahead log of a shard | [`snapshot`] |
-//! | its rows, block by block | [`cursor`] |
-//! | its partitions, and the loans that other shards need | [`headers`] |
-//! | the batches and pointers of each segment | [`segments`] |
+//! Each *shard* is checked separately: a SlateDB database with many partitions, written by one broker, its *owner*.
 //!
-//! A *row* is a key of SlateDB with its value. *Headers* are the rows that describe partitions and segments. Keys,
-//! files and data objects are grouped by *prefix*, see [`super::keys`].
-//! A shard's *floor* is an object that records how far its manifest and write-ahead log have got. A *loan* is the
-//! batches that a partition has left behind in a move to another shard, and still reads.
+//! | what is read | where |
+//! | --- | --- |
+//! | the shard's *manifest* (SlateDB's list of files), its files and its write-ahead log | [`snapshot`] |
+//! | its *rows*: the keys with their values | [`cursor`] |
+//! | its *headers*: the rows that describe partitions and segments | [`headers`] |
+//! | the batches of each segment, which are in rows or in separate *data objects* | [`segments`] |
+//!
+//! Files and data objects are grouped by *prefix*, the first bytes of a key. A partition that *moves* to another shard
+//! leaves its batches behind, so the check of a shard also needs the moved partitions of all others (`moved_rows`).
 //!
 //! Invariants:
 //!
@@ -49,7 +49,7 @@ const PARALLEL_READS: usize = 16;
 const PARALLEL_SHARDS: usize = 3;
 /// Failed reads in a row after which a check ends. A read also fails when an owner has just deleted the object.
 const MAX_ATTEMPTS: u32 = 6;
-/// The pause before the second scan. It gives writes that only a journal has acknowledged the time to reach the bucket.
+/// The pause before the second scan. It lets acknowledged writes that only brokers have so far reach the bucket.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,11 +93,11 @@ pub struct ShardReport {
     /// The offsets that a repair turns into gaps. In a compacted topic, they include the holes that compaction has left
     /// nearby.
     pub lost: Vec<PartitionOffsets>,
-    /// The offsets that are not served, because headers or a loan are incomplete. A repair brings back those that are
-    /// not also lost.
+    /// The offsets that are not served, because headers, or the batches left behind in a move, are incomplete. A repair
+    /// brings back those that are not also lost.
     pub offline: Vec<PartitionOffsets>,
     /// Records whose topic is no longer known. The `index` of their id is the partition's number in the shard. A repair
-    /// sets them aside: it keeps them, but they are not served.
+    /// keeps them, but they are not served.
     pub unnamed: Vec<PartitionOffsets>,
     /// Whether writes may be lost without a trace: the last records of any partition, or whole partitions.
     pub lacks_writes: bool,
@@ -175,7 +175,7 @@ async fn confirm_damage(bucket: &Bucket, checksums: bool, reports: &mut [ShardRe
     Ok(())
 }
 
-/// Checks one shard. The owner may delete files during a long scan. The scan then fails, and resumes in a new snapshot.
+/// Checks one shard. The owner may delete files during a long scan. The scan then fails, and resumes with the new files.
 pub(super) async fn check_shard(
     bucket: &Bucket,
     number: u32,
@@ -211,7 +211,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(read: im
     }
 }
 
-/// The numbers of the shards that have a folder or a floor in the bucket.
+/// The numbers of the shards that have a folder or a *floor*: a separate object that records how far a shard has got.
 async fn list_shards(bucket: &Bucket) -> Result<BTreeSet<u32>, StoreError> {
     let folders = bucket.store.list_with_delimiter(Some(&bucket.path("shards"))).await.map_err(unknown)?;
     let floors = list(&*bucket.store, &bucket.path("floors")).await?;
@@ -233,14 +233,14 @@ pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreE
         .await
 }
 
-/// The shard's partitions that have taken part in a move. Moves are numbered from 1.
+/// The shard's partitions that have taken part in a move, by shard and number in it. Moves are numbered from 1.
 async fn moved_rows_of(bucket: &Bucket, shard: u32) -> Result<MovedRows, StoreError> {
     let headers = retry(|| async { Headers::read(&Snapshot::read(bucket, shard).await?).await }).await?;
     let rows = headers.partitions.into_iter().filter(|(_, partition)| partition.row.moves.last() > 0);
     Ok(rows.map(|(number, partition)| (SegmentHome { shard, number }, partition)).collect())
 }
 
-/// The batches of the catalog that can be read, in order.
+/// The readable batches of the *catalog*, the log of the cluster's metadata, in order.
 pub fn read_catalog_batches(bucket: &Bucket) -> BoxFuture<'_, Result<Vec<Bytes>, StoreError>> {
     Box::pin(retry(move || scan_catalog(bucket)))
 }

@@ -1,7 +1,8 @@
-//! Compares the batches of a shard with its segments and its data objects.
+//! Finds the lost batches in each segment of a *shard*, a SlateDB database that holds many partitions.
 //!
-//! A *row* is a key of SlateDB with its value. Each batch has a row, keyed by its last offset, whose value is the batch
-//! or a *pointer* into a data object. *Headers* are the rows that describe partitions and segments.
+//! A *row* is a key of SlateDB with its value. Each batch has a row, keyed by its last offset. The value is the batch,
+//! or a *pointer* into a *data object*, which holds batches outside of SlateDB. *Headers* are the rows that describe
+//! partitions and segments.
 //!
 //! A *hole* is a range of offsets without a batch, which Kafka's compaction may have left. A *gap* is a range of
 //! offsets whose records count as lost.
@@ -9,8 +10,8 @@
 //! For example, the segment `0..30` has the batches `0..10` and `20..30`, so `10..20` is a hole. If the two batches add
 //! up to the size in the segment's row, compaction has removed the rest. If they are smaller, the hole is a gap.
 //!
-//! Keys, files and data objects are grouped by *prefix*. [`ShardScan::examine`] goes through the prefixes, and calls
-//! [`ShardScan::read_segment`] for each of their segments.
+//! Files and data objects are grouped by *prefix*, the first bytes of a key. [`ShardScan::examine`] goes through the
+//! prefixes, and calls [`ShardScan::read_segment`] for each of their segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -74,6 +75,7 @@ impl Readable {
 }
 
 impl ShardScan {
+    /// Prepares the scan of shard `number`. `moved` has the cluster's partitions that have moved between shards.
     pub(crate) async fn new(
         bucket: &Bucket,
         number: u32,
@@ -89,7 +91,7 @@ impl ShardScan {
         Ok(scan)
     }
 
-    /// All prefixes of records.
+    /// The prefixes in the write-ahead log, the files and the segments, except `META`, which has no batches.
     pub(crate) fn prefixes(&self) -> BTreeSet<SegmentPrefix> {
         let mut prefixes: BTreeSet<_> = self.shard.wal.keys().filter_map(|key| SegmentPrefix::parse(key)).collect();
         prefixes.extend(self.shard.files.keys());
@@ -105,6 +107,7 @@ impl ShardScan {
         let mut segments = Vec::new();
         for (&number, partition) in &self.headers.partitions {
             for &segment in &partition.segments {
+                // `home` is set if the batches stayed behind when the partition moved between shards.
                 let is_in_this_shard = segment.row.home.is_none();
                 if is_in_this_shard && segment.row.prefix == prefix && segment.row.bytes > 0 {
                     segments.push((number, segment));
@@ -145,7 +148,7 @@ impl ShardScan {
         report.unnamed.clear();
         for partition in self.headers.partitions.values() {
             let PartitionOffsets { id, offsets } = partition.offsets();
-            // A partition that is set aside keeps its data, but its id no longer refers to that data.
+            // With `aside`, the data is kept, but no longer belongs to the partition with this id.
             if !partition.row.aside {
                 report.ends.insert(id, offsets.end);
             }
@@ -185,7 +188,7 @@ impl ShardScan {
                 *position = keys::batch(prefix, number, segment.row.end);
             }
 
-            // The blocks after the last segment are checked too, because damage in them would make merges fail.
+            // The rest of the prefix is checked too, because damage there would stop SlateDB from merging its files.
             check_blocks_before(&mut cursor, &end).await?;
             *position = end;
         }
@@ -234,14 +237,15 @@ impl ShardScan {
 
         let has_wrong_size = self.has_wrong_size(&segment, from, found_bytes);
 
+        // A run is the consecutive rows that point into the same data object, or into none.
         let runs = rows.chunk_by(|(_, value), (_, next_value)| object_of(value) == object_of(next_value));
         // Finding the holes needs each batch's first offset, which a pointer does not have.
         let reads_objects = self.checksums || has_wrong_size;
         let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, reads_objects)).collect();
         let verdicts: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
 
-        // With damaged files, a compacted segment can have the right size by chance: lost tombstones bring old batches
-        // back.
+        // With damaged files, a compacted segment can have the right size by chance: if SlateDB's deletion markers are
+        // lost, old batches come back.
         let is_size_unreliable = self.shard.lacks_rows(prefix) && segment.row.compacted != Compacted::Never;
         let is_incomplete = has_wrong_size || is_size_unreliable;
         Ok(SegmentContent::new(rows, verdicts, from..segment.row.end, is_incomplete))
@@ -253,7 +257,7 @@ impl ShardScan {
         if self.has_known_damage(segment.row.prefix) {
             return found_bytes != segment.row.bytes;
         }
-        // After a trim the size proves nothing, because SlateDB's merges drop the batches below the log start.
+        // If the log starts within the segment, the size proves nothing: SlateDB drops the batches below the log start.
         let is_partly_trimmed = from > segment.start;
         !is_partly_trimmed && found_bytes < segment.row.bytes
     }
@@ -309,6 +313,7 @@ impl ShardScan {
 
         if verdicts.contains(&Readable::No) {
             let fault = if object_size.is_some() { Fault::Corrupt } else { Fault::Missing };
+            // With a prefix, the damage would count as a loss of SlateDB's rows.
             self.shard.note_without_prefix(path, fault);
         }
         Ok(verdicts)

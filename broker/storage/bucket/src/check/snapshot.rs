@@ -1,5 +1,4 @@
-//! A shard at one moment, as far as it can be read: its newest manifest, the files in it, and the write-ahead log after
-//! it.
+//! Reads what is left of a possibly damaged *shard*: a SlateDB database that one broker at a time, its *owner*, writes.
 //!
 //! SlateDB keeps a shard in these folders:
 //!
@@ -7,22 +6,15 @@
 //! | --- | --- |
 //! | `manifest` | numbered versions of the list of files |
 //! | `compactions` | numbered versions of the compactor's state |
-//! | `compacted` | the *files* (SSTs), each with *rows* (keys and values) of one key prefix |
+//! | `compacted` | the *files* (SSTs), each with the *rows* (keys and values) of one *prefix* (a key's first bytes) |
 //! | `wal` | the numbered objects of the write-ahead log |
 //! | `gc` | for the first two folders, the *boundary*: the number up to which versions are garbage |
 //!
 //! Unlike SlateDB, a snapshot does not fail at damage. It *notes* the object in [`Snapshot::damaged`], and continues
 //! with what is left. *Headers* are the rows under [`SegmentPrefix::META`], which describe partitions and segments.
 //!
-//! Two things can prove that the newest objects are lost: the boundaries, and the shard's *floor*, which is a writer
-//! epoch and a write-ahead log id that the shard is known to have reached.
-//!
-//! | `manifest` | `is_manifest_lost` | meaning | `files` come from |
-//! | --- | --- | --- | --- |
-//! | `Some` | no | the newest manifest, or an older one whose files and log are complete | the manifest |
-//! | `Some` | yes | the manifest is outdated, or cannot be relied on | the listing |
-//! | `None` | yes | no manifest can be read | the listing |
-//! | `None` | no | nothing shows that the shard has existed | nowhere |
+//! Two things can prove that the newest objects are lost: the boundaries, and the shard's *floor*. That is a separate
+//! object with a write-ahead log id and a *writer epoch* (SlateDB's count of owners) that the shard has reached.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -56,6 +48,14 @@ use super::{Fault, PARALLEL_READS};
 /// missing.
 const MAX_NAMED_HOLES: usize = 1_000;
 
+/// A shard at one moment: its newest manifest, the files in it, and the write-ahead log after it.
+///
+/// | `manifest` | `is_manifest_lost` | meaning | `files` come from |
+/// | --- | --- | --- | --- |
+/// | `Some` | no | the newest manifest, or an older one whose files and log are complete | the manifest |
+/// | `Some` | yes | the manifest is outdated, or cannot be relied on | the bucket's listing |
+/// | `None` | yes | no manifest can be read | the bucket's listing |
+/// | `None` | no | nothing shows that the shard has existed | nowhere |
 pub(crate) struct Snapshot {
     pub bucket: Bucket,
     pub number: u32,
@@ -145,8 +145,8 @@ impl Snapshot {
         }
     }
 
-    /// Reads the shard as the manifest `id` of a checkpoint describes it. The write-ahead log is not read, so the
-    /// checkpoint must have all its writes in files. Fails if the manifest is lost.
+    /// Reads the shard as the manifest `id` of a restore point describes it. The write-ahead log is not read, so the
+    /// restore point must have all its writes in files. Fails if the manifest is lost.
     pub(crate) async fn of_manifest(bucket: &Bucket, number: u32, id: u64) -> Result<Self, StoreError> {
         let files = list(&*bucket.store, &shard_path(bucket, number).join("compacted")).await?;
         let shard = Self::of_listing(bucket, number, id, files).await?;
@@ -267,7 +267,7 @@ impl Snapshot {
     /// Whether the bucket has all files of the manifest, and the whole write-ahead log after it.
     fn has_complete_manifest(&self, files: &BTreeMap<Path, ObjectMeta>, wal: &BTreeMap<u64, ObjectMeta>) -> bool {
         let Some(manifest) = &self.manifest else { return false };
-        // The manifest with which a repair locks the shard has another extractor name.
+        // A manifest names the *extractor*, which finds a key's prefix. A repair locks the shard by changing that name.
         let is_regular = manifest.segment_extractor_name() == Some(SegmentPrefixExtractor.name());
         is_regular
             && manifest.all_sst_views().all(|view| files.contains_key(&file_path(&self.path, view.sst.id)))
@@ -466,6 +466,7 @@ impl Snapshot {
     async fn add_listed_files(&mut self, listing: &BTreeMap<Path, ObjectMeta>) -> Result<(), StoreError> {
         for (path, meta) in listing {
             let Some(id) = stem(path) else { continue };
+            // `WindowStore` serves this one object, and reads ahead in it.
             let reader = SstReader::new(self.path.clone(), WindowStore::new(&self.bucket.store, meta), None, None);
             match decoded(reader.open(id)).await? {
                 Some(file) => self.add_file(StoredFile::new(SsTableId::new(id), file.info(), None, meta)),
@@ -526,6 +527,7 @@ impl Snapshot {
     /// Keeps the newest row of each key. Rows that the files have too are left out, except for headers: the log may be
     /// the only place where those survive.
     fn merge_wal_rows(&mut self, rows: Vec<RowEntry>) {
+        // SlateDB numbers its writes. The files have those up to this number.
         let flushed_sequence = self.manifest.as_ref().map_or(0, VersionedManifest::last_l0_seq);
         for row in rows {
             let is_header = SegmentPrefix::parse(&row.key) == Some(SegmentPrefix::META);
@@ -591,7 +593,7 @@ impl StoredFile {
         SegmentPrefix::parse(&self.first_key).unwrap_or(SegmentPrefix::META)
     }
 
-    /// Whether the file ends before its footer begins.
+    /// Whether the file ends before its footer, which follows the index and the statistics.
     fn is_truncated(&self) -> bool {
         let Some(SsTableHandle { info, .. }) = &self.handle else { return false };
         self.meta.size <= (info.index_offset + info.index_len).max(info.stats_offset + info.stats_len)

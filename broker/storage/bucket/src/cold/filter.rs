@@ -1,11 +1,12 @@
 //! A filter in each of SlateDB's files: the first and the last key of every partition in it.
 //!
-//! Each file has rows of all partitions, so its key range overlaps nearly every scan. Without the filter, a scan would
+//! Each file has keys of all partitions, so its key range overlaps nearly every scan. Without the filter, a scan would
 //! read a block of every file. Earlier releases ignore the filter, and their files have none.
 //!
-//! Format, for each partition: segment prefix and partition number (9 bytes), first offset (8), last offset (8).
+//! A batch's key is a *prefix* by which SlateDB groups files (5 bytes), a partition number (4) and an offset (8). The
+//! keys that describe *data objects*, which hold batches outside of SlateDB, have the same shape.
 //!
-//! Invariant: a filter never excludes a key of its file, tombstones included. An empty one excludes nothing.
+//! Invariant: a filter never excludes a key of its file, deleted keys included. An empty one excludes nothing.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Cold reads: records that are no longer in memory, and come from the bucket.
 //!
-//! A *load* is a background task that reads consecutive batches of one partition into memory, ahead of a consumer's
-//! fetches.
+//! A *shard* is a SlateDB database with many partitions. It stores each batch itself, or a *pointer* into a separate
+//! *data object*. A *load* is a background task that reads consecutive batches of one partition into memory, ahead of
+//! a consumer's fetches.
 //!
 //! | step | where |
 //! | --- | --- |
@@ -11,8 +12,8 @@
 //! | pointers are replaced by their batches | [`super::objects::read`] |
 //! | adjacent ranges of an object become one request, also for different partitions | [`queue`] |
 //!
-//! These steps have threads of their own, see [`runtime`]. Reads from [`super::tail`] use none of this, so they never
-//! wait for its limits.
+//! These steps have threads of their own, see [`runtime`]. The newest batches are still in memory, so their reads never
+//! wait for the limits here.
 
 pub(super) mod cache;
 pub(super) mod filter;
@@ -100,7 +101,7 @@ impl ColdReads {
         })
     }
 
-    /// The store for a shard's database: its reads of records count as cold reads.
+    /// Wraps the store of a shard's database, so that its reads of records are merged and limited like other cold reads.
     pub(super) fn queued_store(self: &Arc<Self>, store: Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore> {
         Arc::new(QueuedStore { queue: RangeQueue::new(store.clone(), self.clone()), store })
     }
@@ -179,6 +180,7 @@ pub(super) struct ShardReads {
     pub(super) broker: Arc<ColdReads>,
     /// The queue for reads of data objects.
     pub(super) queue: Arc<RangeQueue>,
+    /// The groups of files that were read recently, and whose filters were loaded into the cache for that.
     warmed: WarmedPrefixes,
 }
 
@@ -194,7 +196,7 @@ pub(super) fn scan_options(bytes: usize) -> ScanOptions {
     ScanOptions::default()
         .with_read_ahead_bytes(read_ahead)
         .with_max_fetch_tasks(bytes.div_ceil(read_ahead).clamp(1, MAX_FETCH_TASKS))
-        // Blocks are cached, because the first and the last one also have rows of the next scan, or of other
+        // Blocks are cached, because the first and the last one also have keys of the next scan, or of other
         // partitions.
         .with_cache_blocks(true)
 }

@@ -1,7 +1,7 @@
-//! Collects the ranges that cold reads need, and reads adjacent ones with one request.
+//! Collects the byte ranges that fetches need from objects in the bucket, and reads adjacent ones with one request.
 //!
-//! Files and data objects are sorted by partition, and a consumer reads many partitions at about the same place. So its
-//! small ranges are usually neighbours. Bytes that no read needs are never requested.
+//! The batches in an object are sorted by partition, and a consumer reads many partitions at about the same place. So
+//! its small ranges are usually neighbours. Bytes that no read needs are never requested.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -44,6 +44,7 @@ struct MergedRequest {
 
 pub(crate) struct RangeQueue {
     store: Arc<dyn ObjectStore>,
+    /// The permits for requests, and the threads, that all queues of the broker share.
     limits: Arc<ColdReads>,
     /// The ranges that are not requested yet. The read that adds the first one spawns the task that sends them all.
     queued: Mutex<Vec<QueuedRange>>,
@@ -159,6 +160,7 @@ async fn get_and_split(
     parts: &[Range<u64>],
 ) -> Result<(ObjectMeta, Vec<BytesMut>)> {
     let mut options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
+    // This selects a separate connection pool, so that urgent requests do not wait for background work.
     options.extensions.insert(BackgroundRequest);
     let result = store.get_opts(path, options).await?;
     Ok((result.meta.clone(), split_body(result, parts).await?))

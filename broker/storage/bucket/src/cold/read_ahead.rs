@@ -1,21 +1,21 @@
 //! Loads batches for consumers in the background, and keeps them until a fetch takes them.
 //!
-//! A *chunk* is the consecutive batches that one load reads. A load belongs to the partition, not to the fetch that
-//! started it, so it goes on when that fetch has to answer. *Inline* batches are stored in SlateDB, and not in data
-//! objects.
+//! A *load* reads consecutive batches, a *chunk*, from the bucket. It goes on when the fetch that started it has to
+//! answer. Each batch has a *row* (a key and value) in the partition's *shard*, a SlateDB database. The row has the
+//! batch itself (*inline*), or points into a separate *data object*.
 //!
 //! The life of a chunk:
 //!
 //! 1. [`BucketPartitionHandle::start_load`] adds it as `Loading`, and spawns its task, [`run_chunk`].
-//! 2. The task reserves memory, scans SlateDB for the batches' *rows* (a batch, or a pointer to it), and reads the data
-//!    objects. The chunk becomes `Loaded` or `Failed`, and the fetches that wait for it are woken.
+//! 2. The task reserves memory, scans the rows, and reads the data objects. The chunk becomes `Loaded` or `Failed`,
+//!    and the fetches that wait for it are woken.
 //! 3. Fetches take batches with [`BucketPartitionHandle::read_loaded`]. Once they have begun, the next chunk may be
 //!    loaded.
 //! 4. The task removes the chunk when it has been idle for a while, or sooner if other loads wait for memory.
 //!
 //! Chunks end where the partition's *tail* starts: its newest batches, which are in memory anyway.
 //!
-//! A consumer thus stays one chunk behind the loads. For example:
+//! A consumer stays one chunk behind the loads. For example:
 //!
 //! | fetch at offset | finds | load that it starts |
 //! | --- | --- | --- |
@@ -466,6 +466,7 @@ impl BucketPartitionHandle {
 
         let mut chunks = self.read_ahead.chunks.lock();
         let (reason, reached_offset) = chunks.read(from, tail_start, &read, &mut slice, waiter)?;
+        // `cold` tells the caller that the next batch comes from the bucket, and how far the loads are ahead.
         let cold = match reason {
             ReadEnd::Until => None,
             ReadEnd::Tail => {

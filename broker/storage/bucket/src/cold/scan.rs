@@ -1,11 +1,13 @@
-//! Finds the *rows* of a partition's batches in SlateDB. A row's key has the batch's last offset, and its value is the
-//! batch or a pointer into a data object.
+//! Finds the *rows* of a partition's batches in its *shard*, a SlateDB database. A row's key has the batch's last
+//! offset, and its value is the batch or a pointer into another object in the bucket.
 //!
 //! SlateDB starts to read every file that has rows of a scan before it returns the first row. So a scan ends at the
 //! offset that the wanted bytes are expected to reach, and another one follows if that was too early.
 //!
 //! A [`RowScan`] collects the rows of one read in *steps*. A step has one scan of SlateDB for each [`ScanRange`]:
-//! offsets whose rows are in the same shard, and have the same key *prefix*.
+//! offsets whose rows are in the same shard, and whose keys begin with the same bytes, the *prefix*.
+//!
+//! A partition that moves to another shard leaves its batches in the old one, their *home*.
 
 use std::ops::Range;
 
@@ -79,6 +81,7 @@ impl StoredRows {
     /// The last offset of the next batch, and the batch or a pointer to it.
     pub(crate) async fn next(&mut self) -> Result<Option<(Offset, Bytes)>, StoreError> {
         while let Some(row) = catch_damage(self.0.next()).await.map_err(read_error)? {
+            // Let other tasks run during a long scan.
             tokio::task::coop::consume_budget().await;
             if let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) {
                 return Ok(Some((last_offset, row.value)));
@@ -141,6 +144,7 @@ impl<'a> RowScan<'a> {
 
     fn plan_step(&self, bytes: usize, max_offsets: Offset) -> Result<ScanStep, StoreError> {
         let log = self.handle.partition.log.lock();
+        // Fails if the partition has failed, or was reopened since this handle was made.
         log.check_usable(self.handle.generation)?;
 
         let from = self.read.from;
@@ -172,6 +176,7 @@ impl<'a> RowScan<'a> {
     async fn scan_foreign(&mut self, home: SegmentHome, range: &ScanRange) -> Result<(), StoreError> {
         let mut from = range.from;
         while !self.is_full && from < range.until {
+            // A loan is the batches that the partition has left in `home`.
             let read = self.handle.read_loan(home, range.prefix, from..range.until, self.bytes_left());
             // If more rows follow, the page comes with the size of the next batch.
             let (rows, next_batch_len) = read.await?;

@@ -1,7 +1,7 @@
-//! The shard's side of a journal: brokers that keep its newest writes until the bucket has them.
+//! Connects a shard to its *journal*: other brokers, the *members*, keep its newest writes until the bucket has them.
 //!
-//! The cluster chooses these brokers, the journal's *members*. Their names are stored in a row of the shard's database,
-//! whose content only the cluster interprets.
+//! A *shard* is a SlateDB database that one broker at a time, its *owner*, writes. It numbers its writes in sequence.
+//! The members' names are stored in one of its *rows* (a key and value), whose content only the cluster interprets.
 //!
 //! A new owner takes over in this order:
 //!
@@ -67,7 +67,7 @@ pub trait JournalReader: Send + Sync + 'static {
     /// Returns the writes after the sequence number `last`, the last one in the bucket, each with its sequence number.
     /// The list has no gap, and may be empty.
     ///
-    /// `epoch` is the writer epoch of the new owner, and `members` the content of the row.
+    /// `epoch` is SlateDB's number for the new owner, and `members` the content of the row that names the members.
     fn read(
         &self,
         shard: u32,
@@ -144,9 +144,10 @@ pub(super) async fn recover(
         let (written_ms, ops) = decode_write(write).ok_or_else(|| {
             corrupt(format_args!("write {sequence} from a journal member of shard {shard} is damaged"))
         })?;
+        // This broker's later writes must not get an earlier timestamp.
         clock.observe(written_ms).map_err(|error| unknown(format_args!("shard {shard}: {error}")))?;
         headers.apply(&ops)?;
-        // A write is empty if it changed only partitions that the bucket acknowledges.
+        // A write is empty if it changed only partitions that bypass the journal.
         if !ops.is_empty() {
             db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await.map_err(recovery_error)?;
         }

@@ -1,4 +1,5 @@
-//! A shorter form of a journal's writes, for the network between zones.
+//! Shortens writes for the network between zones. They are sent to the *journal members*: other brokers that keep them
+//! until the bucket has them.
 //!
 //! A *write* is a list of *changes*. Each change puts or deletes one *row*: a key of SlateDB with its value.
 //!
@@ -41,6 +42,7 @@ const FIELDS_IN_GROUP: usize = 8;
 /// A kind of number that occurs several times in a write.
 #[derive(Clone, Copy)]
 enum Quantity {
+    /// The first five bytes of a batch's key, by which SlateDB groups its files.
     Prefix,
     Partition,
     Offset,
@@ -208,7 +210,8 @@ impl LastValues {
     }
 }
 
-/// One change in the result of [`super::encode_write`].
+/// One change of an *encoded* write, the form before packing: the time (8 bytes), and then for each change the two
+/// lengths (4 bytes each) and the row.
 struct Change<'a> {
     key_len: usize,
     /// The length of the value, or [`DELETED`] if the change deletes the key.
