@@ -1,7 +1,7 @@
 //! Finds the subschemas that apply to a property or an item, and compares the reader's with the writer's.
 //!
-//! The *reader's* schema has to accept all values that the *writer's* schema allows. The writer comes as a [`Constraint`],
-//! whose `node` is its schema for the object or array.
+//! The *reader's* schema has to accept all values that the *writer's* schema allows. A `Node` is a schema or a subschema.
+//! The writer comes as a [`Constraint`], whose `node` is its schema for the object or array.
 //!
 //! A *member* is a property of an object or an item of an array. It is not always known which patterns a property's name matches,
 //! so the writer's subschemas for a member are split into [`Case`]s. The reader has to accept the member in each case.
@@ -10,9 +10,11 @@
 //! `age` has one case: it is a string. A property of unknown name has two: it matches `^a` and is a string, or it is an
 //! integer.
 //!
-//! The checks return the problems that they find, so an empty list means "compatible". [`all_of`] passes if every check does,
-//! and [`any_of`] if one does. Calls of `spend` and `hold` only charge the request's budget for work and memory, and
-//! `scoped` gives the held memory back.
+//! A check returns the problems that it finds at `path`, so an empty list means "compatible". [`all_of`] passes if every
+//! check does, and [`any_of`] if one does.
+//!
+//! A request has a *budget* of memory and of work, which is counted in *steps*. `hold(n)` charges it for `n` entries of a
+//! temporary list, and `scoped` gives their memory back when its closure ends.
 
 use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, any_of};
 use super::node::Node;
@@ -51,6 +53,19 @@ impl Name<'_, '_> {
     fn is_assumed_to_miss(self, pattern: &str) -> bool {
         self.misses.iter().any(|schema| schema.keyword("patternProperties").get(pattern).is_some())
     }
+
+    /// The work of finding the subschemas for this name, apart from testing patterns.
+    fn lookup_steps(self) -> usize {
+        let name_bytes = self.text.map_or(0, str::len);
+        PROPERTY_LOOKUP_STEPS + name_bytes / BYTES_PER_LOOKUP_STEP
+    }
+
+    /// The work of comparing a pattern with `matches`, and of looking it up in each of `misses`.
+    fn assumption_steps(self, pattern: &str) -> usize {
+        let comparisons = 1 + self.misses.len();
+        let steps_per_comparison = 1 + pattern.len() / BYTES_PER_HASH_STEP;
+        comparisons * steps_per_comparison
+    }
 }
 
 impl Member<'_, '_> {
@@ -80,8 +95,15 @@ pub(super) struct Case<'a> {
     pub(super) schemas: Vec<Node<'a>>,
     /// A pattern that the name matches in this case.
     pub(super) pattern: Option<&'a str>,
-    /// The conditions that the whole object or array meets in this case.
+    /// The conditions that the whole object or array meets in this case, such as "it satisfies the schema of `if`".
     pub(super) guards: Vec<Guard<'a>>,
+}
+
+impl<'a> Case<'a> {
+    /// The case in which nothing is known but that the member satisfies these subschemas.
+    pub(super) fn satisfying(schemas: Vec<Node<'a>>) -> Self {
+        Self { schemas, ..Self::default() }
+    }
 }
 
 impl<'a> Applying<'a> {
@@ -90,19 +112,19 @@ impl<'a> Applying<'a> {
         !self.certain.is_empty() || self.additional.is_some()
     }
 
-    /// Lists the cases: a single one if subschemas are certain to apply, or else one for each possible pattern, and one in which no
-    /// pattern matches. That last case has the schema of `additionalProperties`, or else `otherwise`. Without either, it is left out.
+    /// Lists the cases. `otherwise` is the schema for a member to which no subschema applies. `None` leaves that case out.
     pub(super) fn cases(self, otherwise: Option<Node<'a>>) -> Vec<Case<'a>> {
         if !self.certain.is_empty() {
-            return vec![Case { schemas: self.certain, ..Case::default() }];
+            return vec![Case::satisfying(self.certain)];
         }
 
         let mut cases = Vec::new();
         for (pattern, schema) in self.possible {
-            cases.push(Case { schemas: vec![schema], pattern: Some(pattern), ..Case::default() });
+            cases.push(Case { pattern: Some(pattern), ..Case::satisfying(vec![schema]) });
         }
+        // In the last case, no pattern matches.
         if let Some(schema) = self.additional.or(otherwise) {
-            cases.push(Case { schemas: vec![schema], ..Case::default() });
+            cases.push(Case::satisfying(vec![schema]));
         }
         cases
     }
@@ -113,27 +135,27 @@ impl<'a> Comparison<'a> {
     pub(super) fn applying(&mut self, schema: Node<'a>, member: Member<'a, '_>) -> Result<Applying<'a>, SchemaError> {
         match member {
             Member::Property(name) => self.applying_to_property(schema, name),
-            Member::Item(index) => {
-                self.hold(1)?;
-                let mut applying = Applying::default();
-                if let Some(subschema) = item_schema(schema, index) {
-                    applying.certain = vec![subschema];
-                }
-                Ok(applying)
-            }
+            Member::Item(index) => self.applying_to_item(schema, index),
+        }
+    }
+
+    fn applying_to_item(&mut self, schema: Node<'a>, index: usize) -> Result<Applying<'a>, SchemaError> {
+        self.hold(1)?;
+        match item_schema(schema, index) {
+            Some(subschema) => Ok(Applying { certain: vec![subschema], ..Applying::default() }),
+            None => Ok(Applying::default()),
         }
     }
 
     fn applying_to_property(&mut self, schema: Node<'a>, name: Name<'a, '_>) -> Result<Applying<'a>, SchemaError> {
-        let name_bytes = name.text.map_or(0, str::len);
-        self.budget.spend(PROPERTY_LOOKUP_STEPS + name_bytes / BYTES_PER_LOOKUP_STEP)?;
+        self.budget.spend(name.lookup_steps())?;
 
         let mut certain = Vec::new();
         if let Some(text) = name.text
             && let Some(declared) = schema.keyword("properties").get(text)
         {
-            let declared_subschema = schema.with(declared);
-            certain.push(declared_subschema);
+            // `with` makes a `Node` of JSON that is nested in the schema.
+            certain.push(schema.with(declared));
         }
         let mut possible = Vec::new();
         for (pattern, subschema) in schema.entries("patternProperties") {
@@ -151,9 +173,7 @@ impl<'a> Comparison<'a> {
 
     /// Whether a name matches a pattern. The assumptions about the name decide first, and then its text.
     fn matches(&mut self, name: Name<'a, '_>, pattern: &'a str) -> Result<Match, SchemaError> {
-        // The pattern is compared with `name.matches`, and looked up in each of `name.misses`.
-        let comparisons = 1 + name.misses.len();
-        self.budget.spend(comparisons * (1 + pattern.len() / BYTES_PER_HASH_STEP))?;
+        self.budget.spend(name.assumption_steps(pattern))?;
 
         if name.is_assumed_to_match(pattern) {
             return Ok(Match::Yes);
@@ -167,12 +187,11 @@ impl<'a> Comparison<'a> {
         }
 
         // The text is unknown. But a name that is assumed to match `^a`, for example, cannot also match `^b`.
-        if let Some(assumed_pattern) = name.matches
-            && !self.patterns.may_overlap(assumed_pattern, pattern)?
-        {
-            return Ok(Match::No);
-        }
-        Ok(Match::Maybe)
+        let may_match = match name.matches {
+            Some(assumed_pattern) => self.patterns.may_overlap(assumed_pattern, pattern)?,
+            None => true,
+        };
+        Ok(if may_match { Match::Maybe } else { Match::No })
     }
 
     /// Checks that every value that the writer allows for a member satisfies `reader_schema`.
@@ -192,6 +211,7 @@ impl<'a> Comparison<'a> {
 
     /// Checks one case. The member satisfies all of the case's subschemas, so it is enough if one of them fits the reader.
     pub(super) fn case(&mut self, reader_schema: Node<'a>, case: &Case<'a>, path: &str) -> Checked {
+        // `Self::schemas` is the full comparison of a reader's subschema with a writer's.
         let comparisons = case.schemas.iter().map(|writer_schema| self.schemas(reader_schema, *writer_schema, path));
         any_of(comparisons)
     }
@@ -212,11 +232,11 @@ impl<'a> Comparison<'a> {
                 return Ok(problems);
             }
 
-            // A schema with `unevaluatedProperties` or `unevaluatedItems`, a *closing* schema, may apply to the same value
-            // and forbid what has just failed. Then its cases decide.
+            // `closing` is the writer's nearest schema for the same value with `unevaluatedProperties` or `unevaluatedItems`.
+            // It may forbid the values that have just failed, so check again with only the cases that it allows.
             let Some(closing) = writer.closing else { return Ok(problems) };
-            let cases = this.cases_within(closing, writer.node, member)?;
-            all_of(cases.iter().map(|case| check(this, case)))
+            let closing_cases = this.cases_within(closing, writer.node, member)?;
+            all_of(closing_cases.iter().map(|case| check(this, case)))
         })
     }
 }

@@ -1,4 +1,6 @@
 //! JSON Schema, from draft 4 to 2020-12. Without `$schema` it is draft 7, as in Confluent's registry.
+//!
+//! A `Budget` limits the work and the memory that one request may use.
 
 mod by_keyword;
 mod compatibility;
@@ -32,6 +34,7 @@ pub(crate) struct JsonSchema {
     pub(crate) text: String,
     /// The schema's text with sorted keys.
     pub(crate) normalized: String,
+    /// The parsed JSON of the schema itself (the *main document*), and of the other schemas that it refers to.
     documents: Arc<Documents>,
     /// The validator for records, which is built at its first use.
     validator: OnceLock<Result<Validator, SchemaError>>,
@@ -40,21 +43,23 @@ pub(crate) struct JsonSchema {
 impl JsonSchema {
     pub(crate) fn parse(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
         let root = documents::parse(text, budget)?;
-        // Room for the two texts of the schema, whose buffers may grow to twice their length.
-        budget.reserve(4 * text.len())?;
+        budget.reserve(memory_for_texts(text))?;
         if !root.is_object() && !root.is_boolean() {
             return Err(SchemaError::new("a JSON Schema must be an object, true or false"));
         }
 
+        // Parsed objects keep their keys sorted.
         let normalized = root.to_string();
         let documents = Arc::new(Documents::new(root, references, budget)?);
         Ok(Self { text: without_whitespace(text), normalized, documents, validator: OnceLock::new() })
     }
 
+    /// The draft that `$schema` names, or else draft 7.
     fn dialect(&self) -> Dialect {
         Dialect::declared_by(self.documents.main_document()).unwrap_or(Dialect::Draft7)
     }
 
+    /// Checks the schema itself: it has to follow the rules of its draft, and its `$ref`s need targets.
     pub(crate) fn validate(&self, budget: &Budget) -> Result<(), SchemaError> {
         validity::check(self.documents.root(Dialect::Draft7), self.dialect(), budget)
     }
@@ -64,6 +69,7 @@ impl JsonSchema {
             Ok(validator) => validator,
             Err(error) => return Err(error.clone()),
         };
+        // `masked` leaves the offending value out of the message.
         validator
             .validate(record)
             .map_err(|error| SchemaError::new(format!("#{}: {}", error.instance_path(), error.masked())))
@@ -84,8 +90,15 @@ struct ReferenceRetriever(Arc<Documents>);
 
 impl Retrieve for ReferenceRetriever {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
-        Ok(self.0.resource(uri.as_str()).ok_or("it is not among the schema's references")?.clone())
+        let target = self.0.resource(uri.as_str()).ok_or("it is not among the schema's references")?;
+        Ok(target.clone())
     }
+}
+
+/// The bytes for the fields `text` and `normalized`, whose buffers may each grow to twice the length of the source.
+fn memory_for_texts(source: &str) -> usize {
+    let bytes_per_buffer = 2 * source.len();
+    2 * bytes_per_buffer
 }
 
 fn without_whitespace(json: &str) -> String {

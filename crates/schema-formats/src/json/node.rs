@@ -1,4 +1,10 @@
-//! A subschema: its keywords as its draft reads them, and the targets of its references.
+//! A subschema of a JSON Schema: its keywords as its draft reads them, and the targets of its references.
+//!
+//! - A *document* is the whole JSON of the schema (the *main* document), or of another schema that it refers to.
+//! - An *anchor* names a subschema, so that `"$ref": "#name"` can find it.
+//! - A `Place` locates a subschema by its document and a JSON pointer.
+//! - A `Dialect` is a draft of JSON Schema, or `AllKeywords`, in which the keywords of all drafts count.
+//! - The `Budget` limits the work of a request, which is counted in *steps*.
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -9,6 +15,7 @@ use super::scalars;
 use crate::{Budget, SchemaError};
 
 pub(super) const REFERENCE_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
+/// The keywords that say what else an object needs if it has a certain property.
 pub(super) const DEPENDENCIES: [&str; 3] = ["dependencies", "dependentRequired", "dependentSchemas"];
 
 /// Following a JSON pointer or joining URLs costs one step for this many bytes.
@@ -48,8 +55,10 @@ impl<'a> Node<'a> {
 
     /// The node for a value inside this schema. An `$id` that is not an anchor begins a new resource.
     pub(super) fn with(self, value: &'a Value) -> Self {
-        if value["$id"].as_str().is_some_and(|id| !id.starts_with('#')) {
-            Self { value, resource: value, dialect: Dialect::declared_by(value).unwrap_or(self.dialect), ..self }
+        let begins_resource = value["$id"].as_str().is_some_and(|id| !id.starts_with('#'));
+        if begins_resource {
+            let dialect = Dialect::declared_by(value).unwrap_or(self.dialect);
+            Self { value, resource: value, dialect, ..self }
         } else {
             Self { value, ..self }
         }
@@ -116,25 +125,25 @@ impl<'a> Node<'a> {
         DEPENDENCIES.into_iter().flat_map(move |keyword| self.entries(keyword))
     }
 
-    /// The schema of `contains`, in the drafts where the items that satisfy it count as evaluated.
+    /// The schema of `contains`, in the drafts where the items that satisfy it are exempt from `unevaluatedItems`.
     pub(super) fn evaluating_contains(self) -> Option<Self> {
         if self.dialect >= Dialect::Draft2020 { self.child("contains") } else { None }
     }
 
     /// Whether this schema declares no draft, and has keywords that draft 7 would ignore.
     pub(super) fn depends_on_draft(self) -> bool {
-        let others = REFERENCE_KEYWORDS.into_iter().chain(["minContains", "maxContains"]);
-        let mut keywords = scalars::assertions().chain(APPLICATORS).chain(others);
-        self.dialect == Dialect::AllKeywords
-            && keywords.any(|keyword| self.get(keyword).is_some() && !Dialect::Draft7.applies(keyword, self.value))
+        let declares_no_draft = self.dialect == Dialect::AllKeywords;
+        let is_ignored_by_draft_7 = |keyword: &str| !Dialect::Draft7.applies(keyword, self.value);
+        declares_no_draft
+            && validating_keywords().any(|keyword| self.get(keyword).is_some() && is_ignored_by_draft_7(keyword))
     }
 
     /// The schemas that one of [`REFERENCE_KEYWORDS`] can refer to. The list is empty for a missing or unresolved reference. A
     /// dynamic reference can have several targets, because its target depends on the path by which a validator gets here.
     pub(super) fn targets(self, keyword: &str, budget: &Budget) -> Result<Vec<Self>, SchemaError> {
         let Some(reference) = self.keyword(keyword).as_str() else { return Ok(Vec::new()) };
-        // Resolving decodes the reference and follows it, so the work grows with its length.
-        budget.spend(5 + reference.len() / 2)?;
+        budget.spend(reference_steps(reference))?;
+        // The static target is the one that a plain `$ref` would have.
         let Some(static_target) = self.resolve(reference, budget)? else { return Ok(Vec::new()) };
 
         let fragment = reference.split_once('#').map_or("", |(_, fragment)| fragment);
@@ -153,12 +162,13 @@ impl<'a> Node<'a> {
     /// The subschemas with this dynamic anchor that a validator may choose. A validator takes the anchor in the outermost resource
     /// that it has entered. It always enters the main document first, so an anchor there is the only candidate.
     fn dynamic_targets(self, anchor: &str, budget: &Budget) -> Result<Vec<Self>, SchemaError> {
-        let root = self.documents.main_document();
+        let main_document = self.documents.main_document();
         let mut candidates = Vec::new();
         let Some(places) = self.documents.dynamic_anchors.get(anchor) else { return Ok(candidates) };
         for place in places {
             let Some(node) = self.at(place, budget)? else { continue };
-            if address(node.resource) == address(root) {
+            let is_in_outermost_resource = address(node.resource) == address(main_document);
+            if is_in_outermost_resource {
                 return Ok(vec![node]);
             }
             candidates.push(node);
@@ -169,26 +179,30 @@ impl<'a> Node<'a> {
     /// Finds the target of `url#fragment`, where the fragment is a JSON pointer or an anchor. `None` if there is no such schema.
     fn resolve(self, reference: &str, budget: &Budget) -> Result<Option<Self>, SchemaError> {
         let (url, fragment) = reference.split_once('#').unwrap_or((reference, ""));
-        let base = if url.is_empty() {
-            self.with(self.resource)
-        } else if let Some(place) = self.place_of(url, budget)?
-            && let Some(node) = self.at(place, budget)?
-        {
-            node
-        } else {
-            return Ok(None);
-        };
+        let Some(resource) = self.resource_named(url, budget)? else { return Ok(None) };
 
         let fragment = percent_decode_str(fragment).decode_utf8_lossy();
-        let document = self.root_of(base.document);
+        let document = self.root_of(resource.document);
         // A fragment that the resource lacks is looked up in its document: generated schemas often give ids to subschemas, and still
         // mean the whole document by `#`.
-        if fragment.is_empty() || fragment.starts_with('/') {
-            return Ok(base.descend(&fragment).or_else(|| document.descend(&fragment)));
+        let is_pointer = fragment.is_empty() || fragment.starts_with('/');
+        if is_pointer {
+            return Ok(resource.descend(&fragment).or_else(|| document.descend(&fragment)));
         }
 
-        let anchor = |node: Self| self.documents.anchors.get(&AnchorKey::new(node.value, &fragment));
-        match anchor(base).or_else(|| anchor(document)) {
+        let anchor_in = |scope: Self| self.documents.anchors.get(&AnchorKey::new(scope.value, &fragment));
+        match anchor_in(resource).or_else(|| anchor_in(document)) {
+            Some(place) => self.at(place, budget),
+            None => Ok(None),
+        }
+    }
+
+    /// The schema that the part of a reference before `#` names. An empty URL means this node's own resource.
+    fn resource_named(self, url: &str, budget: &Budget) -> Result<Option<Self>, SchemaError> {
+        if url.is_empty() {
+            return Ok(Some(self.with(self.resource)));
+        }
+        match self.place_of(url, budget)? {
             Some(place) => self.at(place, budget),
             None => Ok(None),
         }
@@ -199,7 +213,7 @@ impl<'a> Node<'a> {
         let id = self.resource["$id"].as_str();
         let name = self.documents.names[self.document].as_str();
         for base in [id, Some(name)].into_iter().flatten() {
-            budget.spend(base.len() / BYTES_PER_PATH_STEP)?;
+            budget.spend(joining_steps(base))?;
             if let Some(place) = self.documents.urls.get(&joined(base, url)) {
                 return Ok(Some(place));
             }
@@ -213,11 +227,11 @@ impl<'a> Node<'a> {
 
     /// The node at a place in any of the documents.
     fn at(self, place: &Place, budget: &Budget) -> Result<Option<Self>, SchemaError> {
-        budget.spend(2 + place.pointer.len() / BYTES_PER_PATH_STEP)?;
+        budget.spend(pointer_steps(&place.pointer))?;
         Ok(self.root_of(place.document).descend(&place.pointer))
     }
 
-    /// Follows a JSON pointer. It goes step by step, because each `$id` on the way begins a new resource.
+    /// Follows a JSON pointer. It visits every segment, because each `$id` on the way begins a new resource.
     fn descend(self, pointer: &str) -> Option<Self> {
         let mut node = self;
         for segment in pointer.split('/').skip(1) {
@@ -231,6 +245,29 @@ impl<'a> Node<'a> {
         }
         Some(node)
     }
+}
+
+/// The keywords that decide whether a value is valid. `assertions` restrict the value, and `APPLICATORS` hold subschemas.
+fn validating_keywords() -> impl Iterator<Item = &'static str> {
+    scalars::assertions().chain(APPLICATORS).chain(REFERENCE_KEYWORDS).chain(["minContains", "maxContains"])
+}
+
+/// The work of decoding a reference and following it.
+fn reference_steps(reference: &str) -> usize {
+    const FIXED_STEPS: usize = 5;
+    const BYTES_PER_STEP: usize = 2;
+    FIXED_STEPS + reference.len() / BYTES_PER_STEP
+}
+
+/// The work of following a JSON pointer from the root of a document.
+fn pointer_steps(pointer: &str) -> usize {
+    const FIXED_STEPS: usize = 2;
+    FIXED_STEPS + pointer.len() / BYTES_PER_PATH_STEP
+}
+
+/// The work of resolving a relative URL against `base`.
+fn joining_steps(base: &str) -> usize {
+    base.len() / BYTES_PER_PATH_STEP
 }
 
 /// Resolves a relative URL against the folder of `base`.

@@ -1,10 +1,11 @@
-//! Compatibility of the keywords without subschemas: types, listed values (`enum` and `const`) and limits.
+//! Compatibility of JSON Schema's keywords without subschemas: types, listed values (`enum` and `const`) and limits.
 //!
 //! [`compare`] checks that the *reader's* schema accepts all values that the *writer's* schema allows. A reader with
 //! `"maximum": 5` is stricter than a writer with `"maximum": 10`, so it is incompatible. [`accepts`] and
 //! [`is_within_limits`] check a single value against one schema.
 //!
-//! For a keyword that a schema lacks, [`Node::get`] returns `None`, and [`Node::keyword`] returns JSON's null.
+//! A `Node` is a schema or a subschema. For a keyword that it lacks, [`Node::get`] returns `None`, and [`Node::keyword`]
+//! returns JSON's null.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -37,6 +38,7 @@ impl Types {
 
     /// The types that the schema's `type` allows and, if it lists its values, that one of those values has.
     pub(super) fn of_schema(schema: Node<'_>) -> Self {
+        // The schema `false` allows no value.
         if *schema.value == false {
             return Self::NONE;
         }
@@ -50,7 +52,7 @@ impl Types {
             Some(values) => values.iter().map(Self::of_value).fold(Self::NONE, Self::union),
             None => Self::ALL,
         };
-        Self(declared_types.0 & listed_types.0)
+        declared_types.intersection(listed_types)
     }
 
     fn named(name: &Value) -> Self {
@@ -68,6 +70,10 @@ impl Types {
 
     fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
+    }
+
+    fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
     }
 
     pub(super) fn of_value(value: &Value) -> Self {
@@ -198,10 +204,12 @@ const ASSERTIONS: [&str; 25] = [
     "uniqueItems",
 ];
 
+/// The keywords that restrict values: those of `ASSERTIONS` and of `SIZES`.
 pub(super) fn assertions() -> impl Iterator<Item = &'static str> {
     ASSERTIONS.into_iter().chain(SIZES.into_iter().flat_map(|size| [size.min, size.max]))
 }
 
+/// Whether the schema restricts values by itself: it is `false`, or has one of the keywords of `assertions`.
 pub(super) fn has_assertions(node: Node<'_>) -> bool {
     *node.value == false || (node.value.is_object() && assertions().any(|keyword| node.get(keyword).is_some()))
 }
@@ -211,7 +219,8 @@ pub(super) fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
     schema.get("const").map(std::slice::from_ref).or(schema.keyword("enum").as_array().map(Vec::as_slice))
 }
 
-/// The work of hashing, comparing or printing a value, in the steps that a [`Budget`](crate::Budget) counts.
+/// The work of hashing, comparing or printing a value, in *steps*: the unit in which the work of a request is limited.
+/// Each nested value takes one step, and long texts take more.
 pub(super) fn weight(value: &Value) -> usize {
     1 + match value {
         Value::String(text) => text.len() / BYTES_PER_HASH_STEP,
@@ -234,7 +243,7 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, types: Types) ->
     compare(reader, writer, types, "").is_empty()
 }
 
-/// Compares the keywords that apply to `types`.
+/// Lists the ways in which the reader is stricter than the writer for values of these `types`. `path` is for the messages.
 pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &str) -> Problems {
     let mut problems = Problems::new();
     for keyword in stricter_keywords(reader, writer, types) {
@@ -264,6 +273,7 @@ fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'
     if types.has(Types::ARRAY) && *reader.keyword("uniqueItems") == true && differs("uniqueItems") {
         keywords.push("uniqueItems");
     }
+    // A writer's multiples of 6 suit a reader that wants multiples of 3, but not the other way round.
     if types.has(Types::NUMBER) && !is_multiple(writer.keyword("multipleOf"), reader.keyword("multipleOf")) {
         keywords.push("multipleOf");
     }
@@ -278,24 +288,22 @@ fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'
     }
 
     if types.has(Types::NUMBER) {
-        for side in BOUNDS {
-            let reader_bound = bound(reader, side);
-            if reader_bound.is_stricter_than(bound(writer, side), side) {
-                let keyword =
-                    if reader_bound.is_exclusive { side.exclusive_keyword() } else { side.inclusive_keyword() };
-                keywords.push(keyword);
-            }
-        }
+        keywords.extend(BOUNDS.into_iter().filter_map(|side| stricter_bound_keyword(reader, writer, side)));
     }
     keywords
 }
 
+/// The keyword of the reader's minimum or maximum, if that is stricter than the writer's.
+fn stricter_bound_keyword(reader: Node<'_>, writer: Node<'_>, side: Side) -> Option<&'static str> {
+    let reader_bound = bound(reader, side);
+    let writer_bound = bound(writer, side);
+    let keyword = if reader_bound.is_exclusive { side.exclusive_keyword() } else { side.inclusive_keyword() };
+    reader_bound.is_stricter_than(writer_bound, side).then_some(keyword)
+}
+
 /// Whether a value satisfies the keywords without subschemas, apart from `type`. `None` if that is not certain.
 pub(super) fn accepts(schema: Node<'_>, value: &Value) -> Option<bool> {
-    // Large or fractional numbers may be rounded in a comparison. The keywords for arrays and objects are not checked here.
-    let is_small_integer = value.as_i64().is_some_and(|integer| i32::try_from(integer).is_ok());
-    let is_exact = is_small_integer || matches!(value, Value::Null | Value::Bool(_) | Value::String(_));
-    if !is_exact {
+    if !can_be_checked_exactly(value) {
         return None;
     }
     if !is_within_limits(schema, value) {
@@ -305,6 +313,16 @@ pub(super) fn accepts(schema: Node<'_>, value: &Value) -> Option<bool> {
     // Patterns are not evaluated here.
     let has_pattern = value.is_string() && schema.get("pattern").is_some();
     if has_pattern { None } else { Some(true) }
+}
+
+fn can_be_checked_exactly(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(_) | Value::String(_) => true,
+        // Large or fractional numbers may be rounded in a comparison.
+        Value::Number(number) => number.as_i64().is_some_and(|integer| i32::try_from(integer).is_ok()),
+        // `is_within_limits` does not check the keywords for arrays and objects.
+        Value::Array(_) | Value::Object(_) => false,
+    }
 }
 
 /// Whether a value satisfies the lists of values, and the limits of numbers and of lengths.
@@ -321,6 +339,7 @@ fn has_allowed_length(schema: Node<'_>, text: &str) -> bool {
 }
 
 fn is_allowed_number(schema: Node<'_>, number: f64) -> bool {
+    // `is_multiple` handles only positive numbers. Zero is a multiple of everything, and the sign does not matter.
     let meets_multiple_of = number == 0.0 || is_multiple(&number.abs().into(), schema.keyword("multipleOf"));
     meets_multiple_of && BOUNDS.into_iter().all(|side| is_within_bound(schema, side, number))
 }
@@ -440,6 +459,7 @@ fn decimal(number: &Value) -> Option<Scientific> {
         return Some(Scientific { digits: integer.into(), exponent: 0 });
     }
 
+    // 12.5 is printed as `1.25e1`. Dropping the point lowers the exponent by the two digits after it: 125e-1.
     let text = format!("{float:e}");
     let (mantissa, exponent) = text.split_once('e')?;
     let fraction_length = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i32);

@@ -17,15 +17,15 @@
 //! - An evaluator *evaluates* the members for which it has a subschema: `then` evaluates `b`.
 //! - It does so only if its *guards* hold. `then` has the guard that `if` holds, and `allOf` has none.
 //!
-//! The *reader's* schema has to accept all values that the *writer's* schema allows. This is checked member by member. The writer may
-//! allow a member in several ways, its [`Case`]s. In each case, either the member satisfies the subschema of the reader's keyword,
-//! or one of the reader's evaluators is sure to evaluate it.
+//! The *reader's* schema has to accept all values that the *writer's* schema allows. This is checked member by member. A [`Case`]
+//! is one way in which the writer allows a member. In each case, the member has to satisfy the reader's `unevaluated…`
+//! subschema, unless one of the reader's evaluators is sure to evaluate it. A check returns its problems: none if it passes.
 //!
-//! The writer comes as a [`Constraint`]: `node` is its schema, and `closing` the nearest closing schema for the same value.
-//! A check returns the problems that it finds, so an empty list means "compatible".
+//! A `Node` is a subschema, identified by its `address` in memory. The writer comes as a [`Constraint`]: `node` is its schema,
+//! and `closing` the nearest closing schema for the same value.
 //!
-//! Calls of `spend`, `reserve` and `hold` only charge the request's budget, and `scoped` gives held memory back. A subschema
-//! is identified by its `address` in memory.
+//! A request has a *budget* of memory and of work, which is counted in *steps*. `hold(n)` charges it for `n` entries of a
+//! temporary list, and `scoped` gives their memory back when its closure ends.
 
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
@@ -34,8 +34,8 @@ use super::compatibility::{Checked, Comparison, Constraint, NODE_STEPS, Problems
 use super::documents::address;
 use super::members::{Applying, Case, Member, Name, item_keywords};
 use super::node::Node;
-use crate::SchemaError;
 use crate::limits::MAX_COMPARISON_DEPTH;
+use crate::{Budget, SchemaError};
 
 /// The path for a check whose problems are not reported.
 const UNREPORTED_PATH: &str = "#";
@@ -81,15 +81,15 @@ impl<'a> Evaluator<'a> {
     /// The ways in which this evaluator may evaluate a member, for which it has these `subschemas`. The cases lack their guards.
     fn cases(&self, member: Member<'a, '_>, subschemas: Applying<'a>) -> impl Iterator<Item = Case<'a>> {
         let always_has_subschema = subschemas.is_total();
-        let other_cases = if always_has_subschema { Vec::new() } else { self.other_cases(member) };
-        let fallback_schema = None;
-        subschemas.cases(fallback_schema).into_iter().chain(other_cases)
+        let fallback_cases = if always_has_subschema { Vec::new() } else { self.cases_without_subschema(member) };
+        // `None` leaves out the case in which no subschema applies, which `fallback_cases` covers.
+        subschemas.cases(None).into_iter().chain(fallback_cases)
     }
 
     /// The ways in which this evaluator may evaluate a member for which it has no subschema: by `contains`, by its own
     /// `unevaluated…` keyword, or through a reference with an unknown target.
-    fn other_cases(&self, member: Member<'a, '_>) -> Vec<Case<'a>> {
-        let case_of = |schema| Case { schemas: vec![schema], ..Case::default() };
+    fn cases_without_subschema(&self, member: Member<'a, '_>) -> Vec<Case<'a>> {
+        let case_of = |schema| Case::satisfying(vec![schema]);
 
         let mut cases = Vec::new();
         if matches!(member, Member::Item(_))
@@ -119,6 +119,40 @@ struct EvaluatorWalk<'a> {
     ancestors: Vec<usize>,
     /// The addresses of the evaluators without guards. They always count, so meeting one again adds nothing.
     unguarded_addresses: HashSet<usize>,
+}
+
+impl EvaluatorWalk<'_> {
+    fn can_skip(&self, schema_address: usize) -> bool {
+        self.ancestors.contains(&schema_address) || self.unguarded_addresses.contains(&schema_address)
+    }
+
+    /// The work of looking at a schema, copying its guards, and searching for it among the ancestors.
+    fn visit_steps(&self, guards: &[Guard<'_>]) -> usize {
+        NODE_STEPS + guards.len() + self.ancestors.len() / ANCESTORS_PER_STEP
+    }
+}
+
+/// The subschemas directly below a schema that apply to the same value as it does.
+struct NestedSchemas<'a> {
+    /// Those that always count: the entries of `allOf`, and the targets of references.
+    unguarded: Vec<Node<'a>>,
+    guarded: Vec<(Node<'a>, Guard<'a>)>,
+    /// Whether a reference is left out, because it has no known target or several possible ones.
+    has_unknown_reference: bool,
+}
+
+impl<'a> NestedSchemas<'a> {
+    fn of(node: Node<'a>, budget: &Budget) -> Result<Self, SchemaError> {
+        let mut unguarded: Vec<_> = node.list("allOf").collect();
+        let mut has_unknown_reference = false;
+        for keyword in node.reference_keywords() {
+            match node.targets(keyword, budget)?.as_slice() {
+                [target] => unguarded.push(*target),
+                _ => has_unknown_reference = true,
+            }
+        }
+        Ok(Self { unguarded, guarded: guarded_subschemas(node), has_unknown_reference })
+    }
 }
 
 pub(super) fn is_closing(schema: Node<'_>) -> bool {
@@ -160,7 +194,7 @@ impl<'a> Comparison<'a> {
         all_of(items.map(|item| self.unevaluated(reader_schema, &reader_evaluators, writer, item, &path)))
     }
 
-    /// The index from which the writer treats all items alike.
+    /// The length of the writer's *prefix*: the leading items that each have a subschema of their own.
     pub(super) fn written_prefix(&mut self, writer: Constraint<'a>) -> Result<usize, SchemaError> {
         let own_length = prefix_length(writer.node);
         let Some(closing) = writer.closing else { return Ok(own_length) };
@@ -208,6 +242,7 @@ impl<'a> Comparison<'a> {
                 return Ok(problems);
             }
 
+            // The writer allows values that `reader_schema` refuses, so the member has to be exempt from it.
             for evaluator in evaluators {
                 let is_evaluated = this.scoped(|this| this.evaluates(evaluator, writer, member, case))?;
                 if is_evaluated {
@@ -234,6 +269,21 @@ impl<'a> Comparison<'a> {
         }
 
         // Each of the evaluator's guards has to follow from what the writer guarantees in this case.
+        let writer_constraints = self.guaranteed_in_case(writer, case)?;
+        for guard in &evaluator.guards {
+            if !self.guard_follows(*guard, &writer_constraints, &case.guards)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// What the whole object or array is known to satisfy in this case: the writer's schema, and those of the case's guards.
+    fn guaranteed_in_case(
+        &mut self,
+        writer: Constraint<'a>,
+        case: &Case<'a>,
+    ) -> Result<Vec<Constraint<'a>>, SchemaError> {
         let mut writer_constraints = vec![writer];
         for guard in &case.guards {
             if let Some(schema) = guard.required_schema() {
@@ -241,12 +291,7 @@ impl<'a> Comparison<'a> {
                 writer_constraints.extend(self.constraints(schema, writer.closing)?);
             }
         }
-        for guard in &evaluator.guards {
-            if !self.guard_follows(*guard, &writer_constraints, &case.guards)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Ok(writer_constraints)
     }
 
     /// Whether the reader's evaluator evaluates the member, provided that the evaluator's guards hold.
@@ -265,6 +310,7 @@ impl<'a> Comparison<'a> {
         if evaluator.is_nested && node.get(member.unevaluated_keyword()).is_some() {
             return Ok(true);
         }
+        // `applying` finds the subschemas for the member. They are *total* if one applies whichever patterns its name matches.
         let has_subschema = self.applying(node, member)?.is_total();
         if has_subschema {
             return Ok(true);
@@ -328,7 +374,7 @@ impl<'a> Comparison<'a> {
         let mut is_always_evaluated = false;
         for evaluator in evaluators.iter() {
             let Evaluator { node, guards, .. } = evaluator;
-            self.budget.spend(1 + guards.len() * known_guards.len())?;
+            self.budget.spend(guard_comparison_steps(guards, known_guards))?;
             // Only one branch of a `oneOf` holds, so evaluators in another branch than `nested_schema` do not count.
             if are_in_different_branches(guards, known_guards) {
                 continue;
@@ -350,13 +396,13 @@ impl<'a> Comparison<'a> {
 
         // Subschemas that apply in every case make the distinction of cases unnecessary.
         if !certain_schemas.is_empty() {
-            return Ok(vec![Case { schemas: certain_schemas, ..Case::default() }]);
+            return Ok(vec![Case::satisfying(certain_schemas)]);
         }
 
         // In the last case, no evaluator evaluates the member, so the closing schema's keyword applies.
         if !is_always_evaluated {
             let unevaluated_schema = closing.child(member.unevaluated_keyword()).unwrap_or(closing.anything());
-            cases.push(Case { schemas: vec![unevaluated_schema], ..Case::default() });
+            cases.push(Case::satisfying(vec![unevaluated_schema]));
         }
         Ok(cases)
     }
@@ -381,45 +427,49 @@ impl<'a> Comparison<'a> {
         guards: &[Guard<'a>],
         walk: &mut EvaluatorWalk<'a>,
     ) -> Result<(), SchemaError> {
-        self.budget.spend(NODE_STEPS + guards.len() + walk.ancestors.len() / ANCESTORS_PER_STEP)?;
+        self.budget.spend(walk.visit_steps(guards))?;
         if walk.ancestors.len() > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
         let node_address = address(node.value);
-        if walk.ancestors.contains(&node_address) || walk.unguarded_addresses.contains(&node_address) {
+        if walk.can_skip(node_address) {
             return Ok(());
         }
         if guards.is_empty() {
             walk.unguarded_addresses.insert(node_address);
         }
 
-        let mut unguarded_parts: Vec<_> = node.list("allOf").collect();
-        let mut is_open = false;
-        for keyword in node.reference_keywords() {
-            match node.targets(keyword, self.budget)?.as_slice() {
-                [target] => unguarded_parts.push(*target),
-                // The reference has no known target, or several possible ones.
-                _ => is_open = true,
-            }
-        }
-        let guarded_parts = guarded_parts(node);
-
-        let entry_count = 1 + guards.len() + unguarded_parts.len() + guarded_parts.len();
-        self.budget.reserve(entry_count * EVALUATOR_ENTRY_BYTES)?;
-        let is_nested = !walk.ancestors.is_empty();
-        walk.evaluators.push(Evaluator { node, guards: guards.to_vec(), is_open, is_nested });
+        let nested = NestedSchemas::of(node, self.budget)?;
+        self.budget.reserve(evaluator_bytes(guards, &nested))?;
+        walk.evaluators.push(Evaluator {
+            node,
+            guards: guards.to_vec(),
+            is_open: nested.has_unknown_reference,
+            is_nested: !walk.ancestors.is_empty(),
+        });
 
         walk.ancestors.push(node_address);
-        for part in unguarded_parts {
-            self.add_evaluators(part, guards, walk)?;
+        for subschema in nested.unguarded {
+            self.add_evaluators(subschema, guards, walk)?;
         }
-        for (part, guard) in guarded_parts {
-            let part_guards = [guards, &[guard]].concat();
-            self.add_evaluators(part, &part_guards, walk)?;
+        for (subschema, own_guard) in nested.guarded {
+            let all_guards = [guards, &[own_guard]].concat();
+            self.add_evaluators(subschema, &all_guards, walk)?;
         }
         walk.ancestors.pop();
         Ok(())
     }
+}
+
+/// The memory for one evaluator, its guards, and the lists of its nested schemas.
+fn evaluator_bytes(guards: &[Guard<'_>], nested: &NestedSchemas<'_>) -> usize {
+    let entry_count = 1 + guards.len() + nested.unguarded.len() + nested.guarded.len();
+    entry_count * EVALUATOR_ENTRY_BYTES
+}
+
+/// The work of comparing each guard of one list with each guard of the other.
+fn guard_comparison_steps(left_guards: &[Guard<'_>], right_guards: &[Guard<'_>]) -> usize {
+    1 + left_guards.len() * right_guards.len()
 }
 
 /// The guards that are known to hold where `schema` applies. If the schema occurs several times among the evaluators, any of the
@@ -432,25 +482,27 @@ fn guards_of<'a, 'e>(schema: Node<'a>, evaluators: &'e [Evaluator<'a>]) -> &'e [
 }
 
 /// The subschemas for the same value that count only under a condition, each with that condition.
-fn guarded_parts(node: Node<'_>) -> Vec<(Node<'_>, Guard<'_>)> {
-    let mut parts = Vec::new();
+fn guarded_subschemas(node: Node<'_>) -> Vec<(Node<'_>, Guard<'_>)> {
+    let mut guarded = Vec::new();
     for branch in node.list("anyOf") {
-        parts.push((branch, Guard::Holds(branch)));
+        guarded.push((branch, Guard::Holds(branch)));
     }
     for branch in node.list("oneOf") {
-        parts.push((branch, Guard::Chosen { branch, parent_address: address(node.value) }));
+        guarded.push((branch, Guard::Chosen { branch, parent_address: address(node.value) }));
     }
     if let Some(condition) = node.child("if") {
-        parts.push((condition, Guard::Holds(condition)));
-        if let Some(part) = node.child("then") {
-            parts.push((part, Guard::Holds(condition)));
+        guarded.push((condition, Guard::Holds(condition)));
+        if let Some(subschema) = node.child("then") {
+            guarded.push((subschema, Guard::Holds(condition)));
         }
-        if let Some(part) = node.child("else") {
-            parts.push((part, Guard::Fails(condition)));
+        if let Some(subschema) = node.child("else") {
+            guarded.push((subschema, Guard::Fails(condition)));
         }
     }
-    parts.extend(node.entries("dependentSchemas").map(|(name, part)| (part, Guard::HasProperty(name))));
-    parts
+    for (name, subschema) in node.entries("dependentSchemas") {
+        guarded.push((subschema, Guard::HasProperty(name)));
+    }
+    guarded
 }
 
 fn are_in_different_branches(left_guards: &[Guard<'_>], right_guards: &[Guard<'_>]) -> bool {

@@ -1,9 +1,9 @@
-//! Checks of a new schema: against the meta-schema of its draft, and for the targets of `$ref`.
+//! Checks that a new JSON Schema is valid, and that each `$ref` in it has a target.
 //!
-//! The `jsonschema` crate does the validation. Its work is estimated here, and charged to the request's [`Budget`] in *steps*.
+//! Each draft of JSON Schema (a `Dialect`) has a *meta-schema*, which describes the valid schemas. The `jsonschema` crate
+//! validates against it. A request's [`Budget`] limits its work, so that crate's work is estimated here, in units called *steps*.
 //!
-//! Asked why a schema is invalid, that crate would collect all errors of the whole schema. So [`check_each_subschema`] gives
-//! it small copies instead: [`without_subschemas`] replaces nested schemas by placeholders, and [`pruned`] cuts long lists.
+//! `visit` calls a closure for the schema and each subschema, with its `Node` (the JSON in its context) and its JSON pointer.
 
 use jsonschema::meta::MetaValidator;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ use crate::{Budget, SchemaError};
 
 /// Work of the meta-schema's validator for one subschema (steps).
 const SUBSCHEMA_STEPS: usize = 40;
-/// How many passes of the validator over a list are charged as much as reading the list once.
+/// In the search for duplicates in a list, this many further passes over it are charged as much as reading it once.
 const PASSES_PER_READING: usize = 8;
 /// The search for the cause of an error looks only at this many items of each list.
 const MAX_SEARCHED_ITEMS: usize = 1_000;
@@ -26,19 +26,24 @@ const MAX_SEARCHED_ITEMS: usize = 1_000;
 const ROOT_POINTER: &str = "";
 
 pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result<(), SchemaError> {
-    // The validator cannot be interrupted, so all its work is charged beforehand.
-    visit(root, ROOT_POINTER, budget, &mut |node, _| budget.spend(validation_steps(node.value)))?;
+    charge_validation(root, budget)?;
 
     if !meta_validator(dialect).is_valid(root.value) {
         check_each_subschema(root, dialect, budget)?;
-        // No single subschema shows the fault. It may be in a part of a list that was cut off.
+        // No single subschema shows the fault. It may be in a list, after the first `MAX_SEARCHED_ITEMS` items.
         return Err(SchemaError::new("the schema is not valid for its draft of JSON Schema"));
     }
 
     visit(root, ROOT_POINTER, budget, &mut |node, pointer| check_reference(node, pointer, budget))
 }
 
-/// Validates one subschema at a time, and fails with the place and the reason of the first error.
+/// Charges the budget for validating all subschemas. This comes first, because the validator cannot be interrupted.
+fn charge_validation(root: Node<'_>, budget: &Budget) -> Result<(), SchemaError> {
+    visit(root, ROOT_POINTER, budget, &mut |node, _| budget.spend(validation_steps(node.value)))
+}
+
+/// Fails with the place and the reason of the first error. Given the whole schema, the validator would collect all its
+/// errors, so it gets a small copy of one subschema at a time.
 fn check_each_subschema(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result<(), SchemaError> {
     visit(root, ROOT_POINTER, budget, &mut |node, pointer| {
         budget.spend(validation_steps(node.value))?;
@@ -60,10 +65,14 @@ fn check_reference(node: Node<'_>, pointer: &str, budget: &Budget) -> Result<(),
     Err(SchemaError::new(format!("#{pointer}: $ref {url:?} is neither in the schema nor in its references")))
 }
 
-/// Estimates the validator's work for one subschema. Two things are expensive: lists whose items have to be unique, and
-/// patterns, which the validator may parse again for each escape in them.
+/// Estimates the validator's work for one subschema.
 fn validation_steps(schema: &Value) -> usize {
-    let mut steps = SUBSCHEMA_STEPS;
+    SUBSCHEMA_STEPS + uniqueness_steps(schema) + pattern_steps(schema)
+}
+
+/// The work for all lists of a subschema whose items have to be unique.
+fn uniqueness_steps(schema: &Value) -> usize {
+    let mut steps = 0;
     for keyword in ["enum", "required", "type"] {
         steps += list_steps(&schema[keyword]);
     }
@@ -72,7 +81,12 @@ fn validation_steps(schema: &Value) -> usize {
             steps += lists.values().map(list_steps).sum::<usize>();
         }
     }
+    steps
+}
 
+/// The work of translating a subschema's regular expressions from ECMAScript's syntax to Rust's.
+fn pattern_steps(schema: &Value) -> usize {
+    let mut steps = 0;
     if let Value::Object(patterns) = &schema["patternProperties"] {
         steps += patterns.keys().map(|pattern| translation_steps(pattern)).sum::<usize>();
     }
@@ -87,6 +101,7 @@ fn validation_steps(schema: &Value) -> usize {
 fn list_steps(list: &Value) -> usize {
     let Value::Array(items) = list else { return 0 };
     let further_passes = items.iter().filter(|item| item.is_array() || item.is_object()).count();
+    // `weight` counts one step for each nested value, and more for long texts.
     let steps_per_reading = weight(list);
     steps_per_reading * (1 + further_passes / PASSES_PER_READING)
 }
@@ -97,6 +112,7 @@ fn meta_validator(dialect: Dialect) -> MetaValidator<'static> {
         Dialect::Draft6 => jsonschema::draft6::meta::validator(),
         Dialect::Draft7 => jsonschema::draft7::meta::validator(),
         Dialect::Draft2019 => jsonschema::draft201909::meta::validator(),
+        // `AllKeywords` is no real draft: in it, the keywords of all drafts count.
         Dialect::Draft2020 | Dialect::AllKeywords => jsonschema::draft202012::meta::validator(),
     }
 }

@@ -1,4 +1,5 @@
-//! Splits a regular expression at its lookarounds, which automata cannot express. There are two ways:
+//! Splits a regular expression for property names at its *lookarounds*, such as `(?=a)` and `(?<!a)`, which test the text
+//! ahead or behind without consuming it. The regex engine lacks them, so each is matched on its own. There are two ways:
 //!
 //! - [`without_lookaheads`] returns *parts*, which each apply to the whole property name. `^(?!x-)\w+` has two: the name
 //!   must not match `^x-`, and must match `^\w+`.
@@ -36,6 +37,26 @@ pub(super) struct Part {
     pub(super) must_match: bool,
 }
 
+/// A unit of a pattern's syntax: a single byte, an escape (`\d`), a class (`[a-z]`) or a whole group (`(a|b)`).
+struct Element {
+    /// The offset of its first byte in the pattern.
+    start: usize,
+    /// The byte that shows the element's kind: the closing bracket of a group or class, the backslash of an escape, or else
+    /// the single byte.
+    symbol: u8,
+    symbol_offset: usize,
+}
+
+impl Element {
+    fn is_group(&self) -> bool {
+        self.symbol == b')'
+    }
+
+    fn separates_alternatives(&self) -> bool {
+        self.symbol == b'|'
+    }
+}
+
 /// Splits a pattern into parts that together mean the same: `^(?!a)b` is "not `^(?:a)`" and `^b`.
 /// A pattern that cannot be split in this way is returned as a single part.
 pub(super) fn without_lookaheads(pattern: &str) -> Vec<Part> {
@@ -47,12 +68,9 @@ fn split_lookaheads(pattern: &str) -> Option<Vec<Part>> {
     let mut rest = pattern.strip_prefix('^')?;
     let mut parts = Vec::new();
     while rest.starts_with("(?=") || rest.starts_with("(?!") {
-        // The first `)` that leaves no group open closes this lookahead.
-        let end = outside_groups(rest).find(|element| element.symbol == b')')?.symbol_offset;
-        // Both kinds of opening have the same length.
-        let content = &rest["(?=".len()..end];
-        parts.push(Part { text: format!("^(?:{content})"), must_match: rest.starts_with("(?=") });
-        rest = &rest[end + 1..];
+        let (lookahead, text_after) = split_first_lookahead(rest)?;
+        parts.push(lookahead);
+        rest = text_after;
     }
     parts.push(Part { text: format!("^{rest}"), must_match: true });
 
@@ -64,8 +82,18 @@ fn split_lookaheads(pattern: &str) -> Option<Vec<Part>> {
     Some(parts)
 }
 
+/// Splits a pattern that begins with a lookahead into the part for that lookahead, and the text after it.
+fn split_first_lookahead(pattern: &str) -> Option<(Part, &str)> {
+    let group = outside_groups(pattern).find(Element::is_group)?;
+    let closing_offset = group.symbol_offset;
+    // `(?=` and `(?!` have the same length.
+    let content = &pattern["(?=".len()..closing_offset];
+    let part = Part { text: format!("^(?:{content})"), must_match: pattern.starts_with("(?=") };
+    Some((part, &pattern[closing_offset + 1..]))
+}
+
 fn has_top_level_alternative(pattern: &str) -> bool {
-    outside_groups(pattern).any(|element| element.symbol == b'|')
+    outside_groups(pattern).any(|element| element.separates_alternatives())
 }
 
 /// Splits a pattern at the lookarounds that are in no group, and returns the kind and the text of each piece. `None` if there is no
@@ -75,22 +103,21 @@ pub(super) fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
     // Where the text after the last lookaround begins.
     let mut plain_start = 0;
     for element in outside_groups(pattern) {
-        match element.symbol {
-            // Alternatives reach across pieces.
-            b'|' => return None,
-            b')' => {
-                // For `a(?!b)c`, this is `(?!b`.
-                let group = pattern.get(element.start..element.symbol_offset)?;
-                if let Some(lookaround) = as_lookaround(group) {
-                    pieces.push((Piece::Plain, &pattern[plain_start..element.start]));
-                    pieces.push(lookaround);
-                    plain_start = element.symbol_offset + 1;
-                } else if sets_flags(group) {
-                    // Flags reach across pieces too.
-                    return None;
-                }
+        // In `a(?!b)|c`, the pieces would not be matched one after the other.
+        if element.separates_alternatives() {
+            return None;
+        }
+        if element.is_group() {
+            // For `a(?!b)c`, this is `(?!b`.
+            let group = pattern.get(element.start..element.symbol_offset)?;
+            if let Some(lookaround) = as_lookaround(group) {
+                pieces.push((Piece::Plain, &pattern[plain_start..element.start]));
+                pieces.push(lookaround);
+                plain_start = element.symbol_offset + 1;
+            } else if sets_flags(group) {
+                // A flag such as `(?i)` would have to apply to the later pieces too.
+                return None;
             }
-            _ => {}
         }
     }
 
@@ -120,15 +147,6 @@ fn sets_flags(group: &str) -> bool {
 fn outside_groups(pattern: &str) -> impl Iterator<Item = Element> {
     let mut bytes = pattern.bytes().enumerate();
     std::iter::from_fn(move || take_element(&mut bytes))
-}
-
-/// A single byte, an escape, a class or a group.
-struct Element {
-    start: usize,
-    /// The byte that shows the element's kind: the closing bracket of a group or class, the backslash of an escape, or else
-    /// the single byte.
-    symbol: u8,
-    symbol_offset: usize,
 }
 
 /// Takes the next element from `bytes`. `None` if the pattern ends before an element is complete.

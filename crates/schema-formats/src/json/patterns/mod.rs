@@ -1,16 +1,16 @@
 //! The patterns of `patternProperties`: which names they match, and whether two of them can match the same name.
 //!
-//! Patterns are compiled to automata, so matching never backtracks. Automata cannot express lookarounds, so a pattern is split:
+//! Patterns are compiled to *automata*: state machines that read a name byte by byte, and never backtrack. These cannot
+//! express lookarounds such as `(?!a)`, so a pattern is split into several automata, in one of two ways:
 //!
-//! | Split into | If the lookarounds are       | Example                             | Can answer for |
-//! |------------|------------------------------|-------------------------------------|----------------|
-//! | *parts*    | lookaheads after `^`, if any | `^(?!x-)\w`: not `^x-`, and `^\w`   | all names      |
-//! | *pieces*   | elsewhere outside of groups  | `a(?!b)\w`: `a`, no `b` ahead, `\w` | one given name |
+//! - *Parts* each read the whole name. `^(?!x-)\w` has two: the name must not match `^x-`, and must match `^\w`. This works
+//!   for lookaheads right after `^`. A pattern without lookarounds is a single part.
+//! - *Pieces* take turns. `a(?!b)\w` has three: `a`, no `b` ahead, and `\w`. They can only test one given name.
 //!
-//! Each part or piece has an automaton. Those of parts read the whole name side by side, and those of pieces take turns.
+//! Questions about all names are answered by a search through the states of the parts: begin in the `start` states, try every
+//! byte with `next`, and ask `accepts` in each new set of states.
 //!
-//! Questions about all names are answered by a search: begin in the `start` states, try every byte with `next`, and ask
-//! `accepts` in each new set of states. All work is charged to the request's [`Budget`], in *steps*.
+//! The `charge_…` methods only count work, in *steps*, against the request's [`Budget`]. They fail once it is used up.
 //!
 //! If a pattern can be split in neither way, or if an automaton runs out of memory, the answer is [`Match::Maybe`].
 
@@ -28,7 +28,7 @@ use self::lookarounds::{Part, Piece, pieces, without_lookaheads};
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
-/// The memory limit for the definition of one automaton.
+/// The memory limit for the definition of one automaton, which the regex library calls its NFA.
 pub(super) const NFA_BYTES: usize = 1 << 18;
 /// The memory limit for the states of one automaton, which it computes as it reaches them.
 const CACHE_BYTES: usize = 1 << 18;
@@ -37,12 +37,12 @@ const OVERLAP_ENTRY_BYTES: usize = 128;
 /// The work of compiling a pattern: a fixed amount, and an amount for each of its bytes.
 pub(super) const COMPILATION_STEPS: usize = 5_000;
 pub(super) const COMPILATION_STEPS_PER_BYTE: usize = 50;
-/// The work of feeding one byte to an automaton: a fixed amount, and one more step for this many states of its definition.
+/// The work of a *transition*, in which an automaton reads one byte: a fixed amount, and one more step for this many NFA states.
 const TRANSITION_STEPS: usize = 2;
 const NFA_STATES_PER_STEP: usize = 128;
 /// Copying the text of an example costs one step for this many bytes.
 const COPIED_BYTES_PER_STEP: usize = 8;
-/// The number of places by which each variant of an example rotates the bytes that it tries.
+/// To get different examples of a pattern, each *variant* rotates the list of bytes to try by this many more places.
 const ROTATION_PER_VARIANT: usize = 7;
 /// A longer pattern (bytes) does not fit an automaton.
 const MAX_PATTERN_BYTES: usize = 1 << 14;
@@ -98,6 +98,7 @@ struct Position {
 #[derive(PartialEq, Eq, Hash)]
 struct SearchKey {
     states: Vec<LazyStateID>,
+    /// The length of the text or of the partial character, as far as it matters to the search.
     length: usize,
 }
 
@@ -122,6 +123,7 @@ struct MatchOffsets {
 
 struct Automaton {
     dfa: DFA,
+    /// The states that `dfa` has computed so far. A `LazyStateID` refers to one of them.
     cache: Cache,
     /// False for a negative lookahead.
     must_match: bool,
@@ -153,9 +155,7 @@ impl<'a> Patterns<'a> {
 
     pub(super) fn matches(&mut self, pattern: &'a str, name: &str) -> Result<Match, SchemaError> {
         let Some(parts) = self.compile(pattern)? else { return self.matches_pieces(pattern, name) };
-        // One transition for each byte and one for the end of the name, charged at a quarter of the full rate.
-        let transitions = name.len() + 1;
-        self.budget.spend(self.steps(&parts) * transitions / 4)?;
+        self.charge_name_match(&parts, name)?;
 
         let Some(mut states) = self.start(&parts) else { return Ok(Match::Maybe) };
         for byte in name.bytes() {
@@ -175,8 +175,7 @@ impl<'a> Patterns<'a> {
 
         let mut reached_offsets: BTreeSet<_> = char_boundaries(name).collect();
         for CompiledPiece { piece, automaton } in pieces {
-            // The automaton may run from each offset to the end of the name, which takes quadratic time.
-            self.budget.spend(self.steps(&[automaton]) * (2 + name.len()).pow(2) / 2)?;
+            self.charge_piece_match(automaton, name)?;
 
             // A lookbehind ends at a reached offset, so it may start anywhere.
             let starts_anywhere = matches!(piece, Piece::Behind { .. });
@@ -218,7 +217,9 @@ impl<'a> Patterns<'a> {
     /// The end offsets of all matches that begin at `offset`. `None` if the automaton runs out of memory.
     fn ends(&mut self, automaton: AutomatonId, name: &[u8], offset: usize) -> Option<Vec<usize>> {
         let Automaton { dfa, cache, .. } = &mut self.automata[automaton];
-        let config = start::Config::new().anchored(Anchored::Yes).look_behind(name[..offset].last().copied());
+        // The match has to begin exactly at `offset`. The byte before it tells whether `^` holds there.
+        let previous_byte = name[..offset].last().copied();
+        let config = start::Config::new().anchored(Anchored::Yes).look_behind(previous_byte);
         let mut state = dfa.start_state(cache, &config).ok()?;
 
         let mut ends = Vec::new();
@@ -226,6 +227,7 @@ impl<'a> Patterns<'a> {
             // An automaton reports a match one byte late, so a match that ends at `end` shows after the byte at `end`.
             state = match name.get(end) {
                 Some(byte) => dfa.next_state(cache, state, *byte).ok()?,
+                // "eoi" is the end of the input.
                 None => dfa.next_eoi_state(cache, state).ok()?,
             };
             if state.is_match() {
@@ -256,8 +258,7 @@ impl<'a> Patterns<'a> {
                 return Ok(None);
             }
 
-            // The work is one transition for each candidate byte, and copying the text.
-            self.budget.spend(self.steps(&parts) * bytes.len() + text.len() / COPIED_BYTES_PER_STEP)?;
+            self.charge_candidate(&parts, &bytes, &text)?;
             if text.len() >= min_bytes
                 && self.accepts(&parts, &states) == Match::Yes
                 && let Ok(text) = str::from_utf8(&text)
@@ -299,12 +300,12 @@ impl<'a> Patterns<'a> {
         let parts_by_pattern = patterns.iter().map(|pattern| self.compile(pattern)).collect::<Result<Vec<_>, _>>()?;
         let mut combinations = match self.reachable(&parts_by_pattern)? {
             Some(reachable) => reachable,
+            // The search gave up, so nothing is known about any pattern.
             None => vec![vec![Match::Maybe; patterns.len()]],
         };
 
         for index in 0..patterns.len() {
-            let steps_per_copy = 4 + patterns.len();
-            self.budget.spend(combinations.len() * steps_per_copy)?;
+            self.charge_combination_copies(combinations.len(), patterns.len())?;
             resolve_both_ways(&mut combinations, index);
         }
         Ok(combinations.into_iter().map(to_flags).collect())
@@ -323,8 +324,7 @@ impl<'a> Patterns<'a> {
         let mut seen = HashSet::from([SearchKey::of_position(&first_position)]);
         let mut pending = vec![first_position];
         while let Some(Position { states, partial_character }) = pending.pop() {
-            // The work is one result for each pattern, and one transition for each candidate byte at half the full rate.
-            self.budget.spend(parts_by_pattern.len() + self.steps(&parts) * bytes.len() / 2)?;
+            self.charge_position(&parts, &bytes, parts_by_pattern.len())?;
             let combination = self.combination(parts_by_pattern, &states);
             // A name can end only between characters.
             if partial_character.is_empty() {
@@ -365,11 +365,11 @@ impl<'a> Patterns<'a> {
 
     /// The candidate bytes for a search: one from each range of bytes that all these automata treat alike.
     fn distinct_bytes(&self, parts: &[AutomatonId]) -> Result<Vec<u8>, SchemaError> {
-        const BYTE_VALUES: usize = 256;
-        self.budget.spend(BYTE_VALUES * parts.len())?;
+        self.charge_byte_ranges(parts)?;
 
         let mut bytes = vec![0];
         for byte in 1..=u8::MAX {
+            // An automaton puts bytes that it treats alike into the same class.
             let mut classes = parts.iter().map(|part| self.automata[*part].dfa.byte_classes());
             let starts_new_range = classes.any(|class| class.get(byte) != class.get(byte - 1));
             if starts_new_range {
@@ -387,8 +387,9 @@ impl<'a> Patterns<'a> {
         let mut seen = HashSet::from([start.clone()]);
         let mut pending = vec![start];
         while let Some(states) = pending.pop() {
-            self.budget.spend(self.steps(parts) * bytes.len())?;
-            if seen.len() > MAX_SEARCHED_STATES || self.accepts(parts, &states) != Match::No {
+            self.charge_transitions(parts, &bytes)?;
+            let gives_up = seen.len() > MAX_SEARCHED_STATES;
+            if gives_up || matches!(self.accepts(parts, &states), Match::Yes | Match::Maybe) {
                 return Ok(true);
             }
 
@@ -409,11 +410,6 @@ impl<'a> Patterns<'a> {
     /// Whether an automaton that has to match is in its dead state, from which no further bytes lead to a match.
     fn is_dead_end(&self, parts: &[AutomatonId], states: &[LazyStateID]) -> bool {
         parts.iter().zip(states).any(|(part, state)| state.is_dead() && self.automata[*part].must_match)
-    }
-
-    /// The work of feeding one byte to all these automata.
-    fn steps(&self, parts: &[AutomatonId]) -> usize {
-        parts.iter().map(|part| self.automata[*part].steps).sum()
     }
 
     /// The start state of each automaton. `None` if one runs out of memory.
@@ -455,7 +451,7 @@ impl<'a> Patterns<'a> {
 
     /// The pattern's parts, which are compiled on first use. `None` if they cannot be compiled.
     fn compile(&mut self, pattern: &'a str) -> Result<Option<Parts>, SchemaError> {
-        self.budget.spend(2 + pattern.len() / BYTES_PER_HASH_STEP)?;
+        self.charge_cache_lookup(pattern)?;
         if pattern.len() > MAX_PATTERN_BYTES {
             return Ok(None);
         }
@@ -504,27 +500,97 @@ impl<'a> Patterns<'a> {
     /// Builds an automaton. `None` if the pattern has unsupported syntax or is too large.
     fn add(&mut self, pattern: &str, role: Role) -> Result<Option<AutomatonId>, SchemaError> {
         const ANY_TEXT: &str = "(?s:.*)";
-        self.budget.spend(COMPILATION_STEPS + COMPILATION_STEPS_PER_BYTE * pattern.len())?;
+        self.charge_compilation(pattern)?;
+        // JSON Schema writes patterns in ECMAScript's syntax.
         let Ok(rust_pattern) = jsonschema_regex::to_rust_regex(pattern) else { return Ok(None) };
         let (padding, must_match) = match role {
             Role::Part { must_match } => (ANY_TEXT, must_match),
             Role::Piece => ("", true),
         };
 
-        // The automaton is set to fail when its cache is full, because clearing the cache would invalidate the states of a search.
-        let config = DFA::config().match_kind(regex_automata::MatchKind::All).cache_capacity(CACHE_BYTES);
-        let build_result = DFA::builder()
-            .configure(config.minimum_cache_clear_count(Some(0)))
-            .thompson(thompson::Config::new().nfa_size_limit(Some(NFA_BYTES)))
-            .build(&format!("{padding}(?:{rust_pattern}){padding}"));
-        let Ok(dfa) = build_result else { return Ok(None) };
+        let Some(dfa) = build_dfa(&format!("{padding}(?:{rust_pattern}){padding}")) else { return Ok(None) };
 
-        self.budget.reserve(2 * dfa.get_nfa().memory_usage() + CACHE_BYTES)?;
+        self.budget.reserve(automaton_bytes(&dfa))?;
         let cache = dfa.create_cache();
-        let steps = TRANSITION_STEPS + dfa.get_nfa().states().len() / NFA_STATES_PER_STEP;
+        let steps = transition_steps(&dfa);
         self.automata.push(Automaton { dfa, cache, must_match, steps });
         Ok(Some(self.automata.len() - 1))
     }
+}
+
+/// Estimates of work.
+impl Patterns<'_> {
+    /// The work of feeding one byte to all these automata.
+    fn steps(&self, parts: &[AutomatonId]) -> usize {
+        parts.iter().map(|part| self.automata[*part].steps).sum()
+    }
+
+    /// One transition of each automaton for each of the bytes.
+    fn charge_transitions(&self, parts: &[AutomatonId], bytes: &[u8]) -> Result<(), SchemaError> {
+        self.budget.spend(self.steps(parts) * bytes.len())
+    }
+
+    /// One transition for each byte and one for the end of the name, at a quarter of the full rate.
+    fn charge_name_match(&self, parts: &[AutomatonId], name: &str) -> Result<(), SchemaError> {
+        let transitions = name.len() + 1;
+        self.budget.spend(self.steps(parts) * transitions / 4)
+    }
+
+    /// The automaton may run from each offset to the end of the name, which takes quadratic time.
+    fn charge_piece_match(&self, automaton: AutomatonId, name: &str) -> Result<(), SchemaError> {
+        self.budget.spend(self.steps(&[automaton]) * (2 + name.len()).pow(2) / 2)
+    }
+
+    /// One transition for each byte to try, and copying the candidate's text.
+    fn charge_candidate(&self, parts: &[AutomatonId], bytes: &[u8], text: &[u8]) -> Result<(), SchemaError> {
+        self.budget.spend(self.steps(parts) * bytes.len() + text.len() / COPIED_BYTES_PER_STEP)
+    }
+
+    /// One result for each pattern, and one transition for each byte to try, at half the full rate.
+    fn charge_position(&self, parts: &[AutomatonId], bytes: &[u8], pattern_count: usize) -> Result<(), SchemaError> {
+        self.budget.spend(pattern_count + self.steps(parts) * bytes.len() / 2)
+    }
+
+    fn charge_combination_copies(&self, copies: usize, pattern_count: usize) -> Result<(), SchemaError> {
+        const FIXED_STEPS_PER_COPY: usize = 4;
+        self.budget.spend(copies * (FIXED_STEPS_PER_COPY + pattern_count))
+    }
+
+    /// Each automaton is asked about each possible byte.
+    fn charge_byte_ranges(&self, parts: &[AutomatonId]) -> Result<(), SchemaError> {
+        const BYTE_VALUES: usize = 256;
+        self.budget.spend(BYTE_VALUES * parts.len())
+    }
+
+    fn charge_cache_lookup(&self, pattern: &str) -> Result<(), SchemaError> {
+        const FIXED_STEPS: usize = 2;
+        self.budget.spend(FIXED_STEPS + pattern.len() / BYTES_PER_HASH_STEP)
+    }
+
+    fn charge_compilation(&self, pattern: &str) -> Result<(), SchemaError> {
+        self.budget.spend(COMPILATION_STEPS + COMPILATION_STEPS_PER_BYTE * pattern.len())
+    }
+}
+
+/// The work of feeding one byte to this automaton.
+fn transition_steps(dfa: &DFA) -> usize {
+    TRANSITION_STEPS + dfa.get_nfa().states().len() / NFA_STATES_PER_STEP
+}
+
+/// Estimates an automaton's memory as twice its definition, and a full cache.
+fn automaton_bytes(dfa: &DFA) -> usize {
+    2 * dfa.get_nfa().memory_usage() + CACHE_BYTES
+}
+
+/// Builds an automaton that reports every match, not only the first. `None` if the regex library refuses the pattern.
+fn build_dfa(rust_pattern: &str) -> Option<DFA> {
+    // The automaton is set to fail when its cache is full, because clearing the cache would invalidate the states of a search.
+    let config = DFA::config().match_kind(regex_automata::MatchKind::All).cache_capacity(CACHE_BYTES);
+    DFA::builder()
+        .configure(config.minimum_cache_clear_count(Some(0)))
+        .thompson(thompson::Config::new().nfa_size_limit(Some(NFA_BYTES)))
+        .build(rust_pattern)
+        .ok()
 }
 
 /// Gives each variant of an example its own order in which to try the bytes. Those of ASCII always come first.
