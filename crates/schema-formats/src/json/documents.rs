@@ -2,6 +2,10 @@
 //!
 //! A *document* is the whole JSON of the schema or of one reference. A *resource* is a document, or a subschema whose `$id` is a
 //! URL. An *anchor* names a subschema within its resource, so that `"$ref": "#name"` can find it.
+//! A *dynamic anchor* is a target of `$dynamicRef` or `$recursiveRef`, which choose among the anchors of one name while validating.
+//!
+//! A `Node` is a subschema together with its document, its resource and its *dialect* (the draft of JSON Schema that it follows).
+//! A `Budget` limits a request: `spend` counts work in *steps*, and `reserve` counts memory.
 
 use std::collections::HashMap;
 
@@ -62,7 +66,7 @@ pub(super) struct Place {
 
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct AnchorKey {
-    /// The [`address`] of the resource in which the anchor can be used.
+    /// The memory address of the resource in which the anchor can be used.
     pub(super) resource: usize,
     pub(super) name: String,
 }
@@ -125,7 +129,7 @@ impl Documents {
 
         let id = id_of(schema);
         for name in id.into_iter().chain(anchors_of(schema)) {
-            budget.reserve(ENTRIES_PER_NAME * (INDEX_ENTRY_BYTES + pointer.len() + name.len()))?;
+            budget.reserve(index_bytes(name, pointer))?;
         }
 
         if let Some(url) = id
@@ -181,6 +185,11 @@ impl Documents {
         let place = self.place_of(url)?;
         self.values[place.document].pointer(&place.pointer)
     }
+}
+
+/// The memory that the index may need for one id or anchor.
+fn index_bytes(name: &str, pointer: &str) -> usize {
+    ENTRIES_PER_NAME * (INDEX_ENTRY_BYTES + pointer.len() + name.len())
 }
 
 /// A subschema's id: either a URL or, with `#` in front, an anchor. Draft 4 writes `id` for `$id`.
@@ -261,7 +270,7 @@ pub(super) fn visit<'a>(
     budget: &Budget,
     visitor: &mut impl FnMut(Node<'a>, &str) -> Result<(), SchemaError>,
 ) -> Result<(), SchemaError> {
-    budget.spend(VISIT_STEPS + pointer.len() / BYTES_PER_HASH_STEP)?;
+    budget.spend(visit_steps(pointer))?;
     if pointer.len() > MAX_POINTER_BYTES {
         return Err(SchemaError::new(format!("a path has more than {MAX_POINTER_BYTES} bytes: #{pointer}")));
     }
@@ -281,11 +290,19 @@ pub(super) fn visit<'a>(
             && let Value::Object(entries) = value
         {
             for (key, entry) in entries {
-                // These are the escapes of a JSON pointer (RFC 6901).
-                let key = key.replace('~', "~0").replace('/', "~1");
+                let key = escape_for_pointer(key);
                 visit(node.with(entry), &format!("{pointer}/{keyword}/{key}"), budget, visitor)?;
             }
         }
     }
     Ok(())
+}
+
+fn visit_steps(pointer: &str) -> usize {
+    VISIT_STEPS + pointer.len() / BYTES_PER_HASH_STEP
+}
+
+/// Escapes a key for use in a JSON pointer (RFC 6901).
+fn escape_for_pointer(key: &str) -> String {
+    key.replace('~', "~0").replace('/', "~1")
 }

@@ -1,7 +1,10 @@
 //! Changes a value so that a schema probably refuses it.
 //!
-//! A *member* is a property or an item. A *route* is a list of steps from a value to the nested member that should fail. Until the
-//! route ends, the search only tries violations that descend into a subschema, and hands the route on to them.
+//! This is part of a random search for a document that one schema accepts and another refuses. The search makes many *attempts*,
+//! each with a limited number of changes, and a *budget* limits its total work.
+//!
+//! A *member* is a property or an item. A *route* is the path from a value to the nested member that should fail. If the route is
+//! empty, the value itself should fail.
 //!
 //! These methods of the search come from other files:
 //! - `satisfy` tries to make a value valid, and `make` to give it a chosen validity.
@@ -76,7 +79,8 @@ impl<'a> Search<'a> {
         is_end_of_route: bool,
     ) -> Result<Vec<Violation<'a>>, SchemaError> {
         let mut violations = vec![Violation::Member];
-        // A reference to the schema itself is skipped, because it would only lead to this list again.
+        // The parts are the other schemas that this value has to satisfy. A reference to the schema itself (the same memory
+        // address) is skipped, because it would only lead to this list again.
         for part in self.validator.parts(schema, value)? {
             if address(part.value) != address(schema.value) {
                 violations.push(Violation::Part(part));
@@ -92,6 +96,7 @@ impl<'a> Search<'a> {
             }
         }
 
+        // These violations break the value itself, and cannot follow a route into it.
         if is_end_of_route {
             violations.extend([Violation::Kind, Violation::Size, Violation::MissingName]);
             if let Some(contained) = schema.child("contains") {
@@ -185,9 +190,7 @@ impl<'a> Search<'a> {
     /// Chooses the member that the first step of the route means, or a random one at the end of the route.
     /// `None` if the step names a pattern that the schema lacks.
     fn next_key(&mut self, schema: Node<'a>, value: &Value, route: &[Step]) -> Result<Option<Key>, SchemaError> {
-        /// A random index may also lie this far behind the items that exist or have their own subschemas.
-        const EXTRA_INDEXES: usize = 3;
-        let any_index = self.random.below(prefix_length(schema).max(size(value)) + EXTRA_INDEXES);
+        let any_index = self.random_item_index(schema, value);
         let key = match route.first() {
             Some(Step::Property(name)) => Key::Name(name.clone()),
             Some(Step::Matching(step_pattern)) => {
@@ -195,6 +198,7 @@ impl<'a> Search<'a> {
                 let Some((pattern, _)) = self.choose(entries)? else { return Ok(None) };
                 Key::Name(self.name_for_pattern(pattern)?)
             }
+            // The index is capped, because the array has to be filled up to it.
             Some(Step::Item(index)) => Key::Index(MAX_ADDED_MEMBERS.min(*index)),
             Some(Step::AnyItem) => Key::Index(MAX_ADDED_MEMBERS.min(any_index)),
             None if self.treats_as_array(value) => Key::Index(any_index),
@@ -203,7 +207,14 @@ impl<'a> Search<'a> {
         Ok(Some(key))
     }
 
-    /// A text for the pattern. Half of the time it gets a random prefix or suffix, so that it may match other patterns too.
+    /// The index of an item that exists or has its own subschema (as in `prefixItems`), or an index shortly after those.
+    fn random_item_index(&mut self, schema: Node<'a>, value: &Value) -> usize {
+        const EXTRA_INDEXES: usize = 3;
+        let known_item_count = prefix_length(schema).max(size(value));
+        self.random.below(known_item_count + EXTRA_INDEXES)
+    }
+
+    /// A name meant to match the pattern. Half of the time it gets a random prefix or suffix, so that it may match other patterns too.
     fn name_for_pattern(&mut self, pattern: &'a str) -> Result<String, SchemaError> {
         let mut pieces = vec![self.text_for(pattern, ANY_LENGTH)?];
         if self.random.one_in(2) {
@@ -218,7 +229,8 @@ impl<'a> Search<'a> {
         let Some(key) = self.next_key(schema, value, route)? else { return Ok(()) };
         self.insert(value, &key)?;
 
-        // The member counts as unevaluated, so that `unevaluatedProperties` or `unevaluatedItems` can be its subschema.
+        // Find the subschemas that the member has to satisfy. `Unevaluated` makes `unevaluatedProperties` or `unevaluatedItems`
+        // count if there is no other.
         let subschemas = self.validator.applying(schema, &key, Evaluation::Unevaluated)?;
         let Some(subschema) = self.choose(subschemas)? else { return Ok(()) };
         let Some(member) = member_at(value, &key) else { return Ok(()) };

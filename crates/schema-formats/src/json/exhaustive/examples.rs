@@ -1,22 +1,14 @@
-//! Builds a document from a solution of the formulas, for a pair whose proof has failed.
+//! Builds a JSON document that the writer's schema accepts and the reader's refuses.
 //!
-//! A *solution* says, for each [`Group`] of *members* (properties or items), how many of them satisfy or fail which subschemas. So
-//! it names all members that a counterexample needs at once, which random changes rarely bring together.
+//! The schemas are translated into a boolean formula. A *solution* gives truth values to its variables (*atoms*), and so says which
+//! properties or items the document needs. For example, the writer requires a number `a`, and the reader wants an integer. A
+//! solution says that `a` satisfies `number` and fails `integer`. A recursive call builds 0.5 for that, which gives `{"a": 0.5}`.
 //!
-//! To build a value for a [`Query`], the builder does this for each JSON type:
-//! 1. Try simple values, and those that the schemas suggest.
-//! 2. For an object or an array, solve the formula, and build each member from a query of its own.
-//! 3. Validate the result, and repair it if necessary: the formulas also allow some values that cannot exist.
-//!
-//! A *literal* says that a value satisfies or fails one subschema. A *statement* says whether a group has at least a number of
-//! members for which some literals hold: a true statement is a lower bound, and a false one is an upper bound.
-//!
-//! For example, the writer requires a number `a`, and the reader requires it to be an integer. A solution states that the group of
-//! `a` has a member that fails `integer`, and none that fails `number`. The query for that member yields 0.5, so the document is
-//! `{"a": 0.5}`.
-//!
-//! The main methods call each other in this order: `value`, `value_as` (one type), `container` (an object or array), `contents` (all
-//! its groups), `members` (one group), `member`, and then `value` again.
+//! - A *member* is a property or an item. A *group* is a set of members that all schemas treat alike.
+//! - A *literal* says that a value satisfies, or fails, one subschema.
+//! - A *query* describes a wanted value: all literals in `holding` are true, and each list in `excluded` has a false one.
+//! - A *statement* says that a group has at least `count` members with some literals (a lower bound), or fewer (an upper bound).
+//! - *Steps* are the unit in which a `Budget` limits work.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -26,7 +18,7 @@ use serde_json::Value;
 
 use super::formulas::{AtomValue, Solution, Term, Verdict};
 use super::translation::{Atom, Group, Translation};
-use super::{BYTES_PER_STEP, Literal, MAX_LEVELS, Query, Search, Statement};
+use super::{BYTES_PER_STEP, Literal, MAX_LEVELS, Query, Search, Statement, check_memory_for_search};
 use crate::json::counterexample;
 use crate::json::node::Node;
 use crate::json::scalars::{self, Types};
@@ -64,23 +56,31 @@ impl Contents {
 
 /// Builds a document that only the writer accepts. `None` if it finds none, although one may exist.
 pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Built<Value> {
-    let memory_bytes = BYTES_PER_STEP * MAX_CONSTRUCTION_STEPS;
-    // Check that the request has room for the builder's own budget, and as much again for the formulas. A lack of memory is not an
-    // error here, because the search by random changes needs less and can still run.
-    if budget.temporarily(|| budget.reserve(2 * memory_bytes)).is_err() {
-        return Ok(None);
-    }
-
-    let build_budget = budget.without_limits();
-    build_budget.set_limits(Cost { steps: MAX_CONSTRUCTION_STEPS, memory_bytes });
+    // A lack of memory is not an error here, because the search by random changes needs less and can still run.
+    let Some(build_budget) = budget_for_builder(budget) else { return Ok(None) };
     let search = Search::new(reader, writer, &build_budget);
     let values = counterexample::Search::new(&build_budget);
     let mut builder = Builder { search, values, known: IndexMap::new(), levels: 0 };
     let outcome = builder.value(Query::only_for_writer());
 
-    budget.spend(build_budget.cost().steps.min(MAX_CONSTRUCTION_STEPS))?;
+    charge_for_builder(budget, &build_budget)?;
     // A failure of the builder, such as the end of its budget, only means that no document was found.
     Ok(outcome.unwrap_or(None))
+}
+
+/// A separate budget that is cancelled together with the request's. `None` if the request has no room for it.
+fn budget_for_builder(request_budget: &Budget) -> Option<Budget> {
+    let memory_bytes = BYTES_PER_STEP * MAX_CONSTRUCTION_STEPS;
+    check_memory_for_search(memory_bytes, request_budget).ok()?;
+
+    let build_budget = request_budget.without_limits();
+    build_budget.set_limits(Cost { steps: MAX_CONSTRUCTION_STEPS, memory_bytes });
+    Some(build_budget)
+}
+
+/// Charges the request for the builder's work. Steps beyond the builder's limit were counted, but never done.
+fn charge_for_builder(request_budget: &Budget, build_budget: &Budget) -> Result<(), SchemaError> {
+    request_budget.spend(build_budget.cost().steps.min(MAX_CONSTRUCTION_STEPS))
 }
 
 enum QueryState {
@@ -90,9 +90,9 @@ enum QueryState {
 }
 
 struct Builder<'a> {
-    /// The exhaustive search, which holds the subschemas that literals refer to.
+    /// Holds the budget, and the subschemas that literals refer to by index.
     search: Search<'a>,
-    /// The random search, which here only proposes, validates and repairs values.
+    /// Proposes, validates and repairs values. Its `copy` is a clone that charges the budget.
     values: counterexample::Search<'a>,
     /// A cache of the queries, in the order in which they were added.
     known: IndexMap<Query, QueryState>,
@@ -101,9 +101,14 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
+    fn budget(&self) -> &'a Budget {
+        self.search.comparison.budget
+    }
+
     /// Builds a value that fits the query, of the first type for which that succeeds.
     fn value(&mut self, mut query: Query) -> Built<Value> {
-        query.normalize(self.search.comparison.budget)?;
+        // This sorts the literals, so that their order does not matter to the cache.
+        query.normalize(self.budget())?;
         match self.known.get(&query) {
             Some(QueryState::Solved(cached_value)) => return Ok(Some(self.values.copy(cached_value)?)),
             // Giving up on a query that recurs inside itself ends the recursion.
@@ -148,20 +153,20 @@ impl<'a> Builder<'a> {
     /// have failed only because that one was still in progress.
     fn forget_unsolved_from(&mut self, cache_index: usize) -> Result<(), SchemaError> {
         let later_queries = self.known.split_off(cache_index);
-        self.search.comparison.budget.spend(CACHE_ENTRY_STEPS * later_queries.len())?;
+        self.budget().spend(CACHE_ENTRY_STEPS * later_queries.len())?;
         self.known.extend(later_queries.into_iter().filter(|(_, state)| matches!(state, QueryState::Solved(_))));
         Ok(())
     }
 
     /// Builds a value of one type that fits the query.
     fn value_as(&mut self, json_type: Types, query: &Query) -> Built<Value> {
-        // `goal` is the formula for "a value of this type fits the query".
+        // `goal` is the formula for "a value of this type fits the query". `translation` says what its atoms mean.
         let (goal, translation) = Translation::of(&mut self.search, json_type, query)?;
         if goal == Term::FALSE {
             return Ok(None);
         }
 
-        // `own` has the schemas with keywords such as `enum` and `minimum`, which suggest values.
+        // Try simple values first, and those suggested by keywords such as `enum` and `minimum`, whose schemas are in `own`.
         for candidate in self.values.candidates(&translation.own, json_type)? {
             if self.fits(&candidate, query)? {
                 return Ok(Some(candidate));
@@ -183,7 +188,7 @@ impl<'a> Builder<'a> {
         goal: Term,
         translation: &Translation<'a>,
     ) -> Built<Value> {
-        let budget = self.search.comparison.budget;
+        let budget = self.budget();
         let mut example = None;
         let mut solution_count = 0;
         let mut name_cache = NameCache::new();
@@ -241,9 +246,9 @@ impl<'a> Builder<'a> {
 
     /// Builds as few members as the statements about their group allow.
     fn members(&mut self, group: Group, statements: &[Statement<'_>]) -> Built<Vec<Value>> {
-        let (mut lower_bounds, false_statements): (Vec<Statement<'_>>, Vec<_>) =
-            statements.iter().partition(|statement| statement.is_true);
-        // "Fewer than one member has these literals" is a condition on every member.
+        let (mut lower_bounds, all_upper_bounds): (Vec<Statement<'_>>, Vec<_>) =
+            statements.iter().partition(|statement| statement.is_lower_bound());
+        // Every member has to fit this query. For example, "fewer than 1 member is a string" makes each one fail `string`.
         let base_query = Query::for_each_member(statements);
 
         // The query for one member that counts towards all lower bounds at once.
@@ -256,7 +261,7 @@ impl<'a> Builder<'a> {
 
         // Such a member is the best way to stay below upper bounds, so it is tried first. An upper bound that allows no member is
         // already part of `base_query`.
-        let upper_bounds: Vec<_> = false_statements.iter().filter(|statement| statement.count > 1).collect();
+        let upper_bounds: Vec<_> = all_upper_bounds.iter().filter(|bound| bound.count > 1).collect();
         let mut members = Vec::new();
         if !upper_bounds.is_empty()
             && lower_bounds.len() > 1
@@ -270,7 +275,9 @@ impl<'a> Builder<'a> {
         for Statement { literals, count, .. } in lower_bounds {
             let missing_count = count.saturating_sub(self.count_matching(&members, literals)?);
             for _ in 0..missing_count {
-                let Some(member) = self.member(&base_query, literals, &upper_bounds)? else { return Ok(None) };
+                let Some(member) = self.member_avoiding_bounds(&base_query, literals, &upper_bounds)? else {
+                    return Ok(None);
+                };
                 members.push(member);
             }
         }
@@ -289,10 +296,16 @@ impl<'a> Builder<'a> {
     }
 
     /// Builds one member with these literals. If possible, it counts towards none of the `upper_bounds`.
-    fn member(&mut self, base_query: &Query, literals: &[Literal], upper_bounds: &[&Statement<'_>]) -> Built<Value> {
+    fn member_avoiding_bounds(
+        &mut self,
+        base_query: &Query,
+        literals: &[Literal],
+        upper_bounds: &[&Statement<'_>],
+    ) -> Built<Value> {
         let mut query = base_query.clone();
         query.holding.extend(literals);
 
+        // A member avoids a bound if one of the bound's literals is false for it. A bound without literals counts every member.
         let mut preferred_query = query.clone();
         for bound in upper_bounds.iter().filter(|bound| !bound.literals.is_empty()) {
             preferred_query.exclude(bound.literals);
@@ -306,9 +319,10 @@ impl<'a> Builder<'a> {
     /// Finds `count` names for the members of a group, or fewer if there are no more.
     fn names(&mut self, translation: &Translation<'a>, group: Group, count: usize) -> Result<Vec<String>, SchemaError> {
         match group {
+            // A property that the schemas mention by name.
             Group::One(index) => Ok(vec![translation.names[index].to_owned()]),
             Group::Others(index) => {
-                // The group is defined by one flag for each pattern: whether its names match that pattern.
+                // Unmentioned properties are grouped by which patterns of `patternProperties` their names match.
                 let must_match = translation.combinations[index].iter().copied();
                 let patterns = translation.patterns.iter().copied().zip(must_match);
                 self.values.names_matching(&Vec::from_iter(patterns), &translation.names, count)
@@ -330,7 +344,6 @@ impl<'a> Builder<'a> {
         Ok(self.fits(&value, query)?.then_some(value))
     }
 
-    /// Whether the value fits the query: all literals in `holding` are true, and no list in `excluded` is true as a whole.
     fn fits(&mut self, value: &Value, query: &Query) -> Result<bool, SchemaError> {
         for literals in &query.excluded {
             if self.holds(value, literals)? {
@@ -342,7 +355,7 @@ impl<'a> Builder<'a> {
 
     /// Whether all these literals are true for the value.
     fn holds(&mut self, value: &Value, literals: &[Literal]) -> Result<bool, SchemaError> {
-        self.search.comparison.budget.spend(1)?;
+        self.budget().spend(1)?;
         for literal in literals {
             if self.values.accepts(self.search.schemas[literal.schema], value)? != literal.is_satisfied {
                 return Ok(false);
@@ -358,17 +371,19 @@ fn statements_by_group<'l>(translation: &'l Translation<'_>, values: &[AtomValue
     let mut groups = StatementsByGroup::new();
     for &AtomValue { atom, is_true } in values {
         match &translation.atoms[atom] {
-            Atom::Keywords(index) if is_true && scalars::listed_values(translation.own[*index]).is_some() => {
+            Atom::Keywords(index)
+                if is_true && scalars::listed_values(translation.keyword_schema(*index)).is_some() =>
+            {
                 return None;
             }
+            // `Group::Names` stands for the property names as strings, so it has no members to build.
             Atom::Members { group, literals, count } if *group != Group::Names => {
-                let statement = Statement { literals: literals.as_slice(), count: *count, is_true };
-                groups.entry(*group).or_default().push(statement);
+                groups.entry(*group).or_default().push(Statement::from_atom(literals, *count, is_true));
             }
             Atom::Keywords(_) | Atom::Members { .. } | Atom::Matches { .. } => {}
         }
     }
 
-    groups.retain(|_, statements| statements.iter().any(|statement| statement.is_true));
+    groups.retain(|_, statements| statements.iter().any(Statement::is_lower_bound));
     Some(groups)
 }

@@ -1,12 +1,10 @@
 //! Formulas of propositional logic, and the search for truth values that satisfy one.
 //!
-//! Formulas are stored as a circuit. Each *gate* is an *atom* (a numbered variable) or the AND of its inputs. The search is DPLL:
-//! it derives all values that are forced, guesses one more, and backtracks at a contradiction. Its `values` have one entry for
-//! each gate, which is `None` while the gate is undecided.
+//! Formulas are stored as a circuit. Each *gate* is an *atom* (a numbered variable) or the AND of its inputs. `a OR b` is stored as
+//! `NOT (NOT a AND NOT b)`.
 //!
-//! For example, `a OR b` is stored as `NOT g`, where the gate `g` is `NOT a AND NOT b`. To satisfy it, `g` has to be false. That
-//! forces neither input, so the search guesses that `NOT b` is false, which is a solution. If the caller rejects it, the search
-//! tries `NOT b` as true. That forces `NOT a` to be false, which is the second solution.
+//! The search is the DPLL algorithm: it derives all values that are forced (*propagation*), guesses one more, and backtracks at a
+//! contradiction. Its `values` have one entry for each gate, which is `None` while the gate is undecided.
 
 use std::ops::Not;
 
@@ -14,7 +12,9 @@ use indexmap::IndexSet;
 
 use crate::{Budget, SchemaError};
 
-/// A round of propagation costs one step for this many gates and inputs.
+/// The fixed work for a round of propagation, in the steps that a `Budget` counts.
+const ROUND_STEPS: usize = 2;
+/// A round costs one more step for this many gates and inputs.
 const SIZE_PER_STEP: usize = 4;
 /// The first gate is an AND without inputs, which is always true.
 const CONSTANT_GATE: usize = 0;
@@ -170,7 +170,7 @@ impl Formulas {
             }
 
             let Some(input) = next_guess else { return Ok(true) };
-            // `false` is pushed last, and so is tried first.
+            // `false` is pushed last, and so is tried first: one false input is all that its AND gate needs.
             for value in [true, false] {
                 input.set(&mut values, value);
                 pending.push(values.clone());
@@ -196,8 +196,8 @@ impl Formulas {
     fn undecided(&self, values: &[Option<bool>]) -> Option<Term> {
         for (gate, value) in self.gates.iter().zip(values).rev() {
             let Gate::All(inputs) = gate else { continue };
-            let needs_false_input =
-                *value == Some(false) && inputs.iter().all(|input| input.value(values) != Some(false));
+            let has_false_input = || inputs.iter().any(|input| input.value(values) == Some(false));
+            let needs_false_input = *value == Some(false) && !has_false_input();
             if needs_false_input && let Some(input) = inputs.iter().rfind(|input| input.value(values).is_none()) {
                 return Some(*input);
             }
@@ -208,9 +208,10 @@ impl Formulas {
     /// Sets the values that follow from the others, until no more follow.
     fn propagate(&self, values: &mut [Option<bool>], budget: &Budget) -> Result<Propagation, SchemaError> {
         loop {
-            budget.spend(2 + self.size / SIZE_PER_STEP)?;
+            budget.spend(self.steps_per_round())?;
             let decided_before = decided_count(values);
 
+            // Inputs are stored before their gates, so a sweep in each direction carries values both ways.
             let towards_inputs = (0..self.gates.len()).rev();
             let towards_outputs = 0..self.gates.len();
             for index in towards_inputs.chain(towards_outputs) {
@@ -224,6 +225,10 @@ impl Formulas {
                 return Ok(Propagation::Consistent);
             }
         }
+    }
+
+    fn steps_per_round(&self) -> usize {
+        ROUND_STEPS + self.size / SIZE_PER_STEP
     }
 
     /// Derives a gate's value from its inputs, or the inputs from its value.

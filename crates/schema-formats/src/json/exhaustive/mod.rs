@@ -1,17 +1,15 @@
-//! A second way to show compatibility, for small schemas: no value can satisfy the writer and fail the reader.
+//! Proves that two small schemas are compatible, by showing that no value can satisfy the writer and fail the reader.
 //!
-//! The comparison by structure takes one constraint of the writer at a time, so it misses that several together exclude a value.
-//! This search asks instead whether a value can exist that fits a [`Query`]. For each JSON type, it does this:
-//! 1. Translate the query's schemas into one formula over statements such as "the property `a` fails this subschema".
-//! 2. Let the solver find truth values for the statements that make the formula true.
-//! 3. Reject these truth values if no real value can have them. For statements about a member, that is a new query, one level down.
+//! The usual `Comparison` takes one constraint of the writer at a time, so it misses that several together rule out a value.
+//! This search turns both schemas into one boolean formula, whose variables (*atoms*) say things like "the property `a` fails this
+//! subschema". A solver proposes truth values for the atoms, and the search rejects those that no real value can have.
 //!
-//! For example, the writer requires the property `a` and says it is an integer, and the reader says it is a number. The formula is
-//! true only if `a` satisfies `integer` and fails `number`. That is the query one level down. No value fits it, so the schemas are
-//! compatible.
-//!
+//! For example, the writer requires the property `a` to be an integer, and the reader says it is a number. The formula is true
+//! only if `a` satisfies `integer` and fails `number`. A nested search finds no such `a`, so the schemas are compatible.
 //! In doubt, a value counts as possible, so the search may miss a proof.
-//! A *member* is a property or an item, and a [`Group`] is a set of members that all schemas treat alike.
+//!
+//! A *member* is a property or an item, and a *group* is a set of members that all schemas treat alike. *Steps* are the unit in
+//! which a `Budget` limits work.
 
 mod examples;
 mod formulas;
@@ -54,24 +52,43 @@ struct Literal {
     is_satisfied: bool,
 }
 
-/// Says whether a group has at least `count` members for which all these literals hold.
-///
-/// A true statement is a lower bound. A false one is an upper bound: with a count of 3, it allows at most 2 such members.
+impl Literal {
+    fn negated(self) -> Self {
+        Self { is_satisfied: !self.is_satisfied, ..self }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Bound {
+    AtLeast,
+    FewerThan,
+}
+
+/// Says that a group has at least, or fewer than, `count` members for which all these literals hold.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Statement<'l> {
     literals: &'l [Literal],
     count: u64,
-    is_true: bool,
+    bound: Bound,
 }
 
-impl Statement<'_> {
-    /// Whether this says that not even one member has the literals.
+impl<'l> Statement<'l> {
+    /// The meaning of a truth value for the atom "at least `count` members have these literals".
+    fn from_atom(literals: &'l [Literal], count: u64, is_true: bool) -> Self {
+        let bound = if is_true { Bound::AtLeast } else { Bound::FewerThan };
+        Self { literals, count, bound }
+    }
+
+    fn is_lower_bound(&self) -> bool {
+        self.bound == Bound::AtLeast
+    }
+
     fn allows_no_member(&self) -> bool {
-        !self.is_true && self.count == 1
+        self.bound == Bound::FewerThan && self.count == 1
     }
 }
 
-/// Says whether a value satisfies those keywords of a schema that have no subschemas.
+/// Says whether a value satisfies those keywords of a schema that have no subschemas, such as `enum` and `minimum`.
 struct KeywordStatement<'a> {
     schema: Node<'a>,
     is_satisfied: bool,
@@ -98,13 +115,13 @@ impl<'l, 'a> Statements<'l, 'a> {
         for &AtomValue { atom, is_true } in values {
             match &translation.atoms[atom] {
                 Atom::Keywords(index) => {
-                    keywords.push(KeywordStatement { schema: translation.own[*index], is_satisfied: is_true })
+                    let schema = translation.keyword_schema(*index);
+                    keywords.push(KeywordStatement { schema, is_satisfied: is_true });
                 }
                 Atom::Members { group, literals, count } => {
-                    let statement = Statement { literals: literals.as_slice(), count: *count, is_true };
-                    groups.entry(*group).or_default().push(statement);
+                    groups.entry(*group).or_default().push(Statement::from_atom(literals, *count, is_true));
                 }
-                // The pattern cannot be evaluated, so both truth values count as possible.
+                // It is unknown whether this pattern matches this property name, so both truth values count as possible.
                 Atom::Matches { .. } => {}
             }
         }
@@ -129,7 +146,7 @@ impl Query {
         Self { holding: vec![writer, reader], excluded: Vec::new() }
     }
 
-    /// The conditions on every member of a group. If "at least one member has these literals" is false, each member excludes them.
+    /// The conditions on every member of a group. For example, "fewer than 1 member is a string" makes each member fail `string`.
     fn for_each_member(statements: &[Statement<'_>]) -> Self {
         let mut query = Self::default();
         for statement in statements.iter().filter(|statement| statement.allows_no_member()) {
@@ -140,33 +157,33 @@ impl Query {
 
     /// Sorts the literals, so that queries can be compared, and charges the budget for the query.
     fn normalize(&mut self, budget: &Budget) -> Result<(), SchemaError> {
-        // The square pays for `has_implied_failure`, which looks at pairs of literals.
-        budget.spend(QUERY_STEPS + self.holding.len().pow(2) + self.excluded.len())?;
+        budget.spend(self.steps())?;
         self.holding.sort_unstable();
         self.holding.dedup();
         Ok(())
     }
 
+    /// The work for this query. The square pays for `has_implied_failure`, which looks at pairs of literals.
+    fn steps(&self) -> usize {
+        QUERY_STEPS + self.holding.len().pow(2) + self.excluded.len()
+    }
+
     /// Adds the condition that at least one of these literals is false.
     fn exclude(&mut self, literals: &[Literal]) {
         match literals {
-            [only] => self.holding.push(Literal { schema: only.schema, is_satisfied: !only.is_satisfied }),
+            [only] => self.holding.push(only.negated()),
             _ => self.excluded.push(literals.to_vec()),
         }
     }
 }
 
-/// False if there may be a document that only the writer accepts, or if the search is too long.
+/// Whether the reader is proven to accept all that the writer accepts. False if the search gives up.
 pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Result<bool, SchemaError> {
     for steps in ATTEMPT_STEPS {
-        budget.spend(steps)?;
-        // Half of the memory is for the formulas, which grow with the steps. The attempt's own budget gets the other half, for
-        // patterns and comparisons.
-        budget.temporarily(|| budget.reserve(2 * BYTES_PER_STEP * steps))?;
-        let attempt_budget = Budget::with_limits(steps, BYTES_PER_STEP * steps);
+        let attempt_budget = prepay_attempt(steps, budget)?;
         let mut search = Search::new(reader, writer, &attempt_budget);
         match search.is_possible(Query::only_for_writer()) {
-            Ok(is_possible) => return Ok(!is_possible),
+            Ok(may_have_counterexample) => return Ok(!may_have_counterexample),
             // The schemas cannot be translated, so a larger budget would not help.
             Err(SchemaError::Invalid(_)) => break,
             // The attempt has used up its budget.
@@ -176,11 +193,28 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget)
     Ok(false)
 }
 
+/// Charges the request for a whole attempt, and returns a separate budget for that attempt.
+fn prepay_attempt(steps: usize, request_budget: &Budget) -> Result<Budget, SchemaError> {
+    request_budget.spend(steps)?;
+    let memory_bytes = BYTES_PER_STEP * steps;
+    check_memory_for_search(memory_bytes, request_budget)?;
+    Ok(Budget::with_limits(steps, memory_bytes))
+}
+
+/// Checks that the request has room for a search whose own budget allows `memory_bytes`.
+fn check_memory_for_search(memory_bytes: usize, request_budget: &Budget) -> Result<(), SchemaError> {
+    // The search's budget does not count the formulas, which get as much again.
+    let bytes_with_formulas = 2 * memory_bytes;
+    // `temporarily` gives the reserved memory back at once, so this only tests the limit.
+    request_budget.temporarily(|| request_budget.reserve(bytes_with_formulas))
+}
+
 struct Search<'a> {
+    /// Holds the budget, and tests whether a schema A *implies* B: every value that satisfies A also satisfies B.
     comparison: Comparison<'a>,
     /// The schemas that literals refer to: the writer, the reader, and then the subschemas that [`Self::number`] has added.
     schemas: Vec<Node<'a>>,
-    /// The index in `schemas` of each subschema, by its address.
+    /// The index in `schemas` of each subschema, by the memory address of its JSON.
     numbers: HashMap<usize, usize>,
     /// The index in `schemas` of the first subschema with this JSON.
     by_text: HashMap<&'a Value, usize>,
@@ -198,29 +232,31 @@ impl<'a> Search<'a> {
     /// Returns the index of a subschema in `schemas`, and adds it if it is new. Equivalent subschemas of reader and writer share
     /// an index, so that they yield the same literals.
     fn number(&mut self, schema: Node<'a>) -> Result<usize, SchemaError> {
-        if let Some(number) = self.numbers.get(&address(schema.value)) {
-            return Ok(*number);
+        if let Some(index) = self.numbers.get(&address(schema.value)) {
+            return Ok(*index);
         }
 
-        self.comparison.budget.spend(NUMBERING_STEPS + 2 * scalars::weight(schema.value))?;
-        // Equal JSON is not enough, because its references may have different targets.
-        let first_with_same_json = self.by_text.get(&schema.value).copied();
-        let number = match first_with_same_json {
-            Some(first) if self.are_equivalent(schema, self.schemas[first])? => first,
-            _ => {
-                self.schemas.push(schema);
-                self.schemas.len() - 1
+        self.comparison.budget.spend(numbering_steps(schema))?;
+        let index = match self.by_text.get(&schema.value).copied() {
+            // Equal JSON is not enough, because its references may have different targets.
+            Some(lookalike) if self.are_equivalent(schema, self.schemas[lookalike])? => lookalike,
+            Some(_) => self.push_schema(schema),
+            None => {
+                let index = self.push_schema(schema);
+                self.by_text.insert(schema.value, index);
+                index
             }
         };
-
-        if first_with_same_json.is_none() {
-            self.by_text.insert(schema.value, number);
-        }
-        self.numbers.insert(address(schema.value), number);
-        Ok(number)
+        self.numbers.insert(address(schema.value), index);
+        Ok(index)
     }
 
-    /// Whether the comparison by structure shows that both schemas accept the same values.
+    fn push_schema(&mut self, schema: Node<'a>) -> usize {
+        self.schemas.push(schema);
+        self.schemas.len() - 1
+    }
+
+    /// Whether both schemas are known to accept the same values.
     fn are_equivalent(&mut self, one: Node<'a>, other: Node<'a>) -> Result<bool, SchemaError> {
         Ok(self.comparison.implies(one, other)? && self.comparison.implies(other, one)?)
     }
@@ -228,8 +264,8 @@ impl<'a> Search<'a> {
     /// Whether a value may exist that fits the query.
     fn is_possible(&mut self, mut query: Query) -> Result<bool, SchemaError> {
         query.normalize(self.comparison.budget)?;
-        // A query that recurs inside itself can be cut off. If a nested value fitted it, that value alone would be an answer to the
-        // outer query, which finds it without this detour.
+        // With recursive schemas, a query can recur for a member. Answering "no" there loses nothing: if any value fits the
+        // query, a smallest one does, and nothing inside the smallest one fits the query again.
         if self.open.contains(&query) {
             return Ok(false);
         }
@@ -295,8 +331,8 @@ impl<'a> Search<'a> {
         results: &mut HashMap<GroupStatements<'l>, bool>,
     ) -> Result<bool, SchemaError> {
         for (group, statements) in groups {
-            // If no statement asks for a member, the empty group fits.
-            if !statements.iter().any(|statement| statement.is_true) {
+            let may_be_empty = !statements.iter().any(Statement::is_lower_bound);
+            if may_be_empty {
                 continue;
             }
 
@@ -317,7 +353,7 @@ impl<'a> Search<'a> {
     fn members_fit(&mut self, group: &GroupStatements<'_>) -> Result<bool, SchemaError> {
         let statements = &group.statements;
         let (lower_bounds, upper_bounds): (Vec<&Statement<'_>>, Vec<_>) =
-            statements.iter().partition(|statement| statement.is_true);
+            statements.iter().partition(|statement| statement.is_lower_bound());
         let mut base_query = Query::for_each_member(statements);
 
         // A single member has to meet all lower bounds at once.
@@ -328,7 +364,7 @@ impl<'a> Search<'a> {
 
         // In a larger group, each lower bound may be met by other members.
         for lower_bound in lower_bounds {
-            if !self.may_reach(lower_bound, &upper_bounds, &base_query)? {
+            if !self.may_have_enough_members(lower_bound, &upper_bounds, &base_query)? {
                 return Ok(false);
             }
         }
@@ -338,7 +374,7 @@ impl<'a> Search<'a> {
     /// Whether a group may have the members that `lower_bound` demands. Each member also has to fit `base_query`.
     ///
     /// For example, "at least 3 numbers" and "fewer than 2 integers" can both hold only if some number is not an integer.
-    fn may_reach(
+    fn may_have_enough_members(
         &mut self,
         lower_bound: &Statement<'_>,
         upper_bounds: &[&Statement<'_>],
@@ -347,13 +383,10 @@ impl<'a> Search<'a> {
         let mut demanded_member = base_query.clone();
         demanded_member.holding.extend(lower_bound.literals);
 
-        for upper_bound in upper_bounds {
-            let is_in_base_query = upper_bound.count <= 1;
-            let has_room_for_all = upper_bound.count > lower_bound.count;
-            if is_in_base_query || has_room_for_all {
-                continue;
-            }
-
+        // These upper bounds allow fewer members than are demanded, so some demanded member must not count towards them.
+        // `base_query` already covers those with a count of 1.
+        let tight_bounds = upper_bounds.iter().filter(|bound| (2..=lower_bound.count).contains(&bound.count));
+        for upper_bound in tight_bounds {
             let mut uncounted_member = demanded_member.clone();
             uncounted_member.exclude(upper_bound.literals);
             if !self.is_possible(uncounted_member)? {
@@ -366,27 +399,28 @@ impl<'a> Search<'a> {
 
 /// Whether a value of this type may meet all statements about the keywords without subschemas.
 fn keywords_fit(statements: &[KeywordStatement<'_>], json_type: Types, budget: &Budget) -> Result<bool, SchemaError> {
-    let steps: usize = statements.iter().map(|statement| STATEMENT_STEPS + scalars::steps(statement.schema)).sum();
-    // Each statement is read once, and compared with each satisfied schema.
-    budget.spend(steps * (1 + satisfied_schemas(statements).count()))?;
+    let cost = KeywordCost::of(statements);
+    budget.spend(cost.of_comparing_with(satisfied_schemas(statements).count()))?;
 
     // Null, the booleans and an `enum` have only a few values. One of those has to meet all statements.
     let only_values = json_type.values().or_else(|| satisfied_schemas(statements).find_map(scalars::listed_values));
     if let Some(values) = only_values {
-        budget.spend(steps * values.len() / VALUE_CHECKS_PER_COMPARISON)?;
+        budget.spend(cost.of_checking(values))?;
         let mut candidates = values.iter().filter(|value| json_type.has(Types::of_value(value)));
         if !candidates.any(|value| may_meet_all(value, statements)) {
             return Ok(false);
         }
     }
 
-    // No failed schema may follow from a satisfied one: a number cannot satisfy `minimum: 5` and fail `minimum: 3`.
-    for failure in statements.iter().filter(|statement| !statement.is_satisfied) {
-        if satisfied_schemas(statements).any(|premise| scalars::is_compatible(failure.schema, premise, json_type)) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    Ok(!keywords_contradict(statements, json_type))
+}
+
+/// Whether a failed schema follows from a satisfied one. For example, no number satisfies `minimum: 5` and fails `minimum: 3`.
+fn keywords_contradict(statements: &[KeywordStatement<'_>], json_type: Types) -> bool {
+    let mut failures = statements.iter().filter(|statement| !statement.is_satisfied);
+    failures.any(|failure| {
+        satisfied_schemas(statements).any(|premise| scalars::is_compatible(failure.schema, premise, json_type))
+    })
 }
 
 fn satisfied_schemas<'a>(statements: &[KeywordStatement<'a>]) -> impl Iterator<Item = Node<'a>> {
@@ -398,4 +432,31 @@ fn may_meet_all(value: &Value, statements: &[KeywordStatement<'_>]) -> bool {
     statements.iter().all(|statement| {
         scalars::accepts(statement.schema, value).is_none_or(|accepts| accepts == statement.is_satisfied)
     })
+}
+
+/// The work of `Search::number` for a new subschema, whose JSON is hashed for a lookup and again for an insertion.
+fn numbering_steps(schema: Node<'_>) -> usize {
+    let hashing_steps = scalars::weight(schema.value);
+    NUMBERING_STEPS + 2 * hashing_steps
+}
+
+/// Estimates the work of `keywords_fit`, which makes several passes over its statements.
+struct KeywordCost {
+    steps_per_pass: usize,
+}
+
+impl KeywordCost {
+    fn of(statements: &[KeywordStatement<'_>]) -> Self {
+        let steps = statements.iter().map(|statement| STATEMENT_STEPS + scalars::steps(statement.schema));
+        Self { steps_per_pass: steps.sum() }
+    }
+
+    /// One pass to read the statements, and one for each schema that they are compared with.
+    fn of_comparing_with(&self, schema_count: usize) -> usize {
+        self.steps_per_pass * (1 + schema_count)
+    }
+
+    fn of_checking(&self, values: &[Value]) -> usize {
+        self.steps_per_pass * values.len() / VALUE_CHECKS_PER_COMPARISON
+    }
 }

@@ -1,15 +1,15 @@
 //! Translates the keywords for objects and arrays into terms of a formula.
 //!
-//! A [`Term`] is a formula that is true or false for a value. `self.all` is AND, `self.any` is OR, and `!` is NOT. The basic term is
-//! `self.members(group, conditions, n)`: "the group has at least n members that meet the conditions". `self.only` is the type of the
-//! value, and `self.spend` charges the budget for work. `self.schema` builds the term for "the value satisfies this schema".
-//! `self.result` has the tables of names and patterns that groups refer to by index, and `self.prefix` is the prefix's length.
-//!
-//! - A *member* is a property or an item. The *prefix* of an array is the items with subschemas of their own.
+//! - A *term* is a formula that is true or false for a value. `self.all` is AND, `self.any` is OR, and `!` is NOT.
+//! - A *member* is a property or an item. The *prefix* is an array's first `self.prefix` items, which have their own subschemas.
 //! - A [`Group`] is a set of members that all schemas treat alike: `One` named property or item of the prefix, or the `Others` that
 //!   match the same patterns. The group `Names` has the names of all properties, as strings.
 //! - A subschema's *guard* is the term that says when it applies. For `then`, that is "the value satisfies `if`".
-//! - An *evaluator* is a schema whose subschemas exempt members from `unevaluatedProperties` or `unevaluatedItems`.
+//! - A member is *evaluated* if a keyword such as `properties` covers it, which exempts it from `unevaluatedProperties` or
+//!   `unevaluatedItems`. An *evaluator* is a schema whose keywords count for that.
+//!
+//! The basic terms are `self.schema(s)`, "the value satisfies s", and `self.members(group, conditions, n)`, "the group has at least
+//! n members that meet the conditions". `self.only` is the value's type, and `self.result` has the names and patterns of the groups.
 
 use serde_json::Value;
 
@@ -21,6 +21,13 @@ use crate::json::members::item_keywords;
 use crate::json::node::Node;
 use crate::json::patterns::Match;
 use crate::json::scalars::Types;
+
+/// The work of finding a group's subschemas. Steps are the unit in which the budget limits work, and `self.spend` charges them.
+const SUBSCHEMA_STEPS: usize = 4;
+/// The work of updating one term that counts items.
+const COUNTING_TERM_STEPS: usize = 4;
+/// The work of copying an `UnevaluatedCase`, apart from its entries.
+const CASE_STEPS: usize = 10;
 
 /// A keyword for a lower limit, and one for an upper limit.
 struct LimitKeywords {
@@ -53,29 +60,27 @@ struct UnevaluatedCase<'a> {
     harmless: Vec<Term>,
 }
 
+/// Which members an evaluator evaluates.
+enum Coverage {
+    AllMembers,
+    MembersWithSubschema,
+}
+
 impl<'a> Translator<'_, 'a> {
     /// The subschemas of `schema` for a group, and when each applies.
     fn applying(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
-        self.spend(4)?;
-        if self.only != Types::ARRAY {
-            return self.property_schemas(schema, group);
+        self.spend(SUBSCHEMA_STEPS)?;
+        if self.only == Types::ARRAY {
+            Ok(item_schema(schema, group).into_iter().map(GuardedSchema::always).collect())
+        } else {
+            self.property_schemas(schema, group)
         }
-
-        let (prefix_keyword, rest_keyword) = item_keywords(schema);
-        let prefix_schema = match group {
-            Group::One(index) => schema.items_of(prefix_keyword).get(index).map(|value| schema.with(value)),
-            Group::Others(_) | Group::Names => None,
-        };
-        Ok(match prefix_schema.or(schema.child(rest_keyword)) {
-            Some(item) => vec![GuardedSchema::always(item)],
-            None => Vec::new(),
-        })
     }
 
-    /// [`Self::applying`] for a group of properties.
+    /// The subschemas for a group from `properties` and `patternProperties`, or else from `additionalProperties`.
     fn property_schemas(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
         let name = if let Group::One(index) = group { Some(self.result.names[index]) } else { None };
-        self.spend(name.unwrap_or_default().len() / BYTES_PER_LOOKUP_STEP)?;
+        self.charge_name(name.unwrap_or_default())?;
 
         let mut subschemas = Vec::new();
         if let Some(name) = name
@@ -97,7 +102,7 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "the names of this group match the pattern".
     fn matches(&mut self, pattern: &'a str, group: Group) -> Result<Term, SchemaError> {
-        self.spend(2 + pattern.len() / BYTES_PER_LOOKUP_STEP)?;
+        self.charge_table_lookup(pattern)?;
         let name = match group {
             Group::One(index) => self.result.names[index],
             Group::Others(index) => {
@@ -112,12 +117,13 @@ impl<'a> Translator<'_, 'a> {
         Ok(match self.search.comparison.patterns.matches(pattern, name)? {
             Match::Yes => Term::TRUE,
             Match::No => Term::FALSE,
+            // The regex matcher cannot tell, so the answer becomes a variable of the formula.
             Match::Maybe => self.atom(Atom::Matches { pattern, name }),
         })
     }
 
     fn has_property(&mut self, name: &str) -> Result<Term, SchemaError> {
-        self.spend(name.len() / BYTES_PER_LOOKUP_STEP)?;
+        self.charge_name(name)?;
         let index = self.result.names.get_index_of(name).expect("all names were collected");
         self.has_member(Group::One(index))
     }
@@ -197,8 +203,8 @@ impl<'a> Translator<'_, 'a> {
     /// The items are spread over several groups, so the term is built from the back of the array. With a prefix of one item, "at
     /// least 2 qualify" becomes: "at least 2 of the rest qualify, or item 0 and at least 1 of the rest do".
     fn items(&mut self, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
-        // An item *qualifies* if it meets the conditions. `enough[n]` is the term for "at least `count - n` items of the tail
-        // qualify", which is enough if `n` earlier items do. At first, the tail is the items after the prefix.
+        // An item *qualifies* if it meets the conditions. The *tail* is the items handled so far: at first, those after the prefix.
+        // `enough[n]` is the term for "at least `count - n` items of the tail qualify", which is enough if `n` earlier items do.
         let mut enough = Vec::new();
         for earlier_count in 0..=count.min(self.prefix as u64) {
             enough.push(self.members(ITEMS_AFTER_PREFIX, conditions, count - earlier_count)?);
@@ -207,7 +213,7 @@ impl<'a> Translator<'_, 'a> {
         // Each round extends the tail by the item before it. The longer tail has enough if the old tail had, or if the new item
         // qualifies and the old tail lacked only one.
         for index in (0..self.prefix).rev() {
-            self.spend(4 * enough.len())?;
+            self.spend(COUNTING_TERM_STEPS * enough.len())?;
             let item_qualifies = self.members(Group::One(index), conditions, 1)?;
             for earlier_count in 0..enough.len() - 1 {
                 let enough_with_item = self.all([item_qualifies, enough[earlier_count + 1]]);
@@ -252,15 +258,18 @@ impl<'a> Translator<'_, 'a> {
         for (index, evaluator) in evaluators.iter().enumerate() {
             // The first evaluator is the schema itself. A nested one with the same keyword evaluates every member.
             let is_nested = index > 0;
-            let evaluates_all = is_nested && evaluator.schema.get(keyword).is_some();
-            ways_to_evaluate.push(self.evaluates_group(*evaluator, group, evaluates_all)?);
+            let coverage = if is_nested && evaluator.schema.get(keyword).is_some() {
+                Coverage::AllMembers
+            } else {
+                Coverage::MembersWithSubschema
+            };
+            ways_to_evaluate.push(self.evaluates_group(*evaluator, group, coverage)?);
 
-            // `contains` evaluates single items and not a whole group, so it needs a distinction of cases.
+            // Since draft 2020-12, `contains` evaluates the items that satisfy it, which may be only a part of the group.
             if self.only == Types::ARRAY
                 && let Some(contained) = evaluator.schema.evaluating_contains()
             {
-                // Each case is copied, and has up to one entry for each earlier evaluator.
-                self.spend(cases.len() * (10 + index))?;
+                self.charge_case_copies(&cases, index)?;
                 split_by_contains(&mut cases, contained, evaluator.guard);
             }
         }
@@ -274,15 +283,18 @@ impl<'a> Translator<'_, 'a> {
         Ok(())
     }
 
-    /// The term for "the evaluator applies, and either it has a subschema for the group or `evaluates_all` holds".
+    /// The term for "the evaluator applies, and evaluates all members of the group".
     fn evaluates_group(
         &mut self,
         evaluator: GuardedSchema<'a>,
         group: Group,
-        evaluates_all: bool,
+        coverage: Coverage,
     ) -> Result<Term, SchemaError> {
         let subschema_guards = self.applying(evaluator.schema, group)?.into_iter().map(|subschema| subschema.guard);
-        let covers_group = if evaluates_all { Term::TRUE } else { self.any(subschema_guards) };
+        let covers_group = match coverage {
+            Coverage::AllMembers => Term::TRUE,
+            Coverage::MembersWithSubschema => self.any(subschema_guards),
+        };
         Ok(self.all([evaluator.guard, covers_group]))
     }
 
@@ -317,6 +329,25 @@ impl<'a> Translator<'_, 'a> {
         }
         Ok(children)
     }
+
+    fn charge_name(&self, name: &str) -> Result<(), SchemaError> {
+        self.spend(name.len() / BYTES_PER_LOOKUP_STEP)
+    }
+
+    /// Charges the budget for copying the cases. Each has grown by up to one entry for each earlier evaluator.
+    fn charge_case_copies(&self, cases: &[UnevaluatedCase<'a>], earlier_evaluators: usize) -> Result<(), SchemaError> {
+        self.spend(cases.len() * (CASE_STEPS + earlier_evaluators))
+    }
+}
+
+/// The subschema for a group of items, from `prefixItems` or else `items`, or from their equivalents in older drafts.
+fn item_schema(schema: Node<'_>, group: Group) -> Option<Node<'_>> {
+    let (prefix_keyword, rest_keyword) = item_keywords(schema);
+    let prefix_schema = match group {
+        Group::One(index) => schema.items_of(prefix_keyword).get(index).map(|value| schema.with(value)),
+        Group::Others(_) | Group::Names => None,
+    };
+    prefix_schema.or(schema.child(rest_keyword))
 }
 
 /// Splits each case in two: either the item also fails the schema of `contains`, or it counts as evaluated if `guard` holds.

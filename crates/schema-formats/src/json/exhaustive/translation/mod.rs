@@ -1,7 +1,7 @@
 //! Translates schemas into a formula that is true for exactly the values of one type that they accept.
 //!
-//! The variables of the formula are [`Atom`]s. A *member* is a property or an item, and a [`Literal`] says that a value satisfies
-//! or fails one subschema.
+//! The variables of the formula are [`Atom`]s. A *member* is a property or an item. A [`Literal`] says that a value satisfies or
+//! fails one subschema, and a `Query` describes a wanted value by such literals.
 //!
 //! For an object or an array, the members are first divided into [`Group`]s, so that a finite number of atoms covers all possible
 //! names and indexes. Then each schema becomes the AND of the terms for its keywords.
@@ -36,8 +36,10 @@ use crate::json::unevaluated::prefix_length;
 
 /// How deeply schemas for the same value may be nested, through `allOf`, references and the like.
 const MAX_NESTING: usize = 64;
-/// The work for an atom about members, and for each of its literals.
+/// The work for an atom about members, and for each of its literals. Steps are the unit in which the budget limits work.
 const ATOM_STEPS: usize = 5;
+/// The fixed work of a lookup in a table.
+const LOOKUP_STEPS: usize = 2;
 
 /// Members that all schemas treat alike.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -57,11 +59,11 @@ pub(super) enum Atom<'a> {
     Keywords(usize),
     /// The group has at least `count` members for which all these literals hold.
     Members { group: Group, literals: Vec<Literal>, count: u64 },
-    /// A pattern that cannot be evaluated matches this name.
+    /// This pattern matches this property name. Used only if the regex matcher cannot tell.
     Matches { pattern: &'a str, name: &'a str },
 }
 
-/// Demands that a member satisfies a subschema, or that it fails it. It becomes a [`Literal`] once the subschema is numbered.
+/// Demands that a member satisfies a subschema, or that it fails it. A [`Literal`] says the same with the subschema's index.
 #[derive(Clone, Copy)]
 struct Condition<'a> {
     schema: Node<'a>,
@@ -91,6 +93,7 @@ impl<'a> GuardedSchema<'a> {
     }
 }
 
+/// A formula, with the tables that say what its atoms mean.
 pub(super) struct Translation<'a> {
     pub(super) formulas: Formulas,
     pub(super) atoms: IndexSet<Atom<'a>>,
@@ -99,20 +102,21 @@ pub(super) struct Translation<'a> {
     /// All property names and patterns that the schemas mention.
     pub(super) names: IndexSet<&'a str>,
     pub(super) patterns: IndexSet<&'a str>,
-    /// The sets of patterns that one name can match, each as one flag for each of `patterns`.
+    /// The sets of patterns that one name can match. `[true, false]` means names that match the first of `patterns` only.
     pub(super) combinations: Vec<Vec<bool>>,
 }
 
 struct Translator<'s, 'a> {
+    /// Holds the budget, the regex matcher, and the subschemas that literals refer to by index.
     search: &'s mut Search<'a>,
     /// The single type of the values that the formula is about.
     only: Types,
     result: Translation<'a>,
-    /// The number of items that have schemas of their own.
+    /// The number of leading array items that have subschemas of their own, as in `prefixItems`.
     prefix: usize,
     /// The groups of an object's or array's members, without [`Group::Names`]. Empty for other types.
     groups: Vec<Group>,
-    /// The terms of the schemas that are translated already, by the schema's address.
+    /// The terms of the schemas that are translated already, by the memory address of the schema's JSON.
     terms: HashMap<usize, Term>,
     nesting: usize,
 }
@@ -139,6 +143,11 @@ impl<'a> Translation<'a> {
         let goal = translator.fits_query(query)?;
         Ok((goal, translator.result))
     }
+
+    /// The schema that `Atom::Keywords(index)` is about.
+    pub(super) fn keyword_schema(&self, index: usize) -> Node<'a> {
+        self.own[index]
+    }
 }
 
 impl<'a> Translator<'_, 'a> {
@@ -161,6 +170,25 @@ impl<'a> Translator<'_, 'a> {
 
     fn spend(&self, steps: usize) -> Result<(), SchemaError> {
         self.search.comparison.budget.spend(steps)
+    }
+
+    /// Charges the budget for finding or adding a name or a pattern in a table.
+    fn charge_table_lookup(&self, text: &str) -> Result<(), SchemaError> {
+        self.spend(LOOKUP_STEPS + text.len() / BYTES_PER_LOOKUP_STEP)
+    }
+
+    fn charge_members_atom(&self, conditions: &[Condition<'a>]) -> Result<(), SchemaError> {
+        self.spend(ATOM_STEPS * (1 + conditions.len()))
+    }
+
+    /// Charges the budget for looking up a schema's term, and for finding out which types the schema allows.
+    fn charge_schema_lookup(&self, schema: Node<'a>) -> Result<(), SchemaError> {
+        self.spend(LOOKUP_STEPS + schema.type_steps())
+    }
+
+    /// Charges the budget for reading a schema's keywords: a fixed amount, and more for large values such as an `enum`.
+    fn charge_keywords(&self, schema: Node<'a>) -> Result<(), SchemaError> {
+        self.spend(NODE_STEPS + scalars::steps(schema))
     }
 
     fn all(&mut self, terms: impl IntoIterator<Item = Term>) -> Term {
@@ -240,11 +268,11 @@ impl<'a> Translator<'_, 'a> {
     fn collect_names_and_patterns(&mut self, schema: Node<'a>) -> Result<(), SchemaError> {
         let declared_names = schema.entries("properties").chain(schema.dependencies()).map(|(name, _)| name);
         for name in declared_names.chain(required_names(schema)) {
-            self.spend(2 + name.len() / BYTES_PER_LOOKUP_STEP)?;
+            self.charge_table_lookup(name)?;
             self.result.names.insert(name);
         }
         for (pattern, _) in schema.entries("patternProperties") {
-            self.spend(2 + pattern.len() / BYTES_PER_LOOKUP_STEP)?;
+            self.charge_table_lookup(pattern)?;
             self.result.patterns.insert(pattern);
         }
         Ok(())
@@ -287,18 +315,22 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "the group has at least `count` members that meet all these conditions".
     fn members(&mut self, group: Group, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
-        self.spend(ATOM_STEPS * (1 + conditions.len()))?;
+        self.charge_members_atom(conditions)?;
         if count == 0 {
             return Ok(Term::TRUE);
         }
 
         let mut literals = Vec::new();
         for &Condition { schema, is_satisfied } in conditions {
-            // With the schema `true` or `false`, every member meets the condition, or none does.
             match schema.value.as_bool() {
-                Some(accepts) if accepts == is_satisfied => {}
+                // Every member satisfies the schema `true` and fails the schema `false`, so this needs no literal.
+                Some(accepts_all) if accepts_all == is_satisfied => {}
+                // No member fails `true` or satisfies `false`.
                 Some(_) => return Ok(Term::FALSE),
-                None => literals.push(Literal { schema: self.search.number(schema)?, is_satisfied }),
+                None => {
+                    let schema_index = self.search.number(schema)?;
+                    literals.push(Literal { schema: schema_index, is_satisfied });
+                }
             }
         }
         Ok(self.atom(Atom::Members { group, literals, count }))
@@ -306,7 +338,7 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "the value satisfies this schema".
     fn schema(&mut self, schema: Node<'a>) -> Result<Term, SchemaError> {
-        self.spend(2 + schema.type_steps())?;
+        self.charge_schema_lookup(schema)?;
         if let Some(term) = self.terms.get(&address(schema.value)) {
             return Ok(*term);
         }
@@ -329,13 +361,14 @@ impl<'a> Translator<'_, 'a> {
     /// The terms that all hold if the value satisfies the schema's keywords.
     fn keyword_terms(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.applicators(schema)?;
+        // `object` and `array` translate the keywords for that type, such as `properties` and `items`.
         match self.only {
             Types::OBJECT => terms.extend(self.object(schema)?),
             Types::ARRAY => terms.extend(self.array(schema)?),
             _ => {}
         }
 
-        self.spend(NODE_STEPS + scalars::steps(schema))?;
+        self.charge_keywords(schema)?;
         // An object or an array that has to equal a value of `enum` or `const` also has that value's size.
         let is_container = !self.groups.is_empty();
         if is_container && let Some(values) = scalars::listed_values(schema) {
@@ -343,19 +376,24 @@ impl<'a> Translator<'_, 'a> {
             terms.push(has_size_of_a_value);
         }
 
-        // The keywords that were not translated above share one atom, which refers to the schema by its index in `own`.
         if has_untranslated_keywords(schema, self.only) {
-            terms.push(self.atom(Atom::Keywords(self.result.own.len())));
-            self.result.own.push(schema);
+            terms.push(self.keywords_atom(schema));
         }
         Ok(terms)
+    }
+
+    /// Adds the one atom that stands for all keywords of the schema that get no terms of their own.
+    fn keywords_atom(&mut self, schema: Node<'a>) -> Term {
+        let index = self.result.own.len();
+        self.result.own.push(schema);
+        self.atom(Atom::Keywords(index))
     }
 
     fn schemas(&mut self, schemas: impl IntoIterator<Item = Node<'a>>) -> Result<Vec<Term>, SchemaError> {
         schemas.into_iter().map(|schema| self.schema(schema)).collect()
     }
 
-    /// Translates the keywords whose subschemas apply to the same value.
+    /// Translates the keywords whose subschemas apply to the value itself: references, `allOf`, `anyOf`, `oneOf`, `not` and `if`.
     fn applicators(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.schemas(self.parts(schema)?)?;
         if schema.keyword("anyOf").is_array() {
@@ -416,8 +454,10 @@ fn has_untranslated_keywords(schema: Node<'_>, json_type: Types) -> bool {
     match json_type {
         Types::OBJECT => scalars::listed_values(schema).is_some(),
         Types::ARRAY => scalars::listed_values(schema).is_some() || *schema.keyword("uniqueItems") == true,
-        // A schema restricts scalars unless it accepts all values that the schema `true` allows.
-        _ => !scalars::is_compatible(schema, schema.anything(), json_type),
+        _ => {
+            let accepts_whole_type = scalars::is_compatible(schema, schema.anything(), json_type);
+            !accepts_whole_type
+        }
     }
 }
 
