@@ -1,26 +1,16 @@
-//! The rules of release 0.1.0: each keyword of the reader is compared with the same keyword of the writer.
+//! Whether a reader's JSON Schema accepts every value that a writer's allows, judged one keyword at a time.
 //!
-//! These rules overlook how keywords interact. A pair of schemas that they accept is refused only if a
-//! [`counterexample`](super::counterexample) is found, so the rules must not become stricter.
+//! These are the rules of release 0.1.0. They overlook how keywords interact. What they accept is refused only if a document is
+//! found that proves them wrong, so they must not become stricter.
 //!
-//! A schema is split into *constraints* that all have to hold: its own keywords, each `anyOf` and `oneOf`, and the constraints of
-//! its `allOf` and `$ref`. Each constraint of the reader has to follow from one of the writer. A method that takes a reader and a
-//! writer returns whether the reader accepts every value that the writer allows, as far as the method's keywords are concerned.
+//! A schema is split into *constraints* that all have to hold. For example, `{"type": "string", "anyOf": [A, B]}` has two:
+//! "is a string" and "satisfies A or B". Each constraint of the reader has to follow from one of the writer.
 //!
-//! The comparison descends through these levels, and starts at the top again for each nested subschema:
+//! A method that takes a reader and a writer is named after what it compares, and returns true if that part is compatible.
 //!
-//! | Method            | Reader           | Writer                                   |
-//! |-------------------|------------------|------------------------------------------|
-//! | `schemas`         | a schema         | a schema                                 |
-//! | `schema_from`     | a schema         | all its constraints                      |
-//! | `constraint_from` | one constraint   | all its constraints                      |
-//! | `pair`            | one constraint   | one constraint; the result is cached     |
-//! | `new_pair`        | one constraint   | one constraint that is not in the cache  |
-//! | `keywords`        | its own keywords | its own keywords                         |
-//!
-//! A [`Node`] is a subschema. Its `keyword` returns a keyword's JSON or null, `child` and `list` return a keyword's subschemas,
+//! A `Node` is a subschema. Its `keyword` returns a keyword's JSON or null, `child` and `list` return a keyword's subschemas,
 //! `with` makes a node of nested JSON, and `anything` is the schema `true`.
-//! `spend`, `reserve` and `release` only account for work and memory in the budget of the request.
+//! The `Budget` limits a request's memory and its work, which is counted in *steps*. Charging it fails once it is used up.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -28,7 +18,9 @@ use indexmap::IndexSet;
 use regex::{Regex, RegexBuilder};
 use serde_json::Value;
 
-use super::compatibility::{ConstraintKind, ENTRY_BYTES, KEYWORDS_STEPS, NODE_STEPS, PAIR_STEPS, too_deep};
+use super::compatibility::{
+    ConstraintKind, ENTRY_BYTES, KEYWORDS_STEPS, PAIR_STEPS, charge_list_comparison, charge_subschema_visit, too_deep,
+};
 use super::documents::address;
 use super::members::item_schema;
 use super::node::{DEPENDENCIES, Node, REFERENCE_KEYWORDS};
@@ -42,6 +34,11 @@ use crate::{Budget, SchemaError};
 /// The memory for a compiled regular expression: room for its automata and caches, and an amount for each byte of its pattern.
 const REGEX_BYTES: usize = 4 * NFA_BYTES;
 const REGEX_BYTES_PER_PATTERN_BYTE: usize = 256;
+/// Matching costs these steps for each byte of the name, and one more for every `PATTERN_BYTES_PER_STEP` of the pattern.
+const MIN_STEPS_PER_NAME_BYTE: usize = 2;
+const PATTERN_BYTES_PER_STEP: usize = 8;
+/// The work of looking up a property with a short name.
+const LOOKUP_STEPS: usize = 4;
 
 /// Where the search among the reader's branches starts if none is more likely than the others.
 const FIRST_BRANCH: usize = 0;
@@ -62,7 +59,7 @@ struct ConstraintList<'a> {
     reserved_bytes: usize,
 }
 
-/// Identifies a reader's and a writer's constraint, each by its schema's address and its kind.
+/// A cache key for a reader's and a writer's constraint. A schema is identified by its address in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Pair {
     reader: usize,
@@ -90,7 +87,13 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget)
         budget,
         depth: 0,
     };
-    match budget.temporarily(|| comparison.schemas(reader.ignoring_drafts(), writer.ignoring_drafts())) {
+
+    // These rules also count the keywords that a schema's draft of JSON Schema lacks.
+    let reader = reader.ignoring_drafts();
+    let writer = writer.ignoring_drafts();
+
+    // `temporarily` gives the comparison's memory back to the budget afterwards.
+    match budget.temporarily(|| comparison.schemas(reader, writer)) {
         // Schemas that cannot be compared, for example because they are nested too deeply, do not pass these rules.
         Err(SchemaError::Invalid(_)) => Ok(false),
         verdict => verdict,
@@ -105,6 +108,7 @@ struct KeywordComparison<'a> {
     /// The compiled patterns. `None` for a pattern that the library refuses.
     patterns: HashMap<&'a str, Option<Regex>>,
     budget: &'a Budget,
+    /// How many comparisons of pairs are in progress, one inside the other.
     depth: usize,
 }
 
@@ -129,6 +133,7 @@ pub(super) fn any<T>(items: impl IntoIterator<Item = T>, mut check: impl FnMut(T
 }
 
 impl<'a> KeywordComparison<'a> {
+    /// Whether the reader accepts every value that the writer allows. Each nested subschema starts here again.
     fn schemas(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
         self.with_constraints(writer, |this, writer_constraints| this.schema_from(reader, writer_constraints))
     }
@@ -163,22 +168,15 @@ impl<'a> KeywordComparison<'a> {
         let mut pending = vec![schema];
         let mut seen = HashSet::new();
         while let Some(node) = pending.pop() {
-            self.budget.spend(NODE_STEPS + node.type_steps())?;
+            charge_subschema_visit(self.budget, node)?;
             let is_new = seen.insert(address(node.value));
             if !is_new {
                 continue;
             }
             self.budget.reserve(ENTRY_BYTES)?;
 
-            let has_own_keywords = scalars::has_assertions(node) || self.open_references(node)?.next().is_some();
-            if has_own_keywords {
-                constraints.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)) });
-            }
-            for keyword in ["anyOf", "oneOf"] {
-                if node.keyword(keyword).is_array() {
-                    constraints.push(Constraint { node, kind: ConstraintKind::Choice(keyword) });
-                }
-            }
+            constraints.extend(self.keywords_constraint(node)?);
+            constraints.extend(choice_constraints(node));
             pending.extend(node.list("allOf").chain(node.targets("$ref", self.budget)?));
         }
 
@@ -189,12 +187,22 @@ impl<'a> KeywordComparison<'a> {
         Ok(ConstraintList { constraints, reserved_bytes: seen.len() * ENTRY_BYTES })
     }
 
-    /// The schema's reference keywords that these rules do not follow, and whose URLs they compare as text instead: an unresolved
-    /// `$ref`, `$dynamicRef` and `$recursiveRef`.
+    /// The constraint for the schema's own keywords. `None` if it has none that restrict values.
+    fn keywords_constraint(&self, node: Node<'a>) -> Result<Option<Constraint<'a>>, SchemaError> {
+        let restricts_values = scalars::has_assertions(node) || self.open_references(node)?.next().is_some();
+        if !restricts_values {
+            return Ok(None);
+        }
+        Ok(Some(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)) }))
+    }
+
+    /// The keywords of the schema's *open* references, which are not followed, but compared as text: `$dynamicRef`,
+    /// `$recursiveRef`, and a `$ref` whose target is unknown.
     fn open_references(&self, schema: Node<'a>) -> Result<impl Iterator<Item = &'static str>, SchemaError> {
         let is_ref_unresolved = schema.targets("$ref", self.budget)?.is_empty();
-        let present_keywords = REFERENCE_KEYWORDS.into_iter().filter(move |keyword| !schema.keyword(keyword).is_null());
-        Ok(present_keywords.filter(move |keyword| *keyword != "$ref" || is_ref_unresolved))
+        let is_present = move |keyword: &str| !schema.keyword(keyword).is_null();
+        let is_open = move |keyword: &str| if keyword == "$ref" { is_ref_unresolved } else { true };
+        Ok(REFERENCE_KEYWORDS.into_iter().filter(move |keyword| is_present(keyword) && is_open(keyword)))
     }
 
     /// Compares two constraints, unless their result is already known or assumed.
@@ -213,6 +221,7 @@ impl<'a> KeywordComparison<'a> {
             return Ok(true);
         }
 
+        // Assume that the pair passes while it is compared, so that a schema that refers to itself ends here.
         let (position, is_new) = self.assumed.insert_full(pair);
         if !is_new {
             return Ok(true);
@@ -292,19 +301,22 @@ impl<'a> KeywordComparison<'a> {
 
     /// Compares the schemas' own keywords, for values of the `types` that the writer allows.
     fn keywords(&mut self, reader: Node<'a>, writer: Node<'a>, types: Types) -> Verdict {
-        let steps = scalars::steps(reader) + scalars::steps(writer) + weight(reader.keyword("if"));
-        self.budget.spend(KEYWORDS_STEPS + steps)?;
+        charge_keyword_comparison(self.budget, reader, writer)?;
 
-        if !self.references(reader, writer)? || !scalars::is_compatible(reader, writer, types) {
-            return Ok(false);
-        }
+        // `scalars` compares the keywords without subschemas, such as `enum` and `minimum`.
+        Ok(self.references(reader, writer)?
+            && scalars::is_compatible(reader, writer, types)
+            && self.containers(reader, writer, types)?
+            && self.negations(reader, writer)?
+            && self.conditions(reader, writer)?)
+    }
+
+    /// Compares the keywords for objects and for arrays, as far as the writer allows these `types`.
+    fn containers(&mut self, reader: Node<'a>, writer: Node<'a>, types: Types) -> Verdict {
         if types.has(Types::OBJECT) && !self.objects(reader, writer)? {
             return Ok(false);
         }
-        if types.has(Types::ARRAY) && !self.arrays(reader, writer)? {
-            return Ok(false);
-        }
-        Ok(self.negations(reader, writer)? && self.conditions(reader, writer)?)
+        if types.has(Types::ARRAY) { self.arrays(reader, writer) } else { Ok(true) }
     }
 
     /// The writer has to have each open reference of the reader, with the same URL.
@@ -334,27 +346,29 @@ impl<'a> KeywordComparison<'a> {
     }
 
     fn objects(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
-        // A property that only the reader requires needs a default in the reader's schema.
-        let missing_names = self.missing(reader.keyword("required"), writer.keyword("required"))?;
-        let has_default = |name: &str| reader.keyword("properties")[name].get("default").is_some();
-        if !missing_names.into_iter().all(has_default) {
-            return Ok(false);
-        }
-
-        for name in keys_of_both(reader, writer, "properties") {
-            if !self.property(reader, writer, name)? {
-                return Ok(false);
-            }
-        }
-        for pattern in keys_of_both(reader, writer, "patternProperties") {
-            if !self.schemas(of_pattern(reader, pattern), of_pattern(writer, pattern))? {
-                return Ok(false);
-            }
-        }
-
-        Ok(self.schemas(other_properties(reader), other_properties(writer))?
+        Ok(self.required_properties(reader, writer)?
+            && self.declared_properties(reader, writer)?
+            && self.pattern_properties(reader, writer)?
+            && self.schemas(other_properties(reader), other_properties(writer))?
             && self.children(reader, writer, "propertyNames")?
             && all(reader.dependencies(), |(name, dependency)| self.dependency(dependency, writer, name))?)
+    }
+
+    /// A property that only the reader requires needs a default in the reader's schema.
+    fn required_properties(&self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        let missing_names = self.missing(reader.keyword("required"), writer.keyword("required"))?;
+        let has_default = |name: &str| reader.keyword("properties")[name].get("default").is_some();
+        Ok(missing_names.into_iter().all(has_default))
+    }
+
+    fn declared_properties(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        let names = keys_of_both(reader, writer, "properties");
+        all(names, |name| self.property(reader, writer, name))
+    }
+
+    fn pattern_properties(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
+        let patterns = keys_of_both(reader, writer, "patternProperties");
+        all(patterns, |pattern| self.schemas(schema_for_pattern(reader, pattern), schema_for_pattern(writer, pattern)))
     }
 
     /// Each of the reader's subschemas for the property has to follow from one of the writer's.
@@ -372,7 +386,7 @@ impl<'a> KeywordComparison<'a> {
         if let Some(declared_schema) = object.keyword("properties").get(name) {
             schemas.push(object.with(declared_schema));
         }
-        self.budget.spend(4 + name.len() / BYTES_PER_LOOKUP_STEP)?;
+        charge_name_lookup(self.budget, name)?;
 
         for (pattern, schema) in object.entries("patternProperties") {
             if self.matches(pattern, name)? {
@@ -385,12 +399,9 @@ impl<'a> KeywordComparison<'a> {
 
     /// Compiles the pattern at its first use. A pattern that the library refuses matches nothing.
     fn matches(&mut self, pattern: &'a str, name: &str) -> Result<bool, SchemaError> {
-        // At worst, matching takes time in proportion to the pattern's length times the name's.
-        let steps_per_name_byte = 2 + pattern.len() / 8;
-        self.budget.spend(steps_per_name_byte * (1 + name.len()))?;
+        charge_regex_match(self.budget, pattern, name)?;
         if !self.patterns.contains_key(pattern) {
-            self.budget.spend(COMPILATION_STEPS + COMPILATION_STEPS_PER_BYTE * pattern.len())?;
-            self.budget.reserve(REGEX_BYTES + REGEX_BYTES_PER_PATTERN_BYTE * pattern.len())?;
+            charge_regex_compilation(self.budget, pattern)?;
             let compiled = RegexBuilder::new(pattern).size_limit(NFA_BYTES).dfa_size_limit(NFA_BYTES).build();
             self.patterns.insert(pattern, compiled.ok());
         }
@@ -415,7 +426,7 @@ impl<'a> KeywordComparison<'a> {
 
     /// The names in the reader's list that the writer's list lacks.
     fn missing(&self, reader_names: &'a Value, writer_names: &Value) -> Result<Vec<&'a str>, SchemaError> {
-        self.budget.spend(weight(reader_names) + weight(writer_names))?;
+        charge_list_comparison(self.budget, reader_names, writer_names)?;
         let writer_names: BTreeSet<_> =
             writer_names.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let reader_names = reader_names.as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -430,10 +441,11 @@ impl<'a> KeywordComparison<'a> {
             return Ok(false);
         }
 
-        // Both schemas treat all items from this index on alike, so it stands for all of them.
+        // `prefix_length` counts the leading items that have a subschema each. All later items share one subschema, so the first
+        // of them stands for the rest.
         let rest_index = prefix_length(reader).max(prefix_length(writer));
         for index in 0..=rest_index {
-            if !self.schemas(of_item(reader, index), of_item(writer, index))? {
+            if !self.schemas(schema_for_item(reader, index), schema_for_item(writer, index))? {
                 return Ok(false);
             }
         }
@@ -441,18 +453,25 @@ impl<'a> KeywordComparison<'a> {
     }
 }
 
+/// A constraint for the schema's `anyOf`, and one for its `oneOf`, if it has them.
+fn choice_constraints(node: Node<'_>) -> impl Iterator<Item = Constraint<'_>> {
+    ["anyOf", "oneOf"]
+        .into_iter()
+        .filter(move |keyword| node.keyword(keyword).is_array())
+        .map(move |keyword| Constraint { node, kind: ConstraintKind::Choice(keyword) })
+}
+
 /// The keys of the object under `keyword`: first the reader's, and then the writer's.
 fn keys_of_both<'a>(reader: Node<'a>, writer: Node<'a>, keyword: &'static str) -> impl Iterator<Item = &'a str> {
     reader.entries(keyword).chain(writer.entries(keyword)).map(|(key, _)| key)
 }
 
-/// The schema for the array's item at `index`.
-fn of_item(array: Node<'_>, index: usize) -> Node<'_> {
+fn schema_for_item(array: Node<'_>, index: usize) -> Node<'_> {
     item_schema(array, index).or(array.child("unevaluatedItems")).unwrap_or(array.anything())
 }
 
 /// The schema for the properties that match `pattern`. Patterns are compared as text.
-fn of_pattern<'a>(object: Node<'a>, pattern: &str) -> Node<'a> {
+fn schema_for_pattern<'a>(object: Node<'a>, pattern: &str) -> Node<'a> {
     match object.keyword("patternProperties").get(pattern) {
         Some(subschema) => object.with(subschema),
         None => other_properties(object),
@@ -462,4 +481,26 @@ fn of_pattern<'a>(object: Node<'a>, pattern: &str) -> Node<'a> {
 /// The schema for the properties that neither `properties` nor `patternProperties` covers.
 fn other_properties(object: Node<'_>) -> Node<'_> {
     object.child("additionalProperties").or(object.child("unevaluatedProperties")).unwrap_or(object.anything())
+}
+
+// Budget accounting. `weight` is the work of reading a whole JSON value.
+
+fn charge_keyword_comparison(budget: &Budget, reader: Node<'_>, writer: Node<'_>) -> Result<(), SchemaError> {
+    let large_keyword_steps = scalars::steps(reader) + scalars::steps(writer) + weight(reader.keyword("if"));
+    budget.spend(KEYWORDS_STEPS + large_keyword_steps)
+}
+
+fn charge_name_lookup(budget: &Budget, name: &str) -> Result<(), SchemaError> {
+    budget.spend(LOOKUP_STEPS + name.len() / BYTES_PER_LOOKUP_STEP)
+}
+
+/// At worst, matching takes time in proportion to the pattern's length times the name's.
+fn charge_regex_match(budget: &Budget, pattern: &str, name: &str) -> Result<(), SchemaError> {
+    let steps_per_name_byte = MIN_STEPS_PER_NAME_BYTE + pattern.len() / PATTERN_BYTES_PER_STEP;
+    budget.spend(steps_per_name_byte * (1 + name.len()))
+}
+
+fn charge_regex_compilation(budget: &Budget, pattern: &str) -> Result<(), SchemaError> {
+    budget.spend(COMPILATION_STEPS + COMPILATION_STEPS_PER_BYTE * pattern.len())?;
+    budget.reserve(REGEX_BYTES + REGEX_BYTES_PER_PATTERN_BYTE * pattern.len())
 }

@@ -1,34 +1,20 @@
 //! Whether a reader's JSON Schema accepts every value that a writer's allows, judged by their structure.
 //!
-//! A schema is a list of constraints that all hold: its own keywords, those of `$ref` and `allOf`, and the choices of `anyOf` and
-//! `oneOf`. Each constraint of the reader has to follow from one of the writer. A *closing* schema is one that has
-//! `unevaluatedProperties` or `unevaluatedItems`, and so also restricts the values of the schemas that it combines.
+//! A schema is split into *constraints* that all have to hold. For example, `{"type": "string", "anyOf": [A, B]}` has two:
+//! "is a string" and "satisfies A or B". Each constraint of the reader has to follow from one of the writer. If that cannot be
+//! shown, `passes_despite` gives the schemas a second chance.
 //!
-//! If that cannot be shown, the schemas are still compatible in two cases:
-//! - The search in [`exhaustive`] proves it.
-//! - They pass the older rules of [`by_keyword`], and no [`counterexample`] is found.
-//!
-//! A check returns a list of problems, which is empty if it passes. The checks descend through these levels, and start at the top
-//! again for each nested subschema:
-//!
-//! | Method            | Reader           | Writer                                   |
-//! |-------------------|------------------|------------------------------------------|
-//! | `schemas`         | a schema         | a schema                                 |
-//! | `schema_from`     | a schema         | all its constraints                      |
-//! | `constraint_from` | one constraint   | all its constraints                      |
-//! | `pair`            | one constraint   | one constraint; the result is cached     |
-//! | `new_pair`        | one constraint   | one constraint that is not in the cache  |
-//! | `keywords`        | its own keywords | its own keywords                         |
-//!
-//! `implies` and `follows` are strict forms of `schemas` and `schema_from` that answer only yes or no.
-//! `spend`, `reserve`, `hold` and `scoped` only account for work and memory.
+//! A method that takes a reader and a writer is named after what it compares. It returns the problems that it finds, so an empty
+//! list means "compatible".
 //!
 //! A [`Node`] is a subschema. Its `keyword` returns a keyword's JSON or null, `child` and `list` return a keyword's subschemas,
 //! `with` makes a node of nested JSON, and `anything` is the schema `true`.
+//! The `Budget` limits a request's memory and its work, which is counted in *steps*. Charging it fails once it is used up.
 
 use std::collections::{HashMap, HashSet};
 
 use indexmap::IndexSet;
+use serde_json::Value;
 
 use super::JsonSchema;
 use super::dialect::Dialect;
@@ -65,13 +51,16 @@ pub(super) type Problems = Vec<Incompatibility>;
 /// The problems that a check has found. An error, such as an exhausted budget, ends the whole comparison.
 pub(super) type Checked = Result<Problems, SchemaError>;
 
+/// A schema without `$schema` does not say which draft (version) of JSON Schema it uses. It has to pass both with the keywords of
+/// all drafts, and as draft 7.
 pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
     let problems = compare_as(Dialect::AllKeywords, reader, writer, budget)?;
-    let draft_matters = depends_on_draft(reader) || depends_on_draft(writer);
-    if !problems.is_empty() || !draft_matters {
-        return Ok(problems);
-    }
+    let needs_draft_7_check = problems.is_empty() && (depends_on_draft(reader) || depends_on_draft(writer));
+    if needs_draft_7_check { compare_as_draft_7(reader, writer, budget) } else { Ok(problems) }
+}
 
+/// Adds a hint to each problem, because the user has not asked for draft 7.
+fn compare_as_draft_7(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
     let hint = "without \"$schema\", validators may use draft 7, which ignores later keywords and all beside $ref";
     let problems = compare_as(Dialect::Draft7, reader, writer, budget)?;
     Ok(problems
@@ -85,10 +74,12 @@ fn depends_on_draft(schema: &JsonSchema) -> bool {
     schema.documents.depends_on_draft && Dialect::declared_by(schema.documents.main_document()).is_none()
 }
 
-/// Compares the schemas, with `default_dialect` as the dialect of those without `$schema`.
+/// Compares the schemas. Those without `$schema` are read by the rules of `default_dialect`.
 fn compare_as(default_dialect: Dialect, reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
     let reader = reader.documents.root(default_dialect);
     let writer = writer.documents.root(default_dialect);
+
+    // `temporarily` gives the comparison's memory back to the budget afterwards.
     let problems = match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, ROOT_PATH)) {
         Ok(problems) => problems,
         // Schemas that cannot be compared, for example because they are nested too deeply, count as incompatible.
@@ -102,7 +93,9 @@ fn compare_as(default_dialect: Dialect, reader: &JsonSchema, writer: &JsonSchema
     Ok(problems)
 }
 
-/// Whether the other methods accept a pair in which the comparison by structure has found problems.
+/// The comparison by structure can report problems that no document has. The schemas pass anyway in two cases:
+/// - The search in `exhaustive` proves them compatible.
+/// - They pass the older rules of `by_keyword`, and no document is found that only the writer accepts.
 fn passes_despite(
     problems: &Problems,
     reader: Node<'_>,
@@ -137,8 +130,24 @@ pub(super) enum ConstraintKind {
 pub(super) struct Constraint<'a> {
     pub(super) node: Node<'a>,
     kind: ConstraintKind,
-    /// The nearest closing schema that applies to the same value: `node` itself, or a schema that includes it.
+    /// The nearest *closing* schema for the same value: one with `unevaluatedProperties` or `unevaluatedItems`. It is `node` itself
+    /// or includes it, for example by `allOf`, and may forbid properties and items that `node` alone would allow.
     pub(super) closing: Option<Node<'a>>,
+}
+
+impl<'a> Constraint<'a> {
+    /// The constraint for the schema's own keywords.
+    fn of_keywords(node: Node<'a>, closing: Option<Node<'a>>) -> Self {
+        Self { node, kind: ConstraintKind::Keywords(Types::of_schema(node)), closing }
+    }
+
+    /// A constraint for the schema's `anyOf`, and one for its `oneOf`, if it has them.
+    fn of_choices(node: Node<'a>, closing: Option<Node<'a>>) -> impl Iterator<Item = Self> {
+        ["anyOf", "oneOf"]
+            .into_iter()
+            .filter(move |keyword| node.keyword(keyword).is_array())
+            .map(move |keyword| Self { node, kind: ConstraintKind::Choice(keyword), closing })
+    }
 }
 
 /// The subschemas that depend on `if`.
@@ -157,7 +166,7 @@ impl Consequence {
     }
 }
 
-/// Identifies the comparison of a reader's constraint with a writer's. Schemas are named by their addresses.
+/// A cache key: all that the comparison of two constraints depends on. A schema is identified by its address in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Pair {
     reader: usize,
@@ -186,13 +195,14 @@ pub(super) struct Comparison<'a> {
     assumed: IndexSet<Pair>,
     /// Pairs that are incompatible, with their problems.
     failed: HashMap<Pair, Problems>,
-    /// For each schema that restricts unevaluated properties or items, by its address: the subschemas that can evaluate them.
+    /// A cache for `unevaluated.rs`. For each closing schema's address: the subschemas that can exempt properties or items from it.
     pub(super) evaluators: HashMap<usize, Evaluators<'a>>,
     pub(super) patterns: Patterns<'a>,
     pub(super) budget: &'a Budget,
     /// Normally the reader may require a property that the writer does not, if it has a default. This flag turns off that
     /// leniency, for example while conditions and negations are compared.
     pub(super) is_exact: bool,
+    /// How many comparisons of pairs are in progress, one inside the other.
     depth: usize,
     /// The memory that [`Self::hold`] has reserved, and that [`Self::scoped`] has not released yet.
     held_bytes: usize,
@@ -230,7 +240,7 @@ impl<'a> Comparison<'a> {
 
     /// Checks that `reader` accepts all values that `writer` allows. `path` is their place, for messages.
     pub(super) fn schemas(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
-        self.budget.spend(1 + path.len() / COPIED_BYTES_PER_STEP)?;
+        charge_path_copy(self.budget, path)?;
         if *reader.value == true {
             return Ok(Problems::new());
         }
@@ -240,7 +250,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Whether all values with these constraints satisfy `conclusion`, without any leniency.
+    /// Whether all values that meet the `premises` satisfy `conclusion`. Here a default does not excuse a missing property.
     pub(super) fn follows(&mut self, conclusion: Node<'a>, premises: &[Constraint<'a>]) -> Result<bool, SchemaError> {
         let was_exact = std::mem::replace(&mut self.is_exact, true);
         let problems = self.schema_from(conclusion, premises, ROOT_PATH);
@@ -248,7 +258,7 @@ impl<'a> Comparison<'a> {
         Ok(problems?.is_empty())
     }
 
-    /// Whether all values that satisfy `premise` also satisfy `conclusion`, without any leniency.
+    /// Like `follows`, with a whole schema as the premise.
     pub(super) fn implies(&mut self, premise: Node<'a>, conclusion: Node<'a>) -> Result<bool, SchemaError> {
         self.scoped(|this| {
             let premises = this.own_constraints(premise)?;
@@ -272,32 +282,30 @@ impl<'a> Comparison<'a> {
         let mut pending = vec![(schema, outer_closing)];
         let mut seen = HashSet::new();
         while let Some((node, inherited_closing)) = pending.pop() {
-            self.budget.spend(NODE_STEPS + node.type_steps())?;
+            charge_subschema_visit(self.budget, node)?;
             let is_new = seen.insert(address(node.value));
             if !is_new {
                 continue;
             }
-            self.hold(1 + node.items_of("allOf").len())?;
+            let part_count = node.items_of("allOf").len();
+            self.hold(1 + part_count)?;
 
             let closing = if unevaluated::is_closing(node) { Some(node) } else { inherited_closing };
             pending.extend(node.list("allOf").map(|part| (part, closing)));
+
+            // A reference with exactly one target is followed. Any other is *open*, and is compared like a keyword.
             let mut has_open_reference = false;
             for keyword in node.reference_keywords() {
                 match node.targets(keyword, self.budget)?.as_slice() {
                     [target] => pending.push((*target, closing)),
-                    // A reference without exactly one target is compared like a keyword, in `open_reference`.
                     _ => has_open_reference = true,
                 }
             }
 
             if scalars::has_assertions(node) || has_open_reference {
-                constraints.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)), closing });
+                constraints.push(Constraint::of_keywords(node, closing));
             }
-            for keyword in ["anyOf", "oneOf"] {
-                if node.keyword(keyword).is_array() {
-                    constraints.push(Constraint { node, kind: ConstraintKind::Choice(keyword), closing });
-                }
-            }
+            constraints.extend(Constraint::of_choices(node, closing));
         }
 
         // A schema without constraints allows every value.
@@ -343,7 +351,7 @@ impl<'a> Comparison<'a> {
 
         let pair = Pair::of(reader, writer, self.is_exact);
         if let Some(problems) = self.failed.get(&pair) {
-            self.budget.spend(size_of_problems(problems) / COPIED_BYTES_PER_STEP)?;
+            charge_problems_copy(self.budget, problems)?;
             return Ok(problems.clone());
         }
         // The schema `true` accepts every value.
@@ -351,6 +359,7 @@ impl<'a> Comparison<'a> {
             return Ok(Problems::new());
         }
 
+        // Assume that the pair passes while it is compared, so that a schema that refers to itself ends here.
         let (position, is_new) = self.assumed.insert_full(pair);
         if !is_new {
             return Ok(Problems::new());
@@ -449,11 +458,9 @@ impl<'a> Comparison<'a> {
 
         any_of((0..branches.len()).map(|attempt| {
             let index = (first_index + attempt) % branches.len();
-            self.schema_from(
-                reader.with(&branches[index]),
-                writer_constraints,
-                &shortened(format!("{path}/{keyword}/{index}")),
-            )
+            let branch = reader.with(&branches[index]);
+            let branch_path = shortened(format!("{path}/{keyword}/{index}"));
+            self.schema_from(branch, writer_constraints, &branch_path)
         }))
     }
 
@@ -462,8 +469,9 @@ impl<'a> Comparison<'a> {
         if types == Types::NONE {
             return Ok(Problems::new());
         }
-        self.budget.spend(KEYWORDS_STEPS + scalars::steps(reader) + scalars::steps(writer.node))?;
+        charge_keyword_comparison(self.budget, reader, writer.node)?;
 
+        // `scalars` compares the keywords without subschemas, such as `enum` and `minimum`.
         let mut problems = scalars::compare(reader, writer.node, types, path);
         for keyword in reader.reference_keywords() {
             problems.extend(self.open_reference(reader, writer.node, keyword, &format!("{path}/{keyword}"))?);
@@ -475,10 +483,7 @@ impl<'a> Comparison<'a> {
             problems.extend(self.arrays(reader, writer, path)?);
         }
         problems.extend(self.negation(reader, writer.node, path)?);
-        let consequences = [Consequence::Then, Consequence::Else]
-            .into_iter()
-            .map(|consequence| self.consequence(reader, writer, consequence, path));
-        problems.extend(all_of(consequences)?);
+        problems.extend(self.then_and_else(reader, writer, path)?);
 
         problems.dedup();
         problems.truncate(MAX_INCOMPATIBILITIES);
@@ -517,10 +522,30 @@ impl<'a> Comparison<'a> {
         all_of(target_pairs.map(|(reader_target, writer_target)| self.schemas(reader_target, writer_target, path)))
     }
 
-    /// Compares `then` or `else`. The writer's subschema can be relied on only if it applies whenever the reader's does.
+    fn then_and_else(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+        let consequences = [Consequence::Then, Consequence::Else];
+        all_of(consequences.into_iter().map(|consequence| self.consequence(reader, writer, consequence, path)))
+    }
+
+    /// Whether the writer's `then` (or `else`) applies to every value to which the reader's does.
     ///
-    /// For example, the reader's `if` is `minimum: 10`, and the writer's is `minimum: 5`. The writer's `then` covers all numbers
-    /// from 10 on, so it can be relied on. Its `else` cannot: for 7, only the reader's `else` applies.
+    /// For example, the reader's `if` is `minimum: 10`, and the writer's is `minimum: 5`. That is true for `then`. It is false for
+    /// `else`: for 7, only the reader's `else` applies.
+    fn writer_consequence_applies(
+        &mut self,
+        reader_condition: Node<'a>,
+        writer: Node<'a>,
+        consequence: Consequence,
+    ) -> Result<bool, SchemaError> {
+        let Some(writer_condition) = writer.child("if") else { return Ok(false) };
+        match consequence {
+            Consequence::Then => self.implies(reader_condition, writer_condition),
+            // `else` applies if the condition fails, so the implication is reversed.
+            Consequence::Else => self.implies(writer_condition, reader_condition),
+        }
+    }
+
+    /// Compares `then` or `else`. The writer's subschema can be relied on only if it applies whenever the reader's does.
     fn consequence(
         &mut self,
         reader: Node<'a>,
@@ -532,18 +557,13 @@ impl<'a> Comparison<'a> {
         let Some(reader_condition) = reader.child("if") else { return Ok(Problems::new()) };
         let Some(reader_consequence) = reader.child(keyword) else { return Ok(Problems::new()) };
 
-        let writer_applies_too = match (writer.node.child("if"), consequence) {
-            (Some(writer_condition), Consequence::Then) => self.implies(reader_condition, writer_condition)?,
-            // `else` applies if the condition fails, so the implication is reversed.
-            (Some(writer_condition), Consequence::Else) => self.implies(writer_condition, reader_condition)?,
-            (None, _) => false,
-        };
-
-        // Collect the constraints that hold for each value of the writer to which the reader's subschema applies.
+        let writer_applies_too = self.writer_consequence_applies(reader_condition, writer.node, consequence)?;
         let writer_consequence = match writer.node.child(keyword) {
             Some(subschema) if writer_applies_too => subschema,
             _ => reader.anything(),
         };
+
+        // The premises are what is known about a value of the writer to which the reader's subschema applies.
         let mut premises = self.constraints(writer_consequence, writer.closing)?;
         premises.push(writer);
         if consequence == Consequence::Then {
@@ -571,10 +591,6 @@ pub(super) fn too_deep() -> SchemaError {
 
 pub(super) fn problem(path: &str, reason: impl Into<String>) -> Checked {
     Ok(vec![Incompatibility::new(path, reason)])
-}
-
-fn size_of_problems(problems: &Problems) -> usize {
-    problems.iter().map(|problem| PROBLEM_BYTES + problem.path.len() + problem.reason.len()).sum()
 }
 
 /// Collects the problems of all checks, and stops at the limit.
@@ -614,4 +630,32 @@ fn came_closer(attempt: &Problems, other: &Problems) -> bool {
 
 fn shallowest_depth(problems: &Problems) -> usize {
     problems.iter().map(|problem| problem.path.matches('/').count()).min().unwrap_or(0)
+}
+
+// Budget accounting.
+
+pub(super) fn charge_subschema_visit(budget: &Budget, schema: Node<'_>) -> Result<(), SchemaError> {
+    budget.spend(NODE_STEPS + schema.type_steps())
+}
+
+/// Both lists are read once. `weight` is the work of reading a whole JSON value.
+pub(super) fn charge_list_comparison(budget: &Budget, first: &Value, second: &Value) -> Result<(), SchemaError> {
+    budget.spend(scalars::weight(first) + scalars::weight(second))
+}
+
+/// `scalars::steps` is the work for the keywords that can be large, such as `enum`.
+fn charge_keyword_comparison(budget: &Budget, reader: Node<'_>, writer: Node<'_>) -> Result<(), SchemaError> {
+    budget.spend(KEYWORDS_STEPS + scalars::steps(reader) + scalars::steps(writer))
+}
+
+fn charge_path_copy(budget: &Budget, path: &str) -> Result<(), SchemaError> {
+    budget.spend(1 + path.len() / COPIED_BYTES_PER_STEP)
+}
+
+fn charge_problems_copy(budget: &Budget, problems: &Problems) -> Result<(), SchemaError> {
+    budget.spend(size_of_problems(problems) / COPIED_BYTES_PER_STEP)
+}
+
+fn size_of_problems(problems: &Problems) -> usize {
+    problems.iter().map(|problem| PROBLEM_BYTES + problem.path.len() + problem.reason.len()).sum()
 }

@@ -1,28 +1,27 @@
-//! Compatibility of the keywords for objects and arrays.
+//! Checks that a reader's JSON Schema accepts all objects and arrays that a writer's allows.
 //!
-//! Each check verifies that the reader accepts every value that the writer allows. It returns a list of problems, which is empty if
-//! it passes. A *member* is a property or an item. A [`Name`] describes a property's name by its text, or by the patterns that it
-//! is assumed to match or to miss.
+//! Each check returns the problems that it finds, so an empty list means "compatible". `all_of` joins such lists.
 //!
-//! The reader is a plain schema. The writer is a [`Constraint`]: its schema `node`, and the nearest schema for the same value that
-//! has `unevaluatedProperties` or `unevaluatedItems`, called `closing`. These methods come from other files:
-//! - `applying` finds the subschemas that a schema has for a member.
-//! - `member` checks that every value that the writer allows for a member satisfies one subschema of the reader.
-//! - `schemas` compares two subschemas, `children` the two under a keyword, and `schema_from` a subschema with a list of constraints.
-//! - `implies(a, b)` says whether every value that satisfies `a` also satisfies `b`.
-//! - `hold` and `scoped` charge the budget for temporary memory, and give it back.
+//! A `Node` is a subschema. The writer often comes as a `Constraint`: `writer.node` is its subschema, and `writer.closing` is the
+//! nearest schema for the same value with `unevaluatedProperties` or `unevaluatedItems`, which may restrict the value further.
+//!
+//! A *member* is a property or an item. Most checks end in `self.member(schema, writer, member, path)`, which checks that `schema`
+//! accepts every value that the writer allows for that member.
 
 use std::collections::{BTreeSet, HashSet};
 
 use serde_json::Value;
 
-use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, problem};
+use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, charge_list_comparison, problem};
 use super::members::{Applying, Member, Name, item_schema};
 use super::node::{DEPENDENCIES, Node};
-use super::scalars::weight;
 use super::unevaluated::prefix_length;
 use crate::budget::{BYTES_PER_HASH_STEP, BYTES_PER_LOOKUP_STEP};
-use crate::{SchemaError, shortened};
+use crate::{Budget, SchemaError, shortened};
+
+/// The work for one short pattern, and for one dependency with a short name. A request's `Budget` counts work in *steps*.
+const PATTERN_STEPS: usize = 2;
+const DEPENDENCY_STEPS: usize = 4;
 
 impl<'a> Comparison<'a> {
     pub(super) fn objects(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
@@ -30,6 +29,7 @@ impl<'a> Comparison<'a> {
         problems.extend(self.pattern_properties(reader, writer, path)?);
         problems.extend(self.additional_properties(reader, writer, path)?);
         problems.extend(self.unevaluated_properties(reader, writer, path)?);
+        // `children` compares the two subschemas under a keyword.
         problems.extend(self.children(reader, writer.node, "propertyNames", path)?);
         problems.extend(self.required(reader, writer.node, path)?);
         for keyword in DEPENDENCIES {
@@ -44,13 +44,16 @@ impl<'a> Comparison<'a> {
             reader.entries("properties").chain(writer.node.entries("properties")).map(|(name, _)| name);
         let names_in_closing_schema = self.names_around(writer)?;
         let names: BTreeSet<_> = declared_names.chain(names_in_closing_schema).collect();
+
+        // `hold` charges the budget for the list. `scoped` gives back the memory that one property's check has held.
         self.hold(names.len())?;
         all_of(names.into_iter().map(|name| self.scoped(|this| this.property(reader, writer, name, path))))
     }
 
     fn pattern_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         all_of(reader.entries("patternProperties").map(|(pattern, reader_schema)| {
-            self.budget.spend(2 + pattern.len() / BYTES_PER_HASH_STEP)?;
+            charge_pattern(self.budget, pattern)?;
+            // This `Name` stands for all undeclared names that match the pattern.
             let name = Name { matches: Some(pattern), ..Name::default() };
             self.member(reader_schema, writer, Member::Property(name), &format!("{path}/patternProperties/{pattern}"))
         }))
@@ -63,25 +66,13 @@ impl<'a> Comparison<'a> {
         self.member(reader_schema, writer, Member::Property(name), &format!("{path}/additionalProperties"))
     }
 
-    /// Compares all subschemas that apply to the property with the name `text`.
+    /// Compares all subschemas that apply to the property with the name `text`. `applying` finds them.
     fn property(&mut self, reader: Node<'a>, writer: Constraint<'a>, text: &'a str, path: &str) -> Checked {
         let path = format!("{path}/properties/{text}");
         let name = Name { text: Some(text), ..Name::default() };
         let reader_schemas = self.applying(reader, Member::Property(name))?;
 
-        // Some patterns cannot be evaluated, so it may be unknown which subschemas apply. Each one is checked under the assumption
-        // about the name that makes it apply:
-        // - A certain subschema needs no assumption.
-        // - A possible subschema applies if the name matches its pattern.
-        // - `additionalProperties` applies if the name misses all patterns of the reader.
-        let misses = [reader];
-        let certain_cases = reader_schemas.certain.iter().map(|schema| (*schema, name));
-        let pattern_cases =
-            reader_schemas.possible.iter().map(|(pattern, schema)| (*schema, Name { matches: Some(pattern), ..name }));
-        let additional_case = reader_schemas.additional.map(|schema| (schema, Name { misses: &misses, ..name }));
-        let cases = certain_cases.chain(pattern_cases).chain(additional_case);
-
-        let problems = all_of(cases.map(|(schema, name)| self.member(schema, writer, Member::Property(name), &path)))?;
+        let problems = self.check_each_reader_schema(reader, &reader_schemas, writer, name, &path)?;
         if problems.is_empty() {
             return Ok(problems);
         }
@@ -90,6 +81,29 @@ impl<'a> Comparison<'a> {
             Some(reason) => problem(&path, reason),
             None => Ok(problems),
         }
+    }
+
+    /// Checks the writer's property against each subschema that the reader may apply to it.
+    ///
+    /// Some patterns cannot be evaluated. A subschema that depends on one is checked under the assumption that makes it apply.
+    fn check_each_reader_schema(
+        &mut self,
+        reader: Node<'a>,
+        reader_schemas: &Applying<'a>,
+        writer: Constraint<'a>,
+        name: Name<'a, '_>,
+        path: &str,
+    ) -> Checked {
+        let certain_cases = reader_schemas.certain.iter().map(|schema| (*schema, name));
+        // An entry of `patternProperties` applies if the name matches its pattern.
+        let pattern_cases =
+            reader_schemas.possible.iter().map(|(pattern, schema)| (*schema, Name { matches: Some(pattern), ..name }));
+        // `additionalProperties` applies if the name matches none of the reader's patterns.
+        let misses = [reader];
+        let additional_case = reader_schemas.additional.map(|schema| (schema, Name { misses: &misses, ..name }));
+
+        let cases = certain_cases.chain(pattern_cases).chain(additional_case);
+        all_of(cases.map(|(schema, name)| self.member(schema, writer, Member::Property(name), path)))
     }
 
     /// A clearer message for the incompatible property with the name `text`, if its cause is a common one.
@@ -101,7 +115,7 @@ impl<'a> Comparison<'a> {
     ) -> Result<Option<&'static str>, SchemaError> {
         let name = Name { text: Some(text), ..Name::default() };
         let writer_schemas = self.applying(writer.node, Member::Property(name))?;
-        // There is one case for each alternative set of subschemas. A case has a pattern if it depends on one that may match.
+        // Each case is a set of subschemas that the writer may apply. It has a `pattern` if it depends on one that may match.
         let fallback_schema = None;
         let writer_cases = writer_schemas.cases(fallback_schema);
 
@@ -111,12 +125,12 @@ impl<'a> Comparison<'a> {
             writer_cases.iter().flat_map(|case| &case.schemas).all(|schema| *schema.value == true);
         let writer_lacks_property = writer.node.keyword("properties").get(text).is_none();
 
-        let is_new_in_open_object = writer_lacks_property && writer_allows_any_value && writer.closing.is_none();
+        let is_unrestricted_by_writer = writer_lacks_property && writer_allows_any_value && writer.closing.is_none();
         let reader_forbids_property = reader_schemas.additional.is_some_and(|node| *node.value == false);
 
         let reason = if has_uncertain_pattern {
             "a pattern that cannot be evaluated may match this property; write it without backreferences, and without lookarounds in groups or alternatives"
-        } else if is_new_in_open_object {
+        } else if is_unrestricted_by_writer {
             "only the reader has this property, and the writer allows any value for it, because it lacks \"additionalProperties\": false"
         } else if reader_forbids_property {
             "only the writer has this property, and the reader allows no additional properties"
@@ -128,6 +142,7 @@ impl<'a> Comparison<'a> {
 
     fn required(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         let mut missing_names = self.missing_names(reader.keyword("required"), writer.keyword("required"))?;
+        // `is_exact` is set where no leniency is allowed, for example while `if` and `not` are compared.
         let accepts_defaults = !self.is_exact;
         if accepts_defaults {
             // As in Confluent's registry, the writer need not require a property for which the reader has a default.
@@ -141,7 +156,7 @@ impl<'a> Comparison<'a> {
 
     fn dependencies(&mut self, reader: Node<'a>, writer: Constraint<'a>, keyword: &str, path: &str) -> Checked {
         all_of(reader.entries(keyword).map(|(name, reader_dependency)| {
-            self.budget.spend(4 + name.len() / BYTES_PER_LOOKUP_STEP)?;
+            charge_dependency(self.budget, name)?;
             let path = shortened(format!("{path}/{keyword}/{name}"));
             if reader_dependency.value.is_array() {
                 self.dependent_names(reader_dependency, writer.node, name, &path)
@@ -175,7 +190,8 @@ impl<'a> Comparison<'a> {
             .find(|dependency| !dependency.is_array())
             .map_or(writer.node.anything(), |dependency| writer.node.with(dependency));
 
-        // Such an object satisfies both the writer's dependent schema and the writer itself.
+        // Such an object satisfies both the writer's dependent schema and the writer itself. `schema_from` checks that the
+        // reader's schema follows from that list.
         let mut writer_constraints = self.constraints(writer_schema, writer.closing)?;
         writer_constraints.push(writer);
         self.schema_from(reader_schema, &writer_constraints, path)
@@ -183,7 +199,7 @@ impl<'a> Comparison<'a> {
 
     /// The names in the reader's list that the writer's list lacks.
     fn missing_names(&self, reader_names: &'a Value, writer_names: &Value) -> Result<Vec<&'a Value>, SchemaError> {
-        self.budget.spend(weight(reader_names) + weight(writer_names))?;
+        charge_list_comparison(self.budget, reader_names, writer_names)?;
         let writer_names: HashSet<_> = writer_names.as_array().into_iter().flatten().collect();
         Ok(reader_names.as_array().into_iter().flatten().filter(|name| !writer_names.contains(name)).collect())
     }
@@ -273,7 +289,7 @@ impl<'a> Comparison<'a> {
             return Ok(true);
         }
 
-        // The writer's limit is enough if it counts every item that the reader counts.
+        // The writer's limit is enough if it counts every item that the reader counts, which `implies` checks.
         match writer.child("contains") {
             Some(writer_contains) if writer.number_or("maxContains", f64::MAX) <= max_count => {
                 self.implies(reader_contains, writer_contains)
@@ -286,4 +302,12 @@ impl<'a> Comparison<'a> {
 /// Whether the schema declares a property with this name, and gives it a default.
 fn has_default(schema: Node<'_>, name: &Value) -> bool {
     name.as_str().is_some_and(|name| schema.keyword("properties")[name].get("default").is_some())
+}
+
+fn charge_pattern(budget: &Budget, pattern: &str) -> Result<(), SchemaError> {
+    budget.spend(PATTERN_STEPS + pattern.len() / BYTES_PER_HASH_STEP)
+}
+
+fn charge_dependency(budget: &Budget, name: &str) -> Result<(), SchemaError> {
+    budget.spend(DEPENDENCY_STEPS + name.len() / BYTES_PER_LOOKUP_STEP)
 }

@@ -1,13 +1,10 @@
-//! Changes a value so that a schema probably accepts it, and adds and removes members (properties and items).
+//! Edits a JSON value so that a schema probably accepts it (`satisfy`), or edits it blindly (`disturb`).
 //!
-//! The changes are random guesses. Their probabilities only affect how soon a counterexample is found, because each result is validated.
+//! This serves the search for a document that one schema accepts and another refuses. The search makes many *attempts*, each from
+//! a new random value. The edits are guesses, and each result is validated, so their probabilities cannot cause a false finding.
 //!
-//! - `satisfy` tries to make a value valid for a schema, and `violate` (in `violations.rs`) to make it invalid.
-//! - `make` calls one of these two, depending on a goal.
-//! - `change` is the frame around both, which skips needless work and enforces the limits.
-//! - `disturb` changes a value blindly, without a schema.
-//!
-//! `choose` picks a random item, `hold` charges the budget for new values, and `copy` is a clone that does so too.
+//! A *member* is a property or an item. A `Node` is a subschema: `child` and `list` return the subschemas under a keyword.
+//! `choose` picks a random item. `hold` counts new values against the request's limits, and `copy` is a clone that does so too.
 
 use serde_json::{Value, json};
 
@@ -23,8 +20,8 @@ const MAX_NESTING: usize = 200;
 pub(super) const MAX_ADDED_MEMBERS: usize = 2_000;
 /// How many property names a change draws from its schema, for use in later changes.
 const NAMES_PER_CHANGE: usize = 1;
-/// An address that no value has. The validator reports a loop when it meets a schema again for the same address, so it never
-/// mistakes a scope entry with this address for one.
+/// An address that no value has. The validator takes the same schema with the same value's address for a loop of references.
+/// This address keeps an edit in progress from looking like one.
 const NO_VALUE_ADDRESS: usize = 0;
 
 /// The result of a change. `Ok` does not mean that the change has reached its goal.
@@ -49,6 +46,13 @@ const DISTURBANCES: [Disturbance; 6] = [
     Disturbance::Add,
     Disturbance::Add,
 ];
+
+/// What to do with a member after trying to repair it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repair {
+    Keep,
+    GiveUp,
+}
 
 /// Where the name of a new property comes from.
 #[derive(Clone, Copy)]
@@ -87,9 +91,7 @@ impl<'a> Search<'a> {
         value: &mut Value,
         edit: impl FnOnce(&mut Self, &mut Value) -> Changed,
     ) -> Changed {
-        let is_attempt_used_up = self.current_attempt.remaining == 0;
-        let is_too_deep = self.validator.scope.len() >= MAX_NESTING;
-        if is_attempt_used_up || is_too_deep {
+        if self.has_reached_edit_limit() {
             return Ok(());
         }
 
@@ -99,11 +101,18 @@ impl<'a> Search<'a> {
         }
 
         self.current_attempt.remaining -= 1;
-        // The schema has to be in the validator's scope, by which dynamic references are resolved.
+        // The validator resolves `$dynamicRef` by the schemas that it has entered, so it has to know of this one.
         let held_bytes = self.validator.enter(schema, NO_VALUE_ADDRESS)?;
         let result = edit(self, value);
         self.validator.leave(held_bytes);
         result
+    }
+
+    /// Recursive schemas can ask for endless values, so both the number of an attempt's edits and their nesting are limited.
+    fn has_reached_edit_limit(&self) -> bool {
+        let remaining_edits = self.current_attempt.remaining;
+        let nesting = self.validator.scope.len();
+        remaining_edits == 0 || nesting >= MAX_NESTING
     }
 
     /// Tries to make the value valid or invalid for the schema.
@@ -114,7 +123,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Tries to make the value invalid, without a route to the member that should fail.
+    /// Tries to make the value invalid. The empty path lets `violate` choose which part of the value fails.
     fn violate_anywhere(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
         self.violate(schema, value, &[])
     }
@@ -122,20 +131,33 @@ impl<'a> Search<'a> {
     /// Tries to make the value valid. It repairs the value's type and bounds, then its size, and then satisfies the subschemas.
     pub(super) fn satisfy(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
         self.change(schema, Validity::Valid, value, |this, value| {
-            let fits_type_and_bounds = this.validator.accepts_kind(schema, value)?;
-            if !fits_type_and_bounds {
-                this.replace(schema, value, Validity::Valid)?;
-            }
-
-            for name in this.validator.missing_names(schema, value)? {
-                this.insert(value, &Key::Name(name.to_owned()))?;
-            }
-            let wanted_size = size_limits(schema, value).nearest_to(size(value));
-            this.resize(schema, value, wanted_size)?;
-
+            this.satisfy_type_and_bounds(schema, value)?;
+            this.add_required_properties(schema, value)?;
+            this.satisfy_member_count(schema, value)?;
             this.satisfy_in_place(schema, value)?;
             this.satisfy_members(schema, value)
         })
+    }
+
+    /// Replaces the whole value if it fails a keyword such as `type`, `minimum` or `pattern`.
+    fn satisfy_type_and_bounds(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
+        if self.validator.accepts_kind(schema, value)? {
+            return Ok(());
+        }
+        self.replace(schema, value, Validity::Valid)
+    }
+
+    fn add_required_properties(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
+        for name in self.validator.missing_names(schema, value)? {
+            self.insert(value, &Key::Name(name.to_owned()))?;
+        }
+        Ok(())
+    }
+
+    fn satisfy_member_count(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
+        let member_count = size(value);
+        let wanted_count = size_limits(schema, value).nearest_to(member_count);
+        self.resize(schema, value, wanted_count)
     }
 
     /// Satisfies the subschemas that apply to the value itself, and not to its members.
@@ -165,7 +187,8 @@ impl<'a> Search<'a> {
 
         // Sometimes the condition is flipped, so that this consequence no longer applies.
         if self.random.one_in(4) {
-            self.make(condition, value, Validity::of(!holds))
+            let opposite = if holds { Validity::Invalid } else { Validity::Valid };
+            self.make(condition, value, opposite)
         } else {
             self.satisfy(consequence, value)
         }
@@ -180,14 +203,12 @@ impl<'a> Search<'a> {
             }
         }
 
+        let has_too_many = keyword == "oneOf" && valid_branches.len() > 1;
         if valid_branches.is_empty() {
             if let Some(branch) = self.choose(schema.list(keyword))? {
                 self.satisfy(branch, value)?;
             }
-        } else if valid_branches.len() > 1
-            && keyword == "oneOf"
-            && let Some(branch) = self.choose(valid_branches)?
-        {
+        } else if has_too_many && let Some(branch) = self.choose(valid_branches)? {
             self.violate_anywhere(branch, value)?;
         }
         Ok(())
@@ -198,7 +219,7 @@ impl<'a> Search<'a> {
         // For each member, whether a subschema such as one of `allOf` exempts it from `unevaluatedProperties` or `unevaluatedItems`.
         let evaluations = self.validator.evaluated(schema, value)?;
         for (key, evaluation) in keys.into_iter().zip(evaluations) {
-            self.satisfy_member(schema, value, &key, evaluation)?;
+            self.repair_or_remove_member(schema, value, &key, evaluation)?;
         }
 
         // The schema may still refuse the value because of a duplicate, which a random replacement may remove.
@@ -223,29 +244,47 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Repairs the member at `key`, or removes it.
-    fn satisfy_member(&mut self, schema: Node<'a>, value: &mut Value, key: &Key, evaluation: Evaluation) -> Changed {
+    fn repair_or_remove_member(
+        &mut self,
+        schema: Node<'a>,
+        value: &mut Value,
+        key: &Key,
+        evaluation: Evaluation,
+    ) -> Changed {
         let has_valid_name = self.validator.accepts_name(schema, key)?;
-        let mut gives_up_repair = false;
-        for subschema in self.validator.applying(schema, key, evaluation)? {
-            let Some(member) = member_at(value, key) else { break };
-            if !self.validator.accepts(subschema, member)? {
-                self.satisfy(subschema, member)?;
-                // No value satisfies `false`. Sometimes the member is dropped anyway, in case another schema keeps undoing the repair.
-                if *subschema.value == false || self.random.one_in(16) {
-                    gives_up_repair = true;
-                }
-            }
-        }
-        if has_valid_name && !gives_up_repair {
+        let member_schemas = self.validator.applying(schema, key, evaluation)?;
+        let repair = match member_at(value, key) {
+            Some(member) => self.repair_member(member_schemas, member)?,
+            // An earlier edit has removed the member.
+            None => Repair::Keep,
+        };
+        if has_valid_name && repair == Repair::Keep {
             return Ok(());
         }
 
-        let may_be_evaluated = self.let_evaluate(schema, value, key)?;
-        if !may_be_evaluated {
+        let may_be_allowed_now = self.let_evaluate(schema, value, key)?;
+        if !may_be_allowed_now {
             remove(value, key);
         }
         Ok(())
+    }
+
+    /// Tries to make a member satisfy all of its schemas.
+    fn repair_member(&mut self, schemas: Vec<Node<'a>>, member: &mut Value) -> Result<Repair, SchemaError> {
+        let mut repair = Repair::Keep;
+        for schema in schemas {
+            if self.validator.accepts(schema, member)? {
+                continue;
+            }
+            self.satisfy(schema, member)?;
+
+            // Sometimes a possible repair is given up too, in case another schema keeps undoing it.
+            let is_impossible = *schema.value == false;
+            if is_impossible || self.random.one_in(16) {
+                repair = Repair::GiveUp;
+            }
+        }
+        Ok(repair)
     }
 
     /// Sometimes satisfies `if` or a branch of `anyOf`, which may then exempt the member from `unevaluatedProperties` or
@@ -298,7 +337,8 @@ impl<'a> Search<'a> {
         for _ in 0..count {
             let changes_existing = !indexes.is_empty() && self.random.one_in(2);
             let existing_index = if changes_existing { indexes.pop() } else { None };
-            let index = existing_index.unwrap_or(size(array));
+            let end_index = size(array);
+            let index = existing_index.unwrap_or(end_index);
             if let Some(item) = self.insert(array, &Key::Index(index))? {
                 self.satisfy(schema, item)?;
             }
@@ -311,7 +351,7 @@ impl<'a> Search<'a> {
     pub(super) fn insert<'v>(&mut self, value: &'v mut Value, key: &Key) -> Result<Option<&'v mut Value>, SchemaError> {
         match (&mut *value, key) {
             (Value::Object(entries), Key::Name(name)) => {
-                self.hold(1 + name.len() / BYTES_PER_HASH_STEP)?;
+                self.charge_new_property(name)?;
                 if !entries.contains_key(name) {
                     entries.insert(name.clone(), self.new_member(entries.values().next())?);
                 }
@@ -330,6 +370,11 @@ impl<'a> Search<'a> {
             }
         }
         Ok(member_at(value, key))
+    }
+
+    /// A property counts as one new value, or as several if its name is long.
+    fn charge_new_property(&mut self, name: &str) -> Result<(), SchemaError> {
+        self.hold(1 + name.len() / BYTES_PER_HASH_STEP)
     }
 
     /// A value for a new member. Sometimes it is a copy of a sibling, because often all members have to be of one kind.

@@ -1,12 +1,14 @@
 //! Searches for a document that a writer's schema accepts and a reader's refuses.
 //!
-//! First [`exhaustive`] tries to build a document from its formulas, which suits small schemas. If that fails, a random search
-//! follows. Each attempt starts from a random document, and changes it repeatedly in one of three ways:
+//! First `exhaustive` tries to derive such a document from the schemas, which suits small ones. If that fails, a random search
+//! follows. Each *attempt* starts from a random document, and changes it repeatedly in one of three ways:
 //! - `satisfy` tries to make the writer accept it.
-//! - `violate` tries to make the reader refuse it, usually along a *route* to the place where the comparison has found a problem.
+//! - `violate` tries to make the reader refuse it. A *route*, which is a path into the document, says where to try.
 //! - `disturb` changes it blindly.
 //!
 //! Choices are pseudo-random from a fixed seed, so all brokers give the same answer.
+//!
+//! A `Node` is a subschema. The `Budget` limits a request's memory and work, and charging it fails once it is used up.
 
 mod changes;
 mod validator;
@@ -14,6 +16,8 @@ mod values;
 mod violations;
 
 use std::collections::HashMap;
+use std::iter::Peekable;
+use std::str::Split;
 
 use indexmap::IndexSet;
 use serde_json::Value;
@@ -29,8 +33,7 @@ use validator::Validator;
 
 /// How often one attempt may change the document.
 const TURNS: usize = 16;
-/// The number of subschemas that the shortest attempts may work on. Every second attempt gets twice as many, every fourth one
-/// four times as many, and so on.
+/// The number of subschemas that the shortest attempts may work on.
 const SHORTEST_ATTEMPT: usize = 100;
 /// Property names are built from *words*. These are known before any schema is read.
 const FIRST_WORDS: [&str; 3] = ["", "a", "0"];
@@ -40,8 +43,9 @@ const RECENT_WORDS: usize = 4;
 const FIRST_SUBSCHEMAS: usize = 100;
 /// How many names are drawn from each of those.
 const NAMES_PER_SUBSCHEMA: usize = 3;
-/// Memory (bytes) for each unit of a value's [`weight`].
+/// The memory and the work for each unit of a new value's `weight`, which is about the number of JSON values in it.
 const VALUE_BYTES: usize = 700;
+const VALUE_STEPS: usize = 2;
 
 /// Whether a schema accepts a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -129,21 +133,22 @@ impl Random {
 }
 
 /// Returns a counterexample, if one is found. It may rest on a guess about a pattern that cannot be evaluated.
-/// `problems` are the findings of the failed comparison, and must not be empty.
+/// `problems` are the suspected incompatibilities, whose paths guide the search. There must be at least one.
 pub(super) fn find<'a>(
     reader: Node<'a>,
     writer: Node<'a>,
     problems: &[Incompatibility],
     budget: &'a Budget,
 ) -> Result<Option<Value>, SchemaError> {
-    let step_limit = budget.cost().steps.saturating_add(MAX_COUNTEREXAMPLE_STEPS);
+    let work_so_far = budget.cost().steps;
+    let step_limit = work_so_far.saturating_add(MAX_COUNTEREXAMPLE_STEPS);
     if let Some(document) = exhaustive::counterexample(reader, writer, budget)? {
         return Ok(Some(document));
     }
     by_changes(reader, writer, problems, budget, step_limit)
 }
 
-/// The random search. It begins no further attempt once the budget's step count has reached `step_limit`.
+/// The random search. It begins no further attempt once the work counted by the budget has reached `step_limit`.
 pub(super) fn by_changes<'a>(
     reader: Node<'a>,
     writer: Node<'a>,
@@ -156,16 +161,13 @@ pub(super) fn by_changes<'a>(
     search.remember_first_names(writer)?;
 
     let routes: Vec<_> = problems.iter().map(|problem| route(&problem.path)).collect();
+    // The attempt numbers have 0, 1, 0, 2, 0, 1, 0, 3, … trailing zero bits, so most attempts are short and a few are long.
     for attempt in 1..=MAX_COUNTEREXAMPLE_ATTEMPTS {
         if budget.cost().steps >= step_limit {
             break;
         }
 
-        // The factors are 1, 2, 1, 4, 1, 2, 1, 8 and so on.
-        let subschema_limit = SHORTEST_ATTEMPT << attempt.trailing_zeros();
-        search.current_attempt = AttemptState { remaining: subschema_limit, held_bytes: 0, violated: None };
-        // For variety, some attempts assume that the patterns which cannot be evaluated do not match.
-        search.validator.assumes_match = !search.random.one_in(4);
+        search.begin_attempt(attempt.trailing_zeros());
         let route = search.choose_route(&routes);
 
         let outcome = search.attempt(reader, writer, route);
@@ -189,6 +191,13 @@ impl<'a> Search<'a> {
             },
             current_attempt: AttemptState::default(),
         }
+    }
+
+    /// Resets the state for an attempt whose length is the shortest one, doubled this many times.
+    fn begin_attempt(&mut self, doublings: u32) {
+        self.current_attempt = AttemptState { remaining: SHORTEST_ATTEMPT << doublings, ..AttemptState::default() };
+        // Some regular expressions cannot be evaluated. Three out of four attempts assume that they match.
+        self.validator.assumes_match = !self.random.one_in(4);
     }
 
     /// Adds names from the first subschemas of `root` to the words.
@@ -221,23 +230,31 @@ impl<'a> Search<'a> {
         &route[..length]
     }
 
-    /// Changes a random value until only the writer accepts it. `None` if that takes more than [`TURNS`] changes.
-    fn attempt(&mut self, reader: Node<'a>, writer: Node<'a>, route: &[Step]) -> Result<Option<Value>, SchemaError> {
+    /// The random document from which an attempt starts.
+    fn starting_document(&mut self, writer: Node<'a>, route: &[Step]) -> Result<Value, SchemaError> {
         let mut document = self.any_value();
         if self.random.one_in(3) {
-            // Violating the writer can add members that only the writer mentions. The turns below repair the violation.
+            // Violating the writer can add properties and items that only the writer mentions. The attempt repairs the violation.
             self.satisfy(writer, &mut document)?;
             self.violate(writer, &mut document, route)?;
         }
+        Ok(document)
+    }
 
-        let makes_random_changes = self.random.one_in(2);
+    /// Changes a random value until only the writer accepts it. `None` if that takes more than [`TURNS`] changes.
+    fn attempt(&mut self, reader: Node<'a>, writer: Node<'a>, route: &[Step]) -> Result<Option<Value>, SchemaError> {
+        let mut document = self.starting_document(writer, route)?;
+
+        // Half of the attempts make blind changes, in two out of three turns.
+        let allows_blind_changes = self.random.one_in(2);
         for _ in 0..TURNS {
             let writer_accepts = self.validator.accepts(writer, &document)?;
             if writer_accepts && !self.validator.accepts(reader, &document)? {
                 return Ok(Some(document));
             }
 
-            if makes_random_changes && !self.random.one_in(3) {
+            let changes_blindly = allows_blind_changes && !self.random.one_in(3);
+            if changes_blindly {
                 self.disturb(&mut document)?;
             } else if writer_accepts {
                 self.violate(reader, &mut document, route)?;
@@ -260,11 +277,13 @@ impl<'a> Search<'a> {
 
     /// Charges the budget for new values of this total [`weight`]. Their memory is released when the attempt ends.
     fn hold(&mut self, weight: usize) -> Result<(), SchemaError> {
-        self.validator.budget.spend(2 * weight)?;
-        self.current_attempt.held_bytes += weight * VALUE_BYTES;
-        self.validator.budget.reserve(weight * VALUE_BYTES)
+        self.validator.budget.spend(VALUE_STEPS * weight)?;
+        let bytes = weight * VALUE_BYTES;
+        self.current_attempt.held_bytes += bytes;
+        self.validator.budget.reserve(bytes)
     }
 
+    /// Clones a value, and charges the budget for it.
     pub(super) fn copy(&mut self, value: &Value) -> Result<Value, SchemaError> {
         self.hold(weight(value))?;
         Ok(value.clone())
@@ -277,23 +296,27 @@ fn route(path: &str) -> Vec<Step> {
     let mut segments = path.split('/').peekable();
     let mut steps = Vec::new();
     while let Some(keyword) = segments.next() {
-        // The argument is the name or index after the keyword. A name may itself look like a keyword, so its first segment is
-        // taken without a check.
-        let has_name = ["properties", "patternProperties"].contains(&keyword) || DEPENDENCIES.contains(&keyword);
-        let mut argument = Vec::new();
-        if has_name && let Some(name) = segments.next() {
-            argument.push(name);
-        }
-        // A name may contain slashes, so it reaches up to the next keyword.
-        while let Some(segment) = segments.next_if(|segment| !is_keyword(segment)) {
-            argument.push(segment);
-        }
-
+        let argument = take_argument(keyword, &mut segments);
         if let Some(step) = step_for(keyword, &argument) {
             steps.push(step);
         }
     }
     steps
+}
+
+/// Takes the segments of the name or index that follows `keyword` in a path.
+fn take_argument<'p>(keyword: &str, segments: &mut Peekable<Split<'p, char>>) -> Vec<&'p str> {
+    let has_name = ["properties", "patternProperties"].contains(&keyword) || DEPENDENCIES.contains(&keyword);
+    let mut argument = Vec::new();
+    // A name may itself look like a keyword, so its first segment is taken without a check.
+    if has_name && let Some(name) = segments.next() {
+        argument.push(name);
+    }
+    // A name may contain slashes, so it reaches up to the next keyword.
+    while let Some(segment) = segments.next_if(|segment| !is_keyword(segment)) {
+        argument.push(segment);
+    }
+    argument
 }
 
 /// The step for a keyword and the segments that follow it in a path. `None` if the keyword selects no property or item.
@@ -310,6 +333,7 @@ fn step_for(keyword: &str, argument: &[&str]) -> Option<Step> {
     }
 }
 
+/// Whether this is a keyword that restricts values, holds subschemas, or refers to another schema.
 fn is_keyword(segment: &str) -> bool {
     scalars::assertions().chain(APPLICATORS).chain(REFERENCE_KEYWORDS).any(|keyword| keyword == segment)
 }

@@ -1,15 +1,14 @@
-//! Validates values within a budget. The `jsonschema` crate cannot be interrupted, and takes exponential time for some schemas.
+//! Validates a JSON value against a schema, with limited work and memory. The entry point is `accepts`.
+//! The `jsonschema` crate cannot be interrupted, and takes exponential time for some schemas.
 //!
-//! A *member* is a property or an item. `marks` has one [`Evaluation`] for each member of a value. To *mark* a member is to note
-//! that a subschema has evaluated it. `unevaluatedProperties` and `unevaluatedItems` apply only to the other members.
+//! A *member* is a property or an item. A subschema *marks* the members that it has checked, because `unevaluatedProperties` and
+//! `unevaluatedItems` apply only to the others. `marks` has one entry for each member of a value.
 //!
 //! For example, a schema has an `allOf` that declares the property `a`, and `"unevaluatedProperties": false`. In `{"a": 1, "b": 2}`,
 //! the `allOf` marks `a`. So `false` applies only to `b`, and refuses the value.
 //!
-//! `accepts` is the entry point. It checks a schema in three stages:
-//! 1. `accepts_itself`: the keywords without subschemas. Of these, `accepts_kind` checks those such as `type` and `minimum`.
-//! 2. `accepts_in_place`: the subschemas for the same value, such as `allOf` and `if`.
-//! 3. `accepts_members`: the subschemas for members. It comes last, because it needs the marks of stage 2.
+//! A `Node` is a subschema. Its `keyword` returns a keyword's JSON or null, and `child` and `list` return a keyword's subschemas.
+//! The `charge_…` methods count work in *steps*, and fail once the request's `Budget` is used up.
 
 use serde_json::Value;
 
@@ -24,10 +23,14 @@ use crate::json::scalars::{self, Types, weight};
 use crate::limits::MAX_COMPARISON_DEPTH;
 use crate::{Budget, SchemaError};
 
-/// Searching the scope costs one step for this many entries.
+/// Searching the stack of schemas that are being applied costs one step for this many entries.
 const SCOPE_ENTRIES_PER_STEP: usize = 8;
 /// The work of finding a member's subschemas, apart from its name and the patterns.
 const MEMBER_STEPS: usize = 10;
+/// The work of checking whether one dependency applies.
+const DEPENDENCY_STEPS: usize = 2;
+/// The memory for each subschema or name that is listed while a schema is applied.
+const LIST_ENTRY_BYTES: usize = 2 * ENTRY_BYTES;
 
 /// Whether a subschema has evaluated a member.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,6 +82,7 @@ pub(super) fn members(value: &Value) -> impl Iterator<Item = (Key, &Value)> {
     properties.chain(items)
 }
 
+/// The number of members.
 pub(super) fn size(value: &Value) -> usize {
     match value {
         Value::Array(items) => items.len(),
@@ -116,8 +120,20 @@ fn add_marks(marks: &mut [Evaluation], new_marks: &[Evaluation]) {
     }
 }
 
-fn has_duplicates(items: &[Value]) -> bool {
-    items.iter().enumerate().any(|(index, item)| items[..index].iter().any(|earlier| scalars::is_same(earlier, item)))
+fn are_distinct(items: &[Value]) -> bool {
+    for (index, item) in items.iter().enumerate() {
+        if items[..index].iter().any(|earlier| scalars::is_same(earlier, item)) {
+            return false;
+        }
+    }
+    true
+}
+
+/// The memory for the temporary lists of subschemas and names that are built while this schema is applied.
+fn temporary_list_bytes(schema: Node<'_>) -> usize {
+    let list_keywords = ["allOf", "anyOf", "oneOf", "required"].into_iter().chain(DEPENDENCIES);
+    let entry_count: usize = list_keywords.map(|keyword| size(schema.keyword(keyword))).sum();
+    LIST_ENTRY_BYTES * entry_count
 }
 
 pub(super) struct Validator<'a> {
@@ -131,7 +147,7 @@ pub(super) struct Validator<'a> {
 
 pub(super) struct ScopeEntry<'a> {
     schema: Node<'a>,
-    /// The address of the value that the schema is applied to.
+    /// Identifies the value that the schema is applied to, by its address in memory.
     value_address: usize,
 }
 
@@ -143,9 +159,7 @@ impl<'a> Validator<'a> {
 
     /// Adds a schema to the scope, and reserves memory for lists of its subschemas. Returns these bytes, for [`Self::leave`].
     pub(super) fn enter(&mut self, schema: Node<'a>, value_address: usize) -> Result<usize, SchemaError> {
-        let list_keywords = ["allOf", "anyOf", "oneOf", "required"].into_iter().chain(DEPENDENCIES);
-        let entry_count: usize = list_keywords.map(|keyword| size(schema.keyword(keyword))).sum();
-        let bytes = 2 * ENTRY_BYTES * entry_count;
+        let bytes = temporary_list_bytes(schema);
         self.scope.push(ScopeEntry { schema, value_address });
         self.budget.reserve(bytes)?;
         Ok(bytes)
@@ -164,7 +178,7 @@ impl<'a> Validator<'a> {
         value: &Value,
         marks: &mut [Evaluation],
     ) -> Result<bool, SchemaError> {
-        self.budget.spend(1 + self.scope.len() / SCOPE_ENTRIES_PER_STEP + size(value))?;
+        self.charge_visit(value)?;
         if let Some(accepts) = schema.value.as_bool() {
             return Ok(accepts);
         }
@@ -180,6 +194,7 @@ impl<'a> Validator<'a> {
         let held_bytes = self.enter(schema, address(value))?;
         // A schema does not see the marks of its siblings, and its own marks count only if it accepts the value.
         let mut own_marks = vec![Evaluation::Unevaluated; size(value)];
+        // The members come last, because their check needs the marks of `allOf`, `if` and the like.
         let is_valid = self.accepts_itself(schema, value)?
             && self.accepts_in_place(schema, value, &mut own_marks)?
             && self.accepts_members(schema, value, &mut own_marks)?;
@@ -198,24 +213,23 @@ impl<'a> Validator<'a> {
             .any(|entry| address(entry.schema.value) == address(schema.value) && entry.value_address == address(value))
     }
 
-    /// Checks the keywords without subschemas.
+    /// Checks the keywords without subschemas: type and bounds, the number of members, `uniqueItems`, and required names.
     fn accepts_itself(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
-        let unique_items = if *schema.keyword("uniqueItems") == true { value.as_array() } else { None };
-        // The search for duplicates compares each item with the rest of the array.
-        let duplicate_steps = unique_items.map_or(0, |items| items.len() * weight(value));
-        self.budget.spend(duplicate_steps)?;
+        let items_to_compare = if *schema.keyword("uniqueItems") == true { value.as_array() } else { None };
+        self.charge_duplicate_search(items_to_compare.map(Vec::len), value)?;
 
         Ok(self.accepts_kind(schema, value)?
             && size_limits(schema, value).allow(size(value))
-            && unique_items.is_none_or(|items| !has_duplicates(items))
+            && items_to_compare.is_none_or(|items| are_distinct(items))
             && self.missing_names(schema, value)?.is_empty())
     }
 
-    /// Checks the keywords about the value as a whole, such as `type`, the bounds of numbers and strings, and `pattern`.
+    /// Checks only type and bounds: keywords such as `type`, `minimum`, `maxLength` and `pattern`.
     pub(super) fn accepts_kind(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
-        let text_steps = value.as_str().map_or(0, str::len) / BYTES_PER_HASH_STEP;
-        self.budget.spend(KEYWORDS_STEPS + scalars::steps(schema) + text_steps)?;
-        if !Types::of_schema(schema).has(Types::of_value(value)) || !scalars::is_within_limits(schema, value) {
+        self.charge_type_and_bounds(schema, value)?;
+        let has_allowed_type = Types::of_schema(schema).has(Types::of_value(value));
+        let fits = has_allowed_type && scalars::is_within_limits(schema, value);
+        if !fits {
             return Ok(false);
         }
 
@@ -234,7 +248,7 @@ impl<'a> Validator<'a> {
                 lists.push(dependency.value);
             }
         }
-        self.budget.spend(lists.iter().copied().map(weight).sum())?;
+        self.charge_name_lists(&lists)?;
 
         let names = lists.into_iter().filter_map(Value::as_array).flatten().filter_map(Value::as_str);
         Ok(names.filter(|name| !object.contains_key(*name)).collect())
@@ -243,7 +257,7 @@ impl<'a> Validator<'a> {
     /// The dependencies of the properties that the value has. Each is a schema or a list of names.
     fn dependencies(&self, schema: Node<'a>, value: &Value) -> Result<Vec<Node<'a>>, SchemaError> {
         let dependencies = schema.dependencies();
-        self.budget.spend(DEPENDENCIES.into_iter().map(|keyword| 2 * size(schema.keyword(keyword))).sum())?;
+        self.charge_dependencies(schema)?;
         Ok(dependencies.filter(|(name, _)| value.get(name).is_some()).map(|(_, dependency)| dependency).collect())
     }
 
@@ -260,13 +274,15 @@ impl<'a> Validator<'a> {
         let mut parts: Vec<_> = schema.list("allOf").collect();
         for keyword in REFERENCE_KEYWORDS {
             let targets = schema.targets(keyword, self.budget)?;
-            self.budget.spend(parts.len() + targets.len() * self.scope.len() / SCOPE_ENTRIES_PER_STEP)?;
+            self.charge_target_choice(parts.len(), targets.len())?;
             if let Some(target) = self.choose_target(&targets) {
                 parts.push(target);
             }
         }
 
-        parts.extend(self.dependencies(schema, value)?.into_iter().filter(|dependency| !dependency.value.is_array()));
+        let dependencies = self.dependencies(schema, value)?;
+        let dependent_schemas = dependencies.into_iter().filter(|dependency| !dependency.value.is_array());
+        parts.extend(dependent_schemas);
         Ok(parts)
     }
 
@@ -284,31 +300,55 @@ impl<'a> Validator<'a> {
         targets.first().copied()
     }
 
-    /// Checks the subschemas that apply to the value itself, and not to its members.
+    /// Checks the keywords that apply further schemas to the same value, such as `anyOf`, `allOf`, `$ref`, `if` and `not`.
     fn accepts_in_place(
         &mut self,
         schema: Node<'a>,
         value: &Value,
         marks: &mut [Evaluation],
     ) -> Result<bool, SchemaError> {
-        let any_of_count = self.count_valid_branches(schema, "anyOf", value, marks)?;
-        if schema.keyword("anyOf").is_array() && any_of_count == 0 {
-            return Ok(false);
-        }
-        let one_of_count = self.count_valid_branches(schema, "oneOf", value, marks)?;
-        if schema.keyword("oneOf").is_array() && one_of_count != 1 {
-            return Ok(false);
-        }
+        Ok(self.passes_any_of(schema, value, marks)?
+            && self.passes_one_of(schema, value, marks)?
+            && self.passes_mandatory_subschemas(schema, value, marks)?
+            && self.passes_not(schema, value)?)
+    }
 
-        let mut parts = self.parts(schema, value)?;
+    fn passes_any_of(
+        &mut self,
+        schema: Node<'a>,
+        value: &Value,
+        marks: &mut [Evaluation],
+    ) -> Result<bool, SchemaError> {
+        let valid_count = self.count_valid_branches(schema, "anyOf", value, marks)?;
+        if schema.keyword("anyOf").is_array() { Ok(valid_count > 0) } else { Ok(true) }
+    }
+
+    fn passes_one_of(
+        &mut self,
+        schema: Node<'a>,
+        value: &Value,
+        marks: &mut [Evaluation],
+    ) -> Result<bool, SchemaError> {
+        let valid_count = self.count_valid_branches(schema, "oneOf", value, marks)?;
+        if schema.keyword("oneOf").is_array() { Ok(valid_count == 1) } else { Ok(true) }
+    }
+
+    /// Checks `allOf`, references, dependent schemas, and whichever of `then` and `else` applies.
+    fn passes_mandatory_subschemas(
+        &mut self,
+        schema: Node<'a>,
+        value: &Value,
+        marks: &mut [Evaluation],
+    ) -> Result<bool, SchemaError> {
+        let mut subschemas = self.parts(schema, value)?;
         if let Some(condition) = schema.child("if") {
             let holds = self.accepts_and_marks(condition, value, marks)?;
-            parts.extend(schema.child(if holds { "then" } else { "else" }));
+            subschemas.extend(schema.child(if holds { "then" } else { "else" }));
         }
-        if !all(parts, |part| self.accepts_and_marks(part, value, marks))? {
-            return Ok(false);
-        }
+        all(subschemas, |subschema| self.accepts_and_marks(subschema, value, marks))
+    }
 
+    fn passes_not(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
         match schema.child("not") {
             Some(excluded) => Ok(!self.accepts(excluded, value)?),
             None => Ok(true),
@@ -346,11 +386,11 @@ impl<'a> Validator<'a> {
         value: &Value,
         marks: &mut [Evaluation],
     ) -> Result<bool, SchemaError> {
-        let contained = if value.is_array() { schema.child("contains") } else { None };
+        let contains_schema = if value.is_array() { schema.child("contains") } else { None };
         let mut contained_count = 0;
         for ((key, member), mark) in members(value).zip(marks) {
-            if let Some(contained) = contained
-                && self.accepts(contained, member)?
+            if let Some(contains_schema) = contains_schema
+                && self.accepts(contains_schema, member)?
             {
                 contained_count += 1;
                 // `contains` marks the items that it accepts only since draft 2020-12.
@@ -363,12 +403,14 @@ impl<'a> Validator<'a> {
             if !subschemas.is_empty() {
                 *mark = Evaluation::Evaluated;
             }
-            if !self.accepts_name(schema, &key)? || !all(subschemas, |subschema| self.accepts(subschema, member))? {
+            let is_member_valid =
+                self.accepts_name(schema, &key)? && all(subschemas, |subschema| self.accepts(subschema, member))?;
+            if !is_member_valid {
                 return Ok(false);
             }
         }
 
-        Ok(contained.is_none() || contains_limits(schema).allow(contained_count))
+        Ok(contains_schema.is_none() || contains_limits(schema).allow(contained_count))
     }
 
     pub(super) fn accepts_name(&mut self, schema: Node<'a>, key: &Key) -> Result<bool, SchemaError> {
@@ -402,7 +444,7 @@ impl<'a> Validator<'a> {
 
     /// The subschemas for a property from `properties` and `patternProperties`, or else from `additionalProperties`.
     fn property_schemas(&mut self, schema: Node<'a>, name: &str) -> Result<Vec<Node<'a>>, SchemaError> {
-        self.budget.spend(name.len() / BYTES_PER_LOOKUP_STEP)?;
+        self.charge_name_lookup(name)?;
         let mut subschemas = Vec::new();
         if let Some(declared_schema) = schema.keyword("properties").get(name) {
             subschemas.push(schema.with(declared_schema));
@@ -419,5 +461,43 @@ impl<'a> Validator<'a> {
             subschemas.push(additional);
         }
         Ok(subschemas)
+    }
+}
+
+/// Budget accounting. `weight` is the number of steps for reading a whole JSON value.
+impl Validator<'_> {
+    /// A visit searches the scope for a loop, and creates a mark for each member.
+    fn charge_visit(&self, value: &Value) -> Result<(), SchemaError> {
+        let loop_search_steps = self.scope.len() / SCOPE_ENTRIES_PER_STEP;
+        self.budget.spend(1 + loop_search_steps + size(value))
+    }
+
+    /// Each item is compared with the rest of the array. `item_count` is `None` if no search is needed.
+    fn charge_duplicate_search(&self, item_count: Option<usize>, array: &Value) -> Result<(), SchemaError> {
+        self.budget.spend(item_count.map_or(0, |count| count * weight(array)))
+    }
+
+    /// The work grows with large keywords such as `enum`, and with the length of a string.
+    fn charge_type_and_bounds(&self, schema: Node<'_>, value: &Value) -> Result<(), SchemaError> {
+        let text_steps = value.as_str().map_or(0, str::len) / BYTES_PER_HASH_STEP;
+        self.budget.spend(KEYWORDS_STEPS + scalars::steps(schema) + text_steps)
+    }
+
+    fn charge_name_lists(&self, lists: &[&Value]) -> Result<(), SchemaError> {
+        self.budget.spend(lists.iter().copied().map(weight).sum())
+    }
+
+    fn charge_dependencies(&self, schema: Node<'_>) -> Result<(), SchemaError> {
+        let count: usize = DEPENDENCIES.into_iter().map(|keyword| size(schema.keyword(keyword))).sum();
+        self.budget.spend(DEPENDENCY_STEPS * count)
+    }
+
+    /// One step for each subschema listed so far, and a search of the scope for each target of a reference.
+    fn charge_target_choice(&self, listed_count: usize, target_count: usize) -> Result<(), SchemaError> {
+        self.budget.spend(listed_count + target_count * self.scope.len() / SCOPE_ENTRIES_PER_STEP)
+    }
+
+    fn charge_name_lookup(&self, name: &str) -> Result<(), SchemaError> {
+        self.budget.spend(name.len() / BYTES_PER_LOOKUP_STEP)
     }
 }

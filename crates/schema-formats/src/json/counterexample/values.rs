@@ -1,4 +1,4 @@
-//! Values and names that are likely to tell schemas apart.
+//! Generates values and property names for the search for a document that one JSON Schema accepts and another refuses.
 //!
 //! *Listed* values are those of `enum` and `const`. Property names are built from *words*: the names that the schemas mention,
 //! and texts for their patterns.
@@ -6,8 +6,8 @@
 //! For example, `"maximum": 10` suggests numbers such as 9, 10, 10.001 and 11. The patterns `^id` and `_ms$` suggest the words `id`
 //! and `_ms`, from which the name `id_ms` is built that matches both.
 //!
-//! `spend` and `reserve` charge the request's budget for work and memory, and `copy` is a clone that does so too.
-//! `accepts_kind` checks only the keywords about a value as a whole, such as `type`, bounds and `pattern`.
+//! A `Node` is a subschema. `validator.accepts_kind` checks only its keywords such as `type`, `minimum` and `pattern`.
+//! A request's budget limits memory and work, which is counted in *steps*. `copy` is a clone that charges it.
 
 use indexmap::IndexSet;
 use serde_json::{Value, json};
@@ -35,6 +35,11 @@ const TEXT_BYTES_PER_STEP: usize = 8;
 const TEXT_ENTRY_BYTES: usize = 128;
 /// Filtering listed values by their type costs one step for this many of them.
 const LISTED_VALUES_PER_STEP: usize = 8;
+/// The work for one value near a limit.
+const BOUNDARY_VALUE_STEPS: usize = 2;
+/// The work of getting a short text for a pattern, and of remembering a short word.
+const EXAMPLE_STEPS: usize = 5;
+const WORD_STEPS: usize = 2;
 /// The number of words in a random name is drawn from this list, so half of the names have one word.
 const WORD_COUNTS: [usize; 4] = [1, 1, 2, 3];
 /// The largest number of words in a name that has to match patterns.
@@ -88,7 +93,8 @@ fn lengths_near_limits(schema: Node<'_>, current: &Value) -> impl Iterator<Item 
 
 /// The runs of letters, digits, `-` and `_` in a pattern's text.
 fn words_of(pattern: &str) -> impl Iterator<Item = &str> {
-    pattern.split(|character: char| !character.is_alphanumeric() && !"-_".contains(character))
+    let is_word_character = |character: char| character.is_alphanumeric() || "-_".contains(character);
+    pattern.split(move |character: char| !is_word_character(character))
 }
 
 /// The name at `position` in the list of all triples of words, in which the first word changes fastest.
@@ -126,8 +132,8 @@ impl<'a> Search<'a> {
         let enum_values = listed_values(schema).unwrap_or_default();
         let candidates = self.shuffled_candidates(enum_values, generated_values);
 
-        // The search wants a value that satisfies one schema and fails another. So three out of four repairs prefer a
-        // value that still fails the schema that was violated last.
+        // The search wants a value that satisfies one schema and fails another. `violated` is the schema that a value was last
+        // made to fail. Three times out of four, prefer a value that still fails it.
         if let Some(violated_schema) = self.current_attempt.violated
             && !self.random.one_in(4)
         {
@@ -196,7 +202,8 @@ impl<'a> Search<'a> {
             if !self.validator.accepts_kind(schema, candidate)? {
                 continue;
             }
-            if !self.validator.accepts_kind(violated_schema, candidate)? {
+            let keeps_violation = !self.validator.accepts_kind(violated_schema, candidate)?;
+            if keeps_violation {
                 *value = self.copy(candidate)?;
                 break;
             }
@@ -220,11 +227,11 @@ impl<'a> Search<'a> {
             let enum_values = listed_values(*schema).unwrap_or_default();
             let no_current_value = Value::Null;
             let boundary_values = self.near_limits(*schema, &no_current_value)?;
-            self.validator.budget.spend(enum_values.len() / LISTED_VALUES_PER_STEP + 2 * boundary_values.len())?;
-            for value in enum_values.iter().filter(|value| is_wanted(value)).take(MAX_LISTED) {
-                candidates.insert(self.copy(value)?);
-            }
-            for value in boundary_values.iter().filter(|value| is_wanted(value)) {
+            self.charge_candidates(enum_values, &boundary_values)?;
+
+            let wanted_enum_values = enum_values.iter().filter(|value| is_wanted(value)).take(MAX_LISTED);
+            let wanted_boundary_values = boundary_values.iter().filter(|value| is_wanted(value));
+            for value in wanted_enum_values.chain(wanted_boundary_values) {
                 candidates.insert(self.copy(value)?);
             }
         }
@@ -238,25 +245,16 @@ impl<'a> Search<'a> {
         declared_names: &IndexSet<&str>,
         count: usize,
     ) -> Result<Vec<String>, SchemaError> {
-        let mut words = IndexSet::from(FIRST_WORDS.map(str::to_owned));
-        for (pattern, _) in patterns.iter().filter(|(_, must_match)| *must_match) {
-            words.insert(self.text_for(pattern, ANY_LENGTH)?);
-        }
-        for (pattern, _) in patterns {
-            self.validator.budget.spend(1 + pattern.len())?;
-            words.extend(words_of(pattern).map(str::to_owned));
-        }
+        let words = self.words_for_patterns(patterns)?;
 
         // One word is empty, so the triples include the shorter names.
         let triple_count = words.len().saturating_pow(WORDS_PER_NAME as u32);
         let mut names = IndexSet::new();
         for position in 0..triple_count.min(MAX_TRIED_NAMES) {
             let name = word_triple(&words, position);
-            self.validator.budget.spend(WORDS_PER_NAME + name.len() / TEXT_BYTES_PER_STEP)?;
+            self.charge_word_triple(&name)?;
 
-            let fits = !declared_names.contains(name.as_str())
-                && all(patterns, |(pattern, must_match)| Ok(self.validator.matches(pattern, &name)? == *must_match))?;
-            if !fits {
+            if declared_names.contains(name.as_str()) || !self.fits_patterns(&name, patterns)? {
                 continue;
             }
             let is_new = names.insert(name);
@@ -267,11 +265,29 @@ impl<'a> Search<'a> {
         Ok(names.into_iter().collect())
     }
 
+    /// The words to build names from: a few fixed ones, a text for each pattern that must match, and the words in each pattern.
+    fn words_for_patterns(&mut self, patterns: &[(&'a str, bool)]) -> Result<IndexSet<String>, SchemaError> {
+        let mut words = IndexSet::from(FIRST_WORDS.map(str::to_owned));
+        for (pattern, _) in patterns.iter().filter(|(_, must_match)| *must_match) {
+            words.insert(self.text_for(pattern, ANY_LENGTH)?);
+        }
+        for (pattern, _) in patterns {
+            self.charge_pattern_split(pattern)?;
+            words.extend(words_of(pattern).map(str::to_owned));
+        }
+        Ok(words)
+    }
+
+    /// Whether the name matches exactly those patterns that it must match.
+    fn fits_patterns(&mut self, name: &str, patterns: &[(&'a str, bool)]) -> Result<bool, SchemaError> {
+        all(patterns, |(pattern, must_match)| Ok(self.validator.matches(pattern, name)? == *must_match))
+    }
+
     /// Numbers and texts on both sides of the schema's limits, and near the current value.
     fn near_limits(&mut self, schema: Node<'a>, current: &Value) -> Result<Vec<Value>, SchemaError> {
         let mut values = numbers_near_limits(schema, current);
         for length in lengths_near_limits(schema, current) {
-            self.validator.budget.spend(length / TEXT_BYTES_PER_STEP)?;
+            self.charge_text(length)?;
             values.push("a".repeat(length).into());
             if let Some(pattern) = schema.keyword("pattern").as_str() {
                 values.push(self.text_for(pattern, length)?.into());
@@ -284,7 +300,7 @@ impl<'a> Search<'a> {
     /// A text that probably matches the pattern, with at least this length. The text is also remembered as a word.
     pub(super) fn text_for(&mut self, pattern: &'a str, min_length: usize) -> Result<String, SchemaError> {
         let key = ExampleKey { pattern, least_length: min_length, variant: self.random.below(VARIANTS) };
-        self.validator.budget.spend(5 + (pattern.len() + min_length) / TEXT_BYTES_PER_STEP)?;
+        self.charge_example_lookup(pattern, min_length)?;
         let text = match self.cached_example(key)? {
             Some(example) => example,
             // Without an example, a random half of the pattern's words may match.
@@ -298,7 +314,7 @@ impl<'a> Search<'a> {
     fn cached_example(&mut self, key: ExampleKey<'a>) -> Result<Option<String>, SchemaError> {
         if !self.vocabulary.examples.contains_key(&key) {
             let example = self.validator.patterns.example(key.pattern, key.least_length, key.variant)?;
-            self.validator.budget.reserve(TEXT_ENTRY_BYTES + example.as_ref().map_or(0, String::len))?;
+            self.reserve_text(example.as_deref().unwrap_or_default())?;
             self.vocabulary.examples.insert(key, example);
         }
         Ok(self.vocabulary.examples[&key].clone())
@@ -317,6 +333,7 @@ impl<'a> Search<'a> {
     /// Adds to the words: `count` times, a random name that the schema mentions, and a text for a random one of its patterns.
     pub(super) fn remember_names(&mut self, schema: Node<'a>, count: usize) -> Result<(), SchemaError> {
         for _ in 0..count {
+            // The keys under `properties` and under the keywords for dependencies are property names.
             let keys = DEPENDENCIES.into_iter().chain(["properties"]).flat_map(|keyword| schema.entries(keyword));
             let required = schema.items_of("required").iter().filter_map(Value::as_str);
             if let Some(name) = self.choose(keys.map(|(name, _)| name).chain(required))? {
@@ -330,12 +347,9 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Adds a word for later names. It also replaces a random one of the recent words.
+    /// Adds a word for later names. It also takes a random place among the few recent words, which new names prefer.
     fn remember(&mut self, word: &str) -> Result<(), SchemaError> {
-        self.validator.budget.spend(2 + word.len() / BYTES_PER_LOOKUP_STEP)?;
-        if !self.vocabulary.words.contains(word) {
-            self.validator.budget.reserve(TEXT_ENTRY_BYTES + word.len())?;
-        }
+        self.charge_word(word)?;
 
         let slot = self.random.below(RECENT_WORDS);
         let (word_index, _) = self.vocabulary.words.insert_full(word.to_owned());
@@ -351,15 +365,48 @@ impl<'a> Search<'a> {
             let index = self.random_word_index();
             name.push_str(&self.vocabulary.words[index]);
         }
-        self.validator.budget.spend(name.len() / TEXT_BYTES_PER_STEP)?;
+        self.charge_text(name.len())?;
         Ok(name)
     }
 
     /// The index of a random word. Half of the time, it is a recent one.
     fn random_word_index(&mut self) -> usize {
         let any_index = self.random.below(self.vocabulary.words.len());
-        // Only half of these slots exist.
         let slot = self.random.below(2 * RECENT_WORDS);
-        self.vocabulary.recent_words.get(slot).copied().unwrap_or(any_index)
+        if slot < RECENT_WORDS { self.vocabulary.recent_words[slot] } else { any_index }
+    }
+}
+
+/// Budget accounting. Each method fails once the budget is used up.
+impl Search<'_> {
+    fn charge_candidates(&self, enum_values: &[Value], boundary_values: &[Value]) -> Result<(), SchemaError> {
+        let filter_steps = enum_values.len() / LISTED_VALUES_PER_STEP;
+        self.validator.budget.spend(filter_steps + BOUNDARY_VALUE_STEPS * boundary_values.len())
+    }
+
+    fn charge_pattern_split(&self, pattern: &str) -> Result<(), SchemaError> {
+        self.validator.budget.spend(1 + pattern.len())
+    }
+
+    fn charge_word_triple(&self, name: &str) -> Result<(), SchemaError> {
+        self.validator.budget.spend(WORDS_PER_NAME + name.len() / TEXT_BYTES_PER_STEP)
+    }
+
+    fn charge_text(&self, length: usize) -> Result<(), SchemaError> {
+        self.validator.budget.spend(length / TEXT_BYTES_PER_STEP)
+    }
+
+    fn charge_example_lookup(&self, pattern: &str, min_length: usize) -> Result<(), SchemaError> {
+        self.validator.budget.spend(EXAMPLE_STEPS + (pattern.len() + min_length) / TEXT_BYTES_PER_STEP)
+    }
+
+    /// Every word costs a lookup, and a new one also costs memory.
+    fn charge_word(&self, word: &str) -> Result<(), SchemaError> {
+        self.validator.budget.spend(WORD_STEPS + word.len() / BYTES_PER_LOOKUP_STEP)?;
+        if self.vocabulary.words.contains(word) { Ok(()) } else { self.reserve_text(word) }
+    }
+
+    fn reserve_text(&self, text: &str) -> Result<(), SchemaError> {
+        self.validator.budget.reserve(TEXT_ENTRY_BYTES + text.len())
     }
 }
