@@ -8,8 +8,10 @@
 //!    The oldest group comes first, so that a tombstone is never removed before the records that it deletes.
 //! 4. Store where the dirty part now begins.
 //!
-//! Steps 2 and 3 each show their batches, in log order, to a [`CleanedTransactionMetadata`]. It tells which batches were
-//! aborted, and which markers are still needed. The segments are in the partition's store, `handle.bytes`.
+//! Both the reading and the rewriting show their batches, in log order, to a [`CleanedTransactionMetadata`]. It tells which batches
+//! were aborted, and which transaction markers are still needed.
+//!
+//! A `handle` is the open partition: `bytes` stores its segments, and `tail` is the append lock with the state at the log end.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -63,6 +65,7 @@ impl Partition {
         let last_records = handle.tail.lock().producers.last_records();
         let rules = Arc::new(CompactionRules {
             offset_map,
+            // The earlier of this machine's and the cluster's time, so that nothing expires too soon.
             now_ms: self.clock.expiry_now_ms(),
             delete_retention_ms: config.delete_retention_ms,
             last_records,
@@ -160,7 +163,7 @@ impl Partition {
     }
 
     /// The timestamp of the first batch in `offsets`, or `None` if that batch is missing, damaged or has no timestamp.
-    /// It skips empty batches without a timestamp, which fill gaps in the offsets of a mirrored topic.
+    /// It skips empty batches without a timestamp, which fill gaps in the offsets of a topic that is copied from another cluster.
     async fn first_timestamp(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -241,7 +244,7 @@ impl Partition {
         let DryRunResult { has_changes, metadata_at_end } = run_blocking(move || dry_run.finish_dry_run()).await?;
 
         // Unchanged segments are rewritten too: to merge them, or if they are *foreign*. Foreign segments are still in
-        // the shard that had the partition before a move, and the rewrite frees their space there.
+        // the database that had the partition before it moved, and the rewrite frees their space there.
         if has_changes || group.len() > 1 || handle.bytes.is_foreign(offsets.clone()) {
             // Compaction may leave empty batches. Fetches look for those only below this offset, so raise it first.
             handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);

@@ -63,6 +63,7 @@ impl Descriptors {
 
     /// Whether one more descriptor may be used. Files that an existing partition needs are opened without this check.
     pub fn allow(&self, purpose: DescriptorPurpose) -> bool {
+        // `OTHER_DESCRIPTORS` is an allowance for those that are not counted here.
         let free_count = self.limit.saturating_sub(limits::OTHER_DESCRIPTORS + self.files + self.connections);
         let reserve = limits::RESERVED_DESCRIPTORS.min(self.limit / MAX_RESERVE_DIVISOR);
 

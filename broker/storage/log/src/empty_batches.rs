@@ -1,4 +1,4 @@
-//! Fetches for clients that mishandle batches without records, which mirrors, repairs and compaction store.
+//! Fetches for clients that mishandle batches without records. Those stand for offsets that were compacted, lost, or not mirrored.
 //!
 //! segmentio/kafka-go panics at two empty batches in a row. It also does not move past an empty batch, so it would never
 //! get records that do not fit into the same response.
@@ -27,8 +27,8 @@ pub struct FilteredFetch {
 }
 
 impl Partition {
-    /// Reads like [`fetch_buffered`](Self::fetch_buffered), but only the last batch can be empty. That one stays, so that
-    /// a consumer's position reaches the end of the log.
+    /// Fetches so that only the last batch can be empty. That one stays, so that a consumer's position reaches the end of the log.
+    /// `loaded` is notified when batches that had to be read from the bucket have arrived.
     pub async fn fetch_without_empty_batches(
         &self,
         from: Offset,
@@ -38,6 +38,7 @@ impl Partition {
         loaded: &Arc<Notify>,
     ) -> Result<FilteredFetch, LogError> {
         let (fetched, cold) = self.fetch_buffered(from, max_bytes, at_least_one, isolation, loaded).await?;
+        // All empty batches of the log are below `empty_batches_end`.
         let may_have_empty_batches =
             !fetched.slice.is_empty() && from < self.handle()?.empty_batches_end.load(Ordering::Acquire);
         if !may_have_empty_batches {
@@ -79,7 +80,8 @@ fn is_empty(header: &BatchHeader) -> bool {
     header.total_len() == HEADER_LEN
 }
 
-/// Cuts the empty batches out of `pieces`, except for the last batch. `headers` are those of all their batches.
+/// Cuts the empty batches, except for the last batch, out of `pieces`: buffers or file ranges with whole batches. `headers` are
+/// those of all their batches.
 fn without_empty_batches(pieces: &[ByteSource], headers: &[BatchHeader]) -> Vec<ByteSource> {
     let mut kept_parts = Vec::new();
     let mut headers = headers.iter().peekable();

@@ -1,7 +1,7 @@
 //! Reads of a partition: fetches, and lookups by timestamp that find the exact record.
 //!
-//! The batches come from the partition's store, `handle.bytes`. Clients never get records at or above the high
-//! watermark.
+//! A `handle` is one opening of the partition, and is replaced after a failure. The batches come from its store, `handle.bytes`,
+//! in *slices* of consecutive whole batches. Clients never get records at or above the high watermark.
 //!
 //! In a cluster, batches that are only in the bucket are *cold*. A *buffered* fetch does not wait for them: it returns
 //! the batches in memory, and a [`ColdRead`] that describes the rest. The caller starts a load, and fetches again when

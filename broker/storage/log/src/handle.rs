@@ -1,4 +1,4 @@
-//! An open partition in the store, with its producers, leader epochs and transactions.
+//! A *handle*: one opening of a partition in the store (a disk or a bucket), with its producers, leader epochs and transactions.
 //!
 //! [`Partition`](super::Partition) owns one handle at a time and replaces it after a failure. The state always matches
 //! the batches that were appended through the handle.
@@ -45,7 +45,7 @@ static OPENINGS: AtomicU64 = AtomicU64::new(0);
 pub(super) struct PartitionHandle {
     /// The store that holds the partition's batches.
     pub(super) bytes: Arc<dyn PartitionStore>,
-    /// The store's durable end, which is the high watermark.
+    /// The offset below which all records survive a crash. It is the high watermark.
     pub(super) durable: watch::Receiver<DurableEnd>,
     pub(super) leader_epoch: i32,
     /// A number that no other handle of this process has.
@@ -75,7 +75,7 @@ pub(super) struct PartitionHandle {
     pub(super) tail: AppendLock<LogTail>,
     /// A task that needs both locks takes `tail` first, and then this one.
     pub(super) transactions: Mutex<PartitionTransactions>,
-    /// Whether a transaction may be open, or a marker not yet durable. Only then do readers have to lock `transactions`.
+    /// Whether a transaction may be *unstable*: open, or with a marker that is not durable yet. Only then do readers lock `transactions`.
     pub(super) has_unstable: AtomicBool,
 }
 
@@ -200,6 +200,7 @@ impl PartitionHandle {
             leader_epoch: loaded_log.leader_epoch,
             opening_id: OPENINGS.fetch_add(1, Ordering::Relaxed),
             opened_at: Instant::now(),
+            // A shared store is a cluster's bucket, where another broker may just have had the partition.
             is_takeover: store.is_shared(),
             is_new: AtomicBool::new(false),
             checked_lz4: CheckedLz4Ranges::new(loaded_log.end),
@@ -230,8 +231,8 @@ impl PartitionHandle {
         LogBounds { log_start, last_stable, high_watermark, log_end }
     }
 
-    /// The high watermark, which never goes back within one handle. It may after reopening, if the page cache or a
-    /// journal lost records.
+    /// The high watermark, which never goes back within one handle. It may after reopening, if records were lost that only the page
+    /// cache or other brokers had.
     fn high_watermark(&self) -> Offset {
         // The borrow keeps the store from changing the value during the check.
         let durable = self.durable.borrow();

@@ -1,6 +1,5 @@
-//! Recompresses stored lz4 batches that Kafka's Java client cannot read, when they are fetched: frames with linked
-//! blocks, or without an end mark. Earlier versions of the broker accepted them. All other batches are returned as they
-//! are stored.
+//! Recompresses stored lz4 batches that Kafka's Java client cannot read, when they are fetched: frames whose blocks refer to earlier
+//! ones, or that lack the end mark. Earlier versions of the broker accepted them.
 //!
 //! Such frames are called *legacy* here. A fetch first scans the batch headers for them. If it finds none, the offsets
 //! are remembered in [`CheckedLz4Ranges`], so that later fetches skip the scan.
@@ -250,6 +249,7 @@ fn with_independent_blocks(header: &BatchHeader, batch: &[u8]) -> Option<Vec<u8>
     let plain = records::plain(header, batch, &mut buffer).ok()?;
     let records = codec::compress(Codec::Lz4, plain).ok()?;
     let mut header = *header;
+    // Sets the new length and CRC.
     header.seal(&records);
     Some([&header.encode()[..], &records].concat())
 }

@@ -2,10 +2,11 @@
 //!
 //! [`LogManager`] owns every [`Partition`]; no partition is ever open twice.
 //!
-//! The store is either a local disk, or a bucket that is *shared* by the brokers of a cluster. A *stray* is a stored partition that
-//! the catalog does not know. To *set it aside* is to take it out of the store while keeping its data.
-//! The *catalog* is the cluster's metadata, which lists all topics. A *checkpoint* stores a partition's producer and
-//! transaction state. Opening a partition *replays* the batches after its last checkpoint to complete that state.
+//! - The *store* is a local disk, or a bucket that is *shared* by a cluster. There, each *shard* is a database with many partitions.
+//! - A *handle* is one opening of a partition. Its `bytes` is the access to the store.
+//! - The *catalog* is the cluster's metadata. A *stray* is a stored partition that it does not list. To *set it aside* is to take it
+//!   out of the store while keeping its data.
+//! - A *checkpoint* stores a partition's producer and transaction state. An opening *replays* the batches after the last one.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub struct LogManager {
     pub(super) partitions: RwLock<HashMap<PartitionId, Arc<Partition>>>,
     /// The lock for a partition's id is held while it is opened or deleted, so that it is never open twice.
     opening_locks: Vec<tokio::sync::Mutex<()>>,
-    /// Wakes maintenance when a partition's handle has failed.
+    /// Wakes the task that reopens partitions, when a handle has failed.
     pub(super) failure_signal: Arc<Notify>,
     /// The tasks of [`Self::run_to_completion`], which must be complete before the store closes.
     changes: TaskTracker,
@@ -141,7 +142,7 @@ impl LogManager {
         }
     }
 
-    /// Returns the partitions among `ids` that cannot move because they are damaged, each with the reason.
+    /// Returns the partitions among `ids` that cannot move to another shard because they are damaged, each with the reason.
     pub async fn immovable(&self, ids: Vec<PartitionId>) -> HashMap<PartitionId, String> {
         self.store.immovable(ids).await
     }
@@ -178,6 +179,7 @@ impl LogManager {
         let partition = Arc::new(self.open_stored(id, config, None).await);
         // If the opening has failed, this returns its error, and the partition is not registered.
         let handle = partition.handle()?;
+        // A new partition need not expect retries of batches from before a restart.
         handle.is_new.store(create, Ordering::Relaxed);
         self.partitions.write().insert(id, Arc::clone(&partition));
         Ok(partition)

@@ -4,8 +4,8 @@
 //! [`LogManager::run_maintenance`] runs once per broker. It holds a partition's maintenance lock during each of these.
 //! It has three concurrent loops: one reopens, one compacts, and one runs *rounds* of expiry, retention and checkpoints.
 //!
-//! A *handle* is a partition's access to the store. After it has failed, the partition is unusable until it is
-//! reopened. A *checkpoint* stores the partition's state, so that the next opening replays fewer batches.
+//! A *handle* is a partition's access to the store (`bytes`), with the state at its log end (`tail`). After it has failed, the
+//! partition is unusable until it is reopened. A *checkpoint* stores that state, so that the next opening replays fewer batches.
 //! A cluster's *shared* store is a bucket, in which each *shard* is a database with many partitions.
 
 use std::sync::Arc;

@@ -48,6 +48,7 @@ impl EndMarker {
         header.attributes = Attributes::control_batch();
         header.producer_id = self.producer_id;
         header.producer_epoch = self.producer_epoch;
+        // Computes the CRC again, because the header has changed.
         header.seal(&body);
         (header, body)
     }

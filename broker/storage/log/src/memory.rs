@@ -49,6 +49,7 @@ struct MemoryPartitionData {
     options: PartitionOptions,
     log_start: Offset,
     durable: Offset,
+    /// The last checkpoint of the partition's state, such as its producers. It covers the batches below `state_end`.
     state: Vec<StateEntry>,
     state_end: Offset,
     /// The number of openings. It is the leader epoch, and identifies the newest handle.
@@ -62,6 +63,7 @@ struct MemoryPartitionData {
 pub(super) struct MemoryStore {
     partitions: Mutex<BTreeMap<PartitionId, Arc<Mutex<MemoryPartitionData>>>>,
     controls: Arc<StoreControls>,
+    /// The partitions that `set_aside` has removed.
     pub(super) strays: Mutex<Vec<PartitionId>>,
 }
 
@@ -104,7 +106,7 @@ impl MemoryStore {
         self.partition_data(id).expect("the partition exists").lock().corrupt = true;
     }
 
-    /// All state deltas together, as a store without replay would keep them.
+    /// The state that results from the *deltas*: the key-value entries that each append changes.
     pub(super) fn deltas(&self) -> HashMap<Bytes, Bytes> {
         self.controls.deltas.lock().clone()
     }

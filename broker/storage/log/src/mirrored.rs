@@ -144,7 +144,7 @@ impl Partition {
     }
 
     /// Returns the final log end of a sealed partition, or `None` if the partition is not sealed. It first waits until
-    /// all records are on the disk or in the bucket, and not only in the journal that other brokers keep.
+    /// all records are on the disk or in the bucket, and not only in the temporary copies that other brokers keep.
     pub async fn sealed_end(&self) -> Result<Option<Offset>, LogError> {
         let handle = self.handle()?;
         let end = {

@@ -206,6 +206,7 @@ pub(crate) fn gap_batch(offsets: Range<Offset>) -> BatchHeader {
         }
     }
 
+    // Sets the length and CRC.
     header.seal(&[]);
     header
 }

@@ -46,7 +46,7 @@ impl OwnedRecord {
 
     /// An uncompressed batch with only this record, as a producer without an id sends it.
     pub fn to_batch(&self, timestamp: i64) -> Vec<u8> {
-        // A placeholder record yields the right header. Its body is replaced.
+        // A placeholder record yields the right header. Its body is replaced, and `seal` sets the new length and CRC.
         let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp }]);
         let mut body = Vec::new();
         records::encode(&mut body, &RecordView { timestamp_delta: 0, offset_delta: 0, ..self.view() });

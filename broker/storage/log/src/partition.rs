@@ -1,7 +1,8 @@
 //! One partition of this broker, and the changes of its [`PartitionPhase`].
 //!
 //! An open partition has a *handle* ([`PartitionHandle`]): its access to the store (`bytes`), and the state built from its
-//! batches (`tail` and `transactions`). *Maintenance* is the background task in [`super::maintenance`].
+//! batches (`tail` and `transactions`). A *checkpoint* stores that state. *Maintenance* is the background task that reopens
+//! partitions, and runs retention, compaction and checkpoints.
 //! In a cluster, each partition is in a *shard*: a database in the bucket, which one broker owns at a time.
 //!
 //! After its handle has failed, a partition answers NOT_LEADER_OR_FOLLOWER until maintenance has reopened it. Reopening

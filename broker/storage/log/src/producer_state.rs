@@ -83,7 +83,7 @@ pub(super) struct ProducerAppendInfo {
     pub(super) ended_transaction: Option<Offset>,
 }
 
-/// The producers of one partition. Changed under the lock of the log's tail.
+/// The producers of one partition. They are changed only under the lock that serializes appends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ProducerStateManager {
     by_id: HashMap<i64, ProducerStateEntry>,

@@ -2,8 +2,8 @@
 //! move, one broker may own both the old and the new shard of a partition, so the partition's id alone is ambiguous.
 //!
 //! A *move* takes a partition from its source shard to another one. The source *seals* the partition: it accepts no more
-//! writes for it. A *placement* is what the catalog says about a partition in its shard. It has the number of the partition's
-//! `last_move`, which is 0 if the partition has never moved.
+//! writes for it. A *placement* is what the cluster's metadata says about a partition in its shard. It has the number of the
+//! partition's `last_move`, which is 0 if the partition has never moved.
 
 use std::sync::{Arc, Weak};
 
@@ -124,7 +124,7 @@ impl LogManager {
     /// Seals partitions in `shard`, the source of their moves, and closes them. Returns a result for each move, once the
     /// seals are stored in the bucket. Repeating the call changes nothing.
     ///
-    /// It need not wait for compaction or store a checkpoint, because a shard stores the partition's state with every append.
+    /// It need not wait for compaction or save the producers' state, because a shard stores that state with every append.
     pub async fn seal(&self, shard: &dyn ShardStore, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
         let on_sealed = |partition_move: &PartitionMove| self.release_sealed(shard, partition_move);
         shard.seal(moves, &on_sealed).await
@@ -141,7 +141,7 @@ impl LogManager {
         }
     }
 
-    /// Releases partitions like [`release`](Self::release), but only those that are open in this shard.
+    /// Closes and forgets those of these partitions that are open in this shard, without writing anything more.
     pub fn release_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) {
         for id in ids {
             if let Some(partition) = self.remove_if(*id, |partition| partition.placement_in(shard).is_some()) {

@@ -23,7 +23,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::store::{Offset, StateEntry};
 
-/// The first byte in the key of an aborted transaction's state entry.
+/// The first byte of the key under which an aborted transaction is stored.
 const KEY_TAG: u8 = b'a';
 const VALUE_VERSION: u8 = 1;
 
@@ -188,6 +188,7 @@ impl AbortedTxn {
         key.put_u8(KEY_TAG);
         key.put_i64(self.last);
 
+        // The version, and three numbers.
         let mut value = Vec::with_capacity(1 + 3 * size_of::<i64>());
         value.put_u8(VALUE_VERSION);
         value.put_i64(self.producer_id);

@@ -19,6 +19,7 @@ pub struct Connector {
     pub login: Option<Login>,
     /// Decides which IP addresses may be connected to.
     pub is_allowed: AddressFilter,
+    /// Bounds the memory of each decoded response.
     pub limits: DecodeLimits,
     /// Applies twice: once to opening the TCP connection, and once to the TLS handshake and the login together.
     pub connect_timeout: Duration,
@@ -86,7 +87,7 @@ impl Connection {
         self.inner.negotiate_version(R::KEY, versions)
     }
 
-    /// From now on, a response that is longer than expected is read only once the budget has room for it.
+    /// From now on, an unexpectedly long response is read only once `budget`, a memory limit shared by connections, has room for it.
     pub fn set_budget(&mut self, budget: ResponseBudget) {
         self.inner.stream.get_mut().budget = Some(budget);
     }

@@ -12,8 +12,9 @@
 //! - It *defers* the number, by returning a length of zero. If the codec next asks for zero bytes, the number was the length
 //!   of a string, and the codec gets the whole string.
 //!
-//! A substitute for a plain value spoils the decoded message, so it is decoded again: see [`Pass`]. For example, with a limit
-//! of 100 elements, and 50,000 bytes left in the message:
+//! A substitute for a plain value spoils the decoded message, so there are up to three *passes*: one finds the strings, one refuses
+//! long arrays, and one decodes the real values. Only the strings' positions carry over between them. For example, with a limit of
+//! 100 elements, and 50,000 bytes left in the message:
 //!
 //! | 32-bit number           | `FindStrings`             | `FindLongArrays`   | `RealValues` |
 //! |-------------------------|---------------------------|--------------------|--------------|
@@ -26,7 +27,7 @@
 //!
 //! A large varint is always a length, so one pass is enough for it: it is deferred, and refused unless a string follows.
 //!
-//! A *position* is counted from the end of the message: it is the number of bytes that remain.
+//! A number's *position* is the count of bytes that follow it, which identifies it in every pass.
 
 use std::collections::BTreeSet;
 
@@ -285,6 +286,7 @@ impl Buf for LengthCheckedBuf {
 
         // The codec reserves nothing for a negative number.
         let length = usize::try_from(value).unwrap_or(0);
+        // The buffer knows only what is left, so positions count from the end.
         let position = self.bytes.len();
         match self.treatment_of(length, position) {
             Treatment::Unchanged => Ok(value),
@@ -341,7 +343,7 @@ impl ByteBuf for LengthCheckedBuf {
 
     /// If the length just before was deferred, the codec asks for zero bytes here, and gets the whole string.
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {
-        // A deferred number is the length of these bytes only if it stands directly before them.
+        // A deferred number is the length of these bytes only if it stands directly before them, so that as many bytes are left.
         let position = self.bytes.len();
         let withheld_bytes = match self.deferred {
             Some(length) if length.position == position => {
@@ -358,6 +360,7 @@ impl ByteBuf for LengthCheckedBuf {
         };
 
         self.count_field().map_err(|_| NotEnoughBytesError)?;
+        // One of the two is zero: `size` if the length was deferred, and `withheld_bytes` otherwise.
         self.bytes.try_get_bytes(size + withheld_bytes)
     }
 }

@@ -189,7 +189,7 @@ impl BrokerConnection {
     /// Sends a request and returns the body of its response. Requests of several callers wait for each other.
     pub(crate) async fn send(&self, version: i16, request: &dyn AnyRequest) -> Result<Bytes, ConnectionError> {
         let mut stream = self.stream.lock().await;
-        // Return the last response's memory to the shared budget first, so that no other connection waits for our pause.
+        // Stop counting the last response against the memory limit that connections share, so that none of them waits for our pause.
         stream.release_budget();
         stream.wait_for_throttle().await;
         if !stream.is_open() {
@@ -212,8 +212,8 @@ pub(crate) fn open_socket<'a>(
     settings: ConnectionSettings<'a>,
 ) -> BoxFuture<'a, Result<OpenSocket, ConnectionError>> {
     Box::pin(async move {
-        // Get the proof of identity, such as a token or ticket, before connecting: a token command or a KDC may take longer than
-        // a broker waits for a login.
+        // Get the proof of identity, such as a token or ticket, before connecting: a token command or a Kerberos server may take
+        // longer than a broker waits for a login.
         let prepared_login = match settings.login {
             Some(login) => {
                 let proof = login.proof(tls::host(server)).await;

@@ -275,7 +275,7 @@ fn encode_frame(version: i16, correlation_id: i32, request: &dyn AnyRequest) -> 
     Ok(frame)
 }
 
-/// Decodes the header and removes it from `frame`, which leaves the body. The codec sees at most [`MAX_HEADER`] bytes.
+/// Decodes the header and removes it from `frame`, which leaves the body. The decoder sees at most [`MAX_HEADER`] bytes.
 fn decode_header(version: i16, frame: &mut Bytes) -> Result<ResponseHeader, ConnectionError> {
     use kafka_protocol::protocol::Decodable;
 

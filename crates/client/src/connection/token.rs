@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::error::{Error, Result};
 
-/// The fraction of its lifetime after which a token is renewed. It is below [`super::USABLE_LIFETIME`], so a connection
-/// that is replaced gets a new token.
+/// The fraction of its lifetime after which a token is renewed. Connections are replaced later, at [`super::USABLE_LIFETIME`], so
+/// that they get a new token.
 const RENEW_AFTER: f64 = 0.8;
 /// The longest time for which a token is kept, whatever lifetime its issuer reports.
 const MAX_LIFETIME: Duration = Duration::from_secs(24 * 3600);
@@ -39,6 +39,7 @@ pub trait TokenSource: fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub struct TokenLogin {
     source: Box<dyn TokenSource>,
+    /// Names and values that are sent to the broker together with the token.
     extensions: BTreeMap<String, String>,
     cached: Mutex<Option<CachedToken>>,
 }

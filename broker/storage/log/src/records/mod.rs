@@ -250,6 +250,7 @@ pub fn build_batch(records: &[NewRecord]) -> (BatchHeader, Vec<u8>) {
         base_sequence: -1,
         count: records.len() as i32,
     };
+    // Fills in the length and CRC.
     header.seal(&body);
     (header, body)
 }

@@ -35,7 +35,7 @@ impl TransactionEnd {
 }
 
 impl Uncommitted {
-    /// Reads a partition's stored state, which has to be that of its log end.
+    /// Reads the stored state of a partition's producers and transactions, which has to be that of its log end.
     pub fn from_state(state: &[StateEntry]) -> Result<Self, StoreError> {
         let corrupt = |reason: String| StoreError::Corrupt(reason.into());
         let mut producers = ProducerStateManager::default();
@@ -137,6 +137,7 @@ impl BatchBuilder {
         let mut header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..self.header };
         let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
         let records = codec::compress(codec, &self.records)?;
+        // Sets the length and CRC.
         header.seal(&records);
         Ok([&header.encode()[..], &records].concat())
     }

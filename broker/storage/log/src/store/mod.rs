@@ -4,7 +4,7 @@
 //! epochs, retention, compaction) is decided by the log, once for all stores.
 //!
 //! There are two stores, which pass the same tests in `conformance`: `lockgate-store-disk` has segment files on one machine,
-//! `lockgate-store-bucket` has one database per shard on object storage.
+//! `lockgate-store-bucket` has *shards* on object storage: databases with many partitions, each written by one broker, its *owner*.
 //!
 //! A *handle* is the [`PartitionStore`] of one opening of a partition. A *journal* exists only in a cluster: other brokers keep a
 //! shard's newest writes until the bucket has them, so that these can be acknowledged sooner.
@@ -42,7 +42,7 @@ pub struct PartitionId {
     pub index: i32,
 }
 
-/// The partition of the catalog's log. No topic has this id.
+/// The partition that stores the *catalog*, the cluster's metadata. No topic has this id.
 pub const CATALOG_PARTITION: PartitionId = PartitionId { topic: Uuid::from_u128(1), index: 0 };
 
 /// What a caller may conclude from a failed operation.

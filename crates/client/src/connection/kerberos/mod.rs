@@ -1,7 +1,8 @@
-//! GSSAPI (RFC 4752): Kerberos, with tickets that the system's library reads from a cache or gets with a keytab.
+//! GSSAPI (RFC 4752): Kerberos, with tickets that the system's library reads from a cache or gets with a *keytab*, a file of keys.
 //!
 //! A login has three steps. The client gets a ticket for the broker, which may need the KDC (the Kerberos server). Both
-//! sides then exchange tokens until the security context is established. Last, they agree to use no security layer.
+//! sides then exchange tokens until they share a *context*, an authenticated session. Last, they agree to use no *security layer*,
+//! which would sign or encrypt the later traffic.
 
 mod library;
 
@@ -132,6 +133,7 @@ impl KerberosExchange {
         }
 
         // The last message of each side has one byte of security layers, and three of a maximum message size.
+        // GSS-API's `unwrap` verifies such a message, and `wrap` signs one.
         let offer = self.context.unwrap(challenge.to_vec())?;
         let [offered_layers, _, _, _] = offer[..] else { return Err(GssError::SecurityLayer) };
         if offered_layers & NO_LAYER == 0 {
