@@ -108,6 +108,7 @@ impl Authentication {
             return Self { login: None, exchange: SaslExchange::start(info, services), last_reauthentication: None };
         }
 
+        // A *proof* records the credential with which the principal has authenticated.
         let proof = certificate.and_then(|certificate| Proof::of_certificate(certificate, info.is_revoked.clone()));
         let principal = match proof {
             Some(proof) => info.principal.clone().with_proof(proof),

@@ -71,7 +71,7 @@ pub struct ConnectionInfo {
     pub principal: Principal,
     /// Checks whether the client's certificate has been revoked since the handshake.
     pub is_revoked: Option<RevocationCheck>,
-    /// The connection's share of the connection limit. The console's connections within the process have none.
+    /// The connection's share of the connection limit. The web console's connections within the process have none.
     pub slot: Option<ConnectionSlot>,
 }
 
@@ -182,7 +182,7 @@ struct Connection<T> {
     authentication: Authentication,
     /// The responses to the running requests, in the order of the requests.
     pending: VecDeque<PendingResponse>,
-    /// The class of the last request that was started.
+    /// The class of the last request that was started. It decides which requests may run beside it.
     pipelining: Pipelining,
     /// Keeps changes of groups in the order of their requests.
     group_order: Arc<Mutex<()>>,
@@ -333,7 +333,7 @@ impl<T: Transport> Connection<T> {
         let Some(slot) = self.info.slot.as_mut() else { return Ok(()) };
 
         let principal = session.principal.as_str();
-        // This holding stays empty. Each large request derives its own from it.
+        // A *holding* counts bytes towards a principal's total. This one stays at 0, and each large request derives its own from it.
         let memory_holding = self.services.clients.request_memory.take(Some(principal), 0);
         self.frames.budget.principal = Some(memory_holding);
         slot.assign_to(principal)?;

@@ -106,7 +106,7 @@ pub(super) struct AddressBudget {
     /// Limits how much of the pool all connections of this address have together.
     address_share: Arc<Semaphore>,
     /// The connection's principal, once that is known. This [`Holding`] stays at 0 bytes: it shows how much the
-    /// principal holds in total, and each request gets a sibling of it for its own bytes.
+    /// principal holds in total. Each request counts its bytes in a *sibling*, another holding of the same principal.
     pub(super) principal: Option<Holding>,
 }
 

@@ -108,6 +108,7 @@ impl<T: Transport> Connection<T> {
         let error = FrameError::TooLarge { size, limit };
         let Some(start) = self.frames.first_bytes(OversizedProduce::START_BYTES) else { return Ok(()) };
         let Some(oversized) = OversizedProduce::parse(start) else { return Err(error.into()) };
+        // This notes the client's id, in case this is its first request.
         self.identify(&oversized.request);
         let Some(context) = self.request_context(&oversized.request) else { return Err(error.into()) };
 

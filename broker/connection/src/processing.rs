@@ -60,8 +60,8 @@ pub(super) fn process_in_order(
     memory: Option<MemoryShare>,
 ) -> ResponseFuture {
     Box::pin(async move {
-        // A coordinator answers only while this broker's leases are valid. Confirming them may have to wait, and
-        // meanwhile the lock keeps later requests from overtaking this one.
+        // A coordinator answers only during its *lease*, the time for which this broker is sure to lead its partition. Confirming
+        // the leases may have to wait, and meanwhile the lock keeps later requests from overtaking this one.
         let (order_guard, leases) = join(order.lock(), services.cluster.confirm_leases()).await;
         context.leases = leases;
 

@@ -49,7 +49,7 @@ impl Transport for TcpSocket {
     }
 }
 
-/// The console's connection within the process.
+/// The connection of the web console, which runs within the broker's process.
 impl Transport for DuplexStream {
     async fn send(&mut self, pieces: Vec<ByteSource>) -> io::Result<()> {
         // The pieces are wrapped in a slice only so that `read_slice` joins them. Its offset has no meaning here.

@@ -1,4 +1,4 @@
-//! Ends the transactions that a lost journal or a repair has left open, by asking their coordinators.
+//! Ends the transactions that are left open because writes were lost, in a failure of several brokers or a repair of storage.
 //!
 //! A transaction that is open in a partition, and unchanged from one round to the next, is looked up at all coordinators.
 //! The coordinator's state decides whether the transaction is left alone, or gets a commit or abort marker. A
@@ -48,6 +48,7 @@ type OpenTransactions = HashMap<TransactionKey, OpenTransaction>;
 
 pub(super) struct HangingTransactionCheck {
     pub(super) services: Arc<Services>,
+    /// The connections to other brokers.
     pub(super) mesh: Arc<PeerMesh>,
 }
 
@@ -156,6 +157,7 @@ impl HangingTransactionCheck {
 
     /// Writes the commit or abort marker of a hanging transaction.
     async fn end(&self, transaction: &OpenTransaction, commit: bool) {
+        // This fails unless the broker can be sure that it still leads the partition.
         let lease_result = self.services.cluster.confirm_lease(&transaction.topic, transaction.index).await;
         // The transaction may have ended in the usual way while the coordinators were asked.
         let has_changed = !self.open_producers(&transaction.topic, transaction.index).contains(&transaction.producer);

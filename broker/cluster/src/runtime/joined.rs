@@ -1,4 +1,5 @@
-//! A broker that has joined its cluster, and does not serve shards yet.
+//! A broker that has joined its cluster, and does not serve *shards* yet. A shard is a database of partitions in the bucket, owned by
+//! one broker. Shard 0 has the *catalog*, the cluster's metadata; the others are *data shards*.
 //!
 //! The caller builds the broker's [`Services`] from the public parts of [`JoinedCluster`]. [`JoinedCluster::start`]
 //! then connects these services to the cluster, and spawns the background tasks.
@@ -53,17 +54,20 @@ pub struct JoinedCluster {
     pub(super) handle: DriverHandle,
     pub(super) notices: mpsc::UnboundedReceiver<DriverNotice>,
     pub(super) driver: JoinHandle<()>,
+    /// The connections to other brokers.
     pub(super) mesh: Arc<PeerMesh>,
     /// Closes the connections to other brokers.
     pub(super) disconnect: CancellationToken,
+    /// The id of this run of the broker's process.
     pub(super) incarnation: Incarnation,
     pub(super) address: Address,
     pub(super) listener: TcpListener,
     pub(super) tls: Arc<PeerTls>,
     pub(super) trust: Arc<ClusterTrust>,
     pub(super) clock: Arc<dyn Clock>,
-    /// The writes that this broker keeps for the owners of shards.
+    /// Keeps *journals*: copies of other brokers' newest writes, until the bucket has them.
     pub(super) journal_keeper: Arc<JournalKeeper>,
+    /// Fetches those copies when this broker takes a shard over.
     pub(super) journal_reader: Arc<PeerJournalReader>,
     /// Timestamps and retention of records follow this clock.
     pub record_clock: Arc<dyn Clock>,
@@ -119,7 +123,7 @@ impl JoinedCluster {
         let request_handler = Arc::new(self.request_handler(services, relay, quotas.clone(), shard_server));
         let follower = self.catalog_follower(services);
 
-        // Start the background tasks, all of which end at `stop`.
+        // Start the background tasks, all of which end at `stop`. `essential` reports the panic of a task.
         let hanging_transactions = HangingTransactionCheck { services: services.clone(), mesh: self.mesh.clone() };
         let restore_points = self.admin.restore_points.clone().run();
         let peer_listener = rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone());
@@ -159,7 +163,7 @@ impl JoinedCluster {
         mover: Mover,
         refusal_sender: watch::Sender<Option<Arc<str>>>,
     ) -> ShardManager {
-        // Through this channel, the manager tells the catalog's leader which version all brokers with a lease have applied.
+        // Through this channel, the manager tells the catalog's leader which version all serving brokers have applied.
         let (replicated_version_sender, replicated_version) = watch::channel(0);
         ShardManager {
             handle: self.handle.clone(),

@@ -1,8 +1,8 @@
-//! The recovery of journals. A shard's new owner asks the journal members of the previous owner for the *tail*: the
-//! newest writes, which have not reached the bucket.
+//! Recovers the newest writes of a *shard* (a database of partitions) when this broker becomes its *owner*.
 //!
-//! The shard's database has a *row* that lists the members of its previous owner's journal. All of them are asked at once,
-//! and again after each failure. Each failure is reported to the controller, which measures how long the shard has waited.
+//! The *tail* is the writes that have not reached the bucket. The previous owner has copied them to other brokers, the *members* of
+//! its *journal*, and has listed these in a *row* (an entry) of the shard. All members are asked at once, and again after each
+//! failure. Each failure is reported to the controller, which measures how long the shard has waited.
 //!
 //! The shard stays offline until a member returns the writes, or all members count as *lost*. A member that cannot be
 //! reached is *silent*. It counts as lost when an operator says so, or after a configured time.
@@ -42,6 +42,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reads the tail of a journal from other brokers, or from this one if it was a member.
 pub(super) struct PeerJournalReader {
+    /// The connections to other brokers.
     mesh: Arc<PeerMesh>,
     /// The writes that this broker keeps as a member.
     keeper: Arc<JournalKeeper>,

@@ -1,4 +1,5 @@
-//! Decides when a shard's new owner stops waiting for a journal member that does not return its writes.
+//! Decides when the new owner of a *shard* (a database of partitions) stops waiting for a *journal member*: a broker that kept the
+//! previous owner's unflushed writes, and has not returned them.
 //!
 //! The wait ends when the member has been unreachable for too long, or when an operator *forgets* it with
 //! `lockgate broker forget`. Attempts to open the shard may run on different brokers, so each attempt sends *reports* on
@@ -18,8 +19,9 @@ use crate::rpc::{PeerError, PeerMesh};
 
 /// This broker's part in the waits of all shards.
 pub(super) struct MemberWaits {
+    /// The connections to other brokers.
     mesh: Arc<PeerMesh>,
-    /// The incarnation of this broker.
+    /// This broker's *incarnation*: the id of this run of its process.
     own: Incarnation,
     /// The zero point of the times that are passed to [`JournalWaits`].
     started: Instant,
@@ -28,6 +30,7 @@ pub(super) struct MemberWaits {
 
 #[derive(Default)]
 struct WaitState {
+    /// The controller's list of brokers and of the shards' owners.
     view: Arc<View>,
     /// The members that shards wait for. It is empty unless this broker measures the waits.
     waits: JournalWaits,
@@ -40,7 +43,7 @@ impl MemberWaits {
         Arc::new(Self { mesh, own, started: Instant::now(), state: Mutex::default() })
     }
 
-    /// Passes each new view of the cluster to [`Self::observe`], until `stop` or the end of the driver.
+    /// Passes each new view of the cluster to [`Self::observe`], until `stop` or until `status` is closed.
     pub(super) async fn follow(self: Arc<Self>, mut status: watch::Receiver<DriverStatus>, stop: CancellationToken) {
         loop {
             let view = status.borrow_and_update().view.clone();

@@ -1,11 +1,12 @@
 //! A broker's part in its cluster: joins it on the shared bucket, serves the shards that the controller assigns, and leaves.
 //!
+//! A *shard* is a set of partitions with one owner. The *members* of its *journal* are other brokers, whose *keepers* have its newest
+//! writes until the bucket does. The *catalog* is the cluster's metadata, and the *view* is the controller's list of brokers, shards
+//! and active features. A *lease* is the time for which a broker may answer reads without asking the controller again.
+//!
 //! A broker goes through three stages: [`ClusterBootstrap`] opens the bucket, [`JoinedCluster`] provides the store and
 //! the catalog for the request handlers, and [`ClusterRuntime`] owns the background tasks. The decisions come from the
 //! state machines in [`lockgate_cluster_state`], which the [`driver`] runs.
-//!
-//! A *shard* is a set of partitions with one owner. The *members* of its *journal* are other brokers, which keep its newest
-//! writes until the bucket has them. The *view* is the controller's list of brokers, shards and active features.
 
 mod admin;
 mod balancing;
@@ -71,6 +72,7 @@ pub struct ClusterRuntime {
     handle: DriverHandle,
     catalog: Arc<Catalog>,
     driver: JoinHandle<()>,
+    /// The connections to other brokers.
     mesh: Arc<PeerMesh>,
     /// Closes the connections to other brokers.
     disconnect: CancellationToken,
@@ -218,6 +220,7 @@ impl ClusterRuntime {
         for task in self.tasks {
             let _ = task.await;
         }
+        // The *probe* is the object by which other brokers check that this one uses their bucket.
         self.bucket_check.delete_probe().await;
     }
 }

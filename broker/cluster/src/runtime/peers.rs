@@ -1,4 +1,7 @@
 //! Requests to other brokers and from them, translated between the services of this broker and [`rpc`](crate::rpc).
+//!
+//! The *catalog* is the cluster's metadata. A *shard* is a database of partitions, owned by one broker. The *members* of its *journal*
+//! are other brokers, which keep its newest writes until the bucket has them. An *incarnation* is one run of a broker's process.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,7 +31,7 @@ use super::journal_reader::PeerJournalReader;
 use super::quotas::SharedQuotas;
 use crate::rpc::{BalancerHandler, JournalKeeper, MoveHandler, PeerMesh, PeerRequestHandler};
 
-/// Sends the driver's messages and the services' requests to other brokers.
+/// Sends the messages of the cluster's state machine, and the services' requests, to other brokers.
 pub(super) struct PeerClient(pub(super) Arc<PeerMesh>);
 
 impl PeerSender for PeerClient {
@@ -176,7 +179,7 @@ impl PeerRequestHandler for BrokerRequestHandler {
     }
 
     fn exchange_share(&self, request: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
-        // This caller has not waited for late leases, so only those that are valid now count.
+        // A lease is the time for which this broker may answer as a leader. No renewal was awaited, so only those valid now count.
         self.services.answer_share_request(request, &ConfirmedLeases::NONE)
     }
 

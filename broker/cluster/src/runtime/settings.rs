@@ -1,6 +1,8 @@
 //! Tells the cluster this broker's settings, and learns those of the others, so that no broker deletes records that another
 //! broker's retention would keep.
 //!
+//! The *catalog* is the cluster's metadata, and an *image* is a snapshot of it. The *view* lists the registered brokers.
+//!
 //! Each broker stores its settings as a *report* in the catalog, so they also outlast a restart of all brokers.
 //! A broker that has a report but is not registered is *absent*, and its report is removed after some time.
 //!
@@ -51,7 +53,7 @@ pub(super) struct SettingsExchange {
     pub(super) own_defaults: DefaultsSection,
     /// The time for which the report of an absent broker still counts.
     pub(super) max_absence: Duration,
-    /// Passes the file defaults of all brokers to the tasks that serve shards.
+    /// Passes the file defaults of all brokers to the tasks that serve *shards*, the databases that store the partitions.
     pub(super) file_defaults: watch::Sender<FileDefaults>,
 }
 

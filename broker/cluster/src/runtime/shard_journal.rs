@@ -1,5 +1,5 @@
-//! The journal of a shard that this broker owns: names the members, and streams the shard's writes to them.
-//! The *members* are other brokers that keep the newest writes, so that producers need not wait for the bucket.
+//! The *journal* of a *shard* (a database of partitions) that this broker owns. It streams the shard's writes to other brokers, its
+//! *members*. They keep the newest writes, so that producers need not wait for the bucket.
 //!
 //! The owner *names* members by writing a *row* with their list to the shard, where the next owner finds it. A *follower*
 //! is a member to which writes are being streamed. A write is *durable* when the bucket has it.
@@ -54,8 +54,9 @@ const PART_BYTES: usize = 512 << 10;
 #[derive(Clone)]
 pub(super) struct JournalSettings {
     pub(super) handle: DriverHandle,
+    /// The connections to other brokers.
     pub(super) mesh: Arc<PeerMesh>,
-    /// The incarnation of this broker.
+    /// This broker's *incarnation*: the id of this run of its process.
     pub(super) own: Incarnation,
 }
 
@@ -129,8 +130,7 @@ struct Follower {
     parts: mpsc::UnboundedSender<JournalPart>,
 }
 
-/// Identifies a follower. A member that has failed can be named again by a later row, so its incarnation (the id of one
-/// run of its process) is not enough.
+/// Identifies a follower. A member that has failed can be named again by a later row, so its incarnation is not enough.
 #[derive(Clone, Copy, PartialEq)]
 struct FollowerId {
     member: Incarnation,
@@ -186,6 +186,7 @@ impl OwnedJournal {
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut status = self.settings.handle.status();
         loop {
+            // The *view* is the controller's list of brokers, shards and active features.
             let view = status.borrow_and_update().view.clone();
             if view.is_active(Feature::Journal) {
                 self.propose_members(&view);
@@ -342,8 +343,8 @@ impl OwnedJournal {
         self.acknowledge(last_acknowledged);
     }
 
-    /// Acknowledges the writes up to `sequence`, but only while this broker has the shard's lease. If the process was
-    /// paused, the members' answers may date from before another broker took the shard over.
+    /// Acknowledges the writes up to `sequence`, but only during the *lease*, the time for which this broker is sure to own the shard.
+    /// If the process was paused, the members' answers may date from before another broker took the shard over.
     fn acknowledge(&self, sequence: Sequence) {
         let Some(shard) = self.shard.upgrade() else { return };
         let has_lease = self.settings.handle.may_read(self.number);

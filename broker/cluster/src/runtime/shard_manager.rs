@@ -1,4 +1,5 @@
-//! Runs one task per shard that the controller assigned to this broker.
+//! Runs one task per *shard* (a database of partitions) that the controller assigned to this broker. One shard has the *catalog*,
+//! the cluster's metadata. A shard's *epoch* rises each time a broker opens it.
 //!
 //! Invariant: the task of a shard's earlier epoch has ended before the next one starts.
 
@@ -20,16 +21,18 @@ use super::shard_server::ShardServer;
 use crate::rpc::{BucketCheck, JournalKeeper};
 use crate::runtime::driver::{DriverHandle, DriverNotice};
 
-/// Handles the notices of the driver.
+/// Handles the notices of the *driver*, the task that runs the cluster's state machine.
 pub(crate) struct ShardManager {
     pub(super) handle: DriverHandle,
     pub(super) membership: Arc<Membership>,
     pub(super) catalog_leader: Arc<CatalogLeader>,
     pub(super) shard_server: Arc<ShardServer>,
     pub(super) metrics: Arc<Metrics>,
+    /// Keeps copies of other brokers' newest writes, until the bucket has them.
     pub(super) journal_keeper: Arc<JournalKeeper>,
+    /// Checks that other brokers use the same bucket as this one.
     pub(super) bucket_check: Arc<BucketCheck>,
-    /// The newest catalog version that all brokers with a lease have applied.
+    /// The newest catalog version that all serving brokers have applied.
     pub(super) replicated: watch::Sender<u64>,
     /// Why the cluster refuses this broker permanently.
     pub(super) refused: watch::Sender<Option<Arc<str>>>,
@@ -89,7 +92,7 @@ impl ShardManager {
         }
     }
 
-    /// Passes the driver's newest view on to the parts of the broker that depend on it.
+    /// Passes the newest *view*, the controller's list of brokers, shards and features, to the parts of the broker that need it.
     fn apply_status(&self) {
         let status = self.handle.status();
         let status = status.borrow();

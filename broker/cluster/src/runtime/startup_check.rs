@@ -1,9 +1,9 @@
 //! Checks after the start of a broker that clients can use the cluster, before the broker reports that it is ready.
 //!
-//! Scripts rely on this: the next command after a start must not fail because a shard has no owner yet.
+//! Scripts rely on this: the next command must not fail because a *shard* (a database of partitions) has no broker as its owner yet.
 //!
-//! The checks give up after a timeout, with one exception: a shard's new owner may be waiting for unflushed writes from a
-//! journal member that is still running. The broker then stays unready, which keeps a rollout from restarting that member.
+//! The checks give up after a timeout, unless a shard waits for a running *journal member*: a broker that has kept the previous
+//! owner's unflushed writes. This broker then stays unready, which keeps a rollout from restarting that member.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,9 +30,11 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 #[derive(Clone)]
 pub struct StartupCheck {
     pub handle: DriverHandle,
+    /// The cluster's metadata. An *image* is a snapshot of it.
     pub catalog: Arc<Catalog>,
     pub logs: Arc<LogManager>,
     pub membership: Arc<Membership>,
+    /// Reads the bootstrap addresses that the cluster has published.
     pub trust: Arc<ClusterTrust>,
     /// `host:port` at which clients connect first to reach this broker.
     pub addresses: Vec<String>,
@@ -136,6 +138,7 @@ impl StartupCheck {
         let status = self.handle.status();
         let status = status.borrow();
         let mut own_shards = Vec::new();
+        // Shard 0 has the catalog, and is not a data shard.
         for shard in 1..=image.data_shards {
             let owner = status.view.shards.get(&shard)?.owner;
             if Some(owner) == status.id {

@@ -1,10 +1,10 @@
-//! The background work of the group coordinator. The runtime calls it to load the groups of a partition of the offsets
-//! topic, and to run four loops:
+//! The background work of the group coordinator. The *runtime*, the code that all coordinators share, calls it to load the groups of
+//! a partition of the offsets topic, and to run four loops:
 //!
 //! - The group timers end sessions and rebalance phases whose deadlines have passed.
 //! - The offset expiration periodically removes expired offsets and empty groups.
-//! - The topic watcher removes or moves the offsets of topics that are deleted or restored.
-//! - The lease watcher notes the partitions for which this broker has no lease from the controller. Heartbeats are
+//! - The topic watcher follows the *catalog* (the cluster's metadata), and removes or moves the offsets of deleted or restored topics.
+//! - The lease watcher notes the partitions without a *lease*, the controller's time-limited permission to serve them. Heartbeats are
 //!   refused there, so the timers of their groups are postponed.
 //!
 //! The loops change a group through `with_group`. It calls a closure with the locked group and the current time, then
@@ -191,7 +191,7 @@ impl GroupCoordinator {
         })
     }
 
-    /// Deletes a group that has no members, offsets or changes in flight.
+    /// Deletes a group that has no members, no offsets, and no changes *in flight* (appended, but not durable yet).
     fn delete_empty_group(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,

@@ -4,8 +4,8 @@
 //! 2. It is *in flight*: the group keeps it in a numbered queue, while a task waits for the append to become durable.
 //! 3. The task applies the change to the group, and sends the result to the [`ChangeReceiver`].
 //!
-//! Consumer, streams and share groups apply their own records in the first step ([`GroupChange::AppliedRecords`]).
-//! Only their responses wait for the third.
+//! Consumer, streams and share groups apply their own records at once ([`GroupChange::AppliedRecords`]). Only their responses wait
+//! until the records are durable.
 //!
 //! Three methods start a change, and all of them end in `apply_when_durable`:
 //!
@@ -198,7 +198,7 @@ impl GroupCoordinator {
     }
 
     /// Appends the records of a share group. A change with many records is compressed, which saves memory: the delivery
-    /// states of partitions differ in only a few bytes, and a shard buffers its writes for a minute.
+    /// states of partitions differ in only a few bytes, and a cluster's storage keeps writes in memory for a minute.
     pub(super) fn write_share_records(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,

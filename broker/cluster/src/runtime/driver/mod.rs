@@ -1,5 +1,8 @@
 //! Runs a [`ClusterNode`] with the real bucket, clocks and connections: feeds it events and carries out its effects.
 //!
+//! A *shard* is a database of partitions in the bucket, owned by one broker. The controller owns shard 0, which has the *catalog*
+//! (the cluster's metadata). A *lease* is the time for which a broker may answer reads without asking the controller again.
+//!
 //! The *node* is the cluster's state machine, which does no I/O. One task, the *driver*, owns it. Slow operations run
 //! in their own tasks, and their results return as events. Request handlers read leases and status from copies, which
 //! are published before any effect is carried out.
@@ -91,7 +94,7 @@ pub enum DriverNotice {
 pub struct DriverConfig {
     pub identity: Identity,
     pub timing: ClusterTiming,
-    /// Known number of data shards.
+    /// The known number of shards other than shard 0.
     pub data_shards: u32,
     pub bucket: Bucket,
     pub requests: Arc<RequestStats>,
@@ -222,7 +225,7 @@ impl Driver {
 
         let is_latency_raised = rounded_ms > 0;
         let lacks_cpu = is_latency_raised && self.scheduler_wait_per_request() >= Duration::from_millis(latency_ms);
-        // While CPU is short, the shards start no additional proofs of their ownership.
+        // While CPU is short, the shards send no additional requests to check that this broker still owns them.
         self.shards.lacks_cpu = lacks_cpu;
 
         if rounded_ms >= SLOW_BUCKET_MS {
@@ -314,6 +317,7 @@ impl Driver {
                 }
             }
 
+            // Through small objects in the bucket, brokers find the controller, read the time, and ask whether the controller is alive.
             Effect::ListControllers => controllers::list(bucket, &self.handle),
             Effect::CreateController(object) => controllers::create(bucket, &self.handle, object),
             Effect::ReadStoreClock => controllers::read_clock(bucket, &self.handle, self.config.identity.incarnation),

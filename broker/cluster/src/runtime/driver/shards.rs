@@ -1,9 +1,10 @@
-//! The shards that this broker has open, and the slow operations on them.
+//! The *shards* (SlateDB databases of partitions) that this broker has open, and the slow operations on them. Opening a shard makes
+//! the broker its *owner*, and raises its *epoch*. Shard 0 has the *catalog*, the cluster's metadata; the others are *data shards*.
 //!
-//! Slow operations run in tasks, and report their results to the state machine as events. A *proof* is a request to the
-//! bucket which shows that no other broker had opened the shard when the request began.
+//! Slow operations run in tasks, and report their results to the cluster's state machine as events.
 //!
-//! Leases count from the start of a proof, so the state machine keeps requesting new proofs. There are two kinds:
+//! A *proof* is a request to the bucket which shows that no other broker had opened the shard when the request began. A *lease*, the
+//! time for which reads may be answered, counts from that moment. So new proofs are needed all the time. There are two kinds:
 //!
 //! - [`run_proofs`] is the usual one. This task, of which a shard has at most one, asks SlateDB for one proof at a time.
 //! - [`prove_by_listing`] lists the bucket instead. It *overlaps* (runs beside) a proof of the first kind that is slow.
@@ -51,7 +52,7 @@ struct OpenShard {
     shard: Arc<Shard>,
     /// Whether the last [`Event::WritesPending`] said that the shard has unflushed writes.
     has_pending_writes: bool,
-    /// The number of copies in the last [`Event::JournalCopies`].
+    /// The last reported number of copies of the *journal*: the newest writes, which brokers keep until the bucket has them.
     journal_copies: u32,
     /// The requests for a proof that [`run_proofs`] has yet to answer.
     requested_proofs: Arc<ProofRequests>,
@@ -273,7 +274,7 @@ impl OpenShards {
     }
 }
 
-/// Opens a shard's database, and tells the driver the result.
+/// Opens a shard's database, and sends the result to the task of the state machine.
 async fn open_and_report(
     bucket: Bucket,
     shard: ShardId,

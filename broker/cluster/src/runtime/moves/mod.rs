@@ -1,5 +1,5 @@
-//! The controller's part in moves of partitions: it takes each move of the catalog through seal and import, and stores the
-//! new placement. `docs/partition-moves.md` follows one move.
+//! The controller's part in moving partitions between *shards*: databases in the bucket, each owned by one broker. The moves to
+//! make are listed in the *catalog*, the cluster's metadata, of which an *image* is a snapshot.
 //!
 //! The *seal* stops a partition's writes in the source shard, and the *import* takes it over in the target shard. Moves
 //! between the same two shards go through these steps together, as a *batch*.
@@ -84,7 +84,7 @@ struct ImportedMove {
 
 /// The result of one step for a batch.
 struct StepOutcome {
-    /// The epoch of the shard that did the step.
+    /// The epoch of the shard that did the step. It rises each time a broker opens the shard.
     epoch: i32,
     /// The moves for which the step has succeeded.
     succeeded: MoveBatch,

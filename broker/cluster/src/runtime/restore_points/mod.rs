@@ -1,7 +1,8 @@
-//! Restore points of a running cluster. Any broker creates one with the owners of all shards; the controller keeps the schedule.
+//! Creates *restore points*: states to which the whole cluster can be set back. Any broker can create one while the cluster runs.
 //!
-//! All owners *hold* (pause) their shards' writers at the same time, and take a checkpoint of each shard. So a point is a
-//! state that a crash of all brokers could have left.
+//! The data is in *shards*: databases that each have one broker as their *owner*. Shard 0 has the *catalog*, the cluster's metadata;
+//! the others are *data shards*. All owners *hold* (pause) their writers at the same time, and take a *checkpoint* (a snapshot) of
+//! each shard. So a point is a state that a crash of all brokers could have left.
 //!
 //! The creating broker sends each owner three [steps](PeerRequest): `Prepare`, `Hold` and `Release`. It then writes the
 //! point's record, which lists the checkpoints. If any step fails, the attempt is *void*, and is repeated.
@@ -72,7 +73,7 @@ pub(super) enum PeerRequest {
     BeforeJoin(Version),
 }
 
-/// The release and the `revision` of a broker. Brokers send it as a JSON array, so it has to stay a tuple.
+/// A broker's release and `revision` (the label of its deployment). Brokers send it as a JSON array, so it has to stay a tuple.
 pub(super) type Version = (String, Option<String>);
 
 /// A broker's answer to a [`PeerRequest`].
@@ -123,6 +124,7 @@ pub(super) struct RestorePoints {
     pub(super) bucket: Bucket,
     pub(super) cluster: ClusterServices,
     pub(super) handle: DriverHandle,
+    /// The connections to other brokers.
     pub(super) mesh: Arc<PeerMesh>,
     pub(super) store: Arc<BucketStore>,
     pub(super) clock: Arc<ClusterClock>,
@@ -219,6 +221,7 @@ impl RestorePoints {
             return Err(ControlError { code: ResponseError::PolicyViolation, reason });
         }
 
+        // The *trust files* are the cluster's secrets in the bucket, such as the key of its certificate authority.
         let has_ca_key = self.points().trust_files().await.map_err(failed)?.contains_key(CA_KEY);
         if !has_ca_key {
             let reason = format!("{CA_KEY} is missing in the bucket, and no broker can start without it; restore it");
@@ -260,7 +263,7 @@ impl RestorePoints {
         // The point's origin tells this cluster apart from a restored or a new one with the same URL and id.
         let image = self.cluster.catalog.image();
         let restored_ms = image.restored.as_ref().map_or(0, |restored| restored.at_ms);
-        // The catalog id from the controller is preferred, because this broker may still have the image of a lost catalog.
+        // The catalog id from the controller is preferred, because this broker may still have a copy of a lost catalog.
         let catalog_id = catalog_id.or_else(|| self.catalog_id()).unwrap_or_default();
         let point = RestorePoint {
             id,
@@ -288,7 +291,7 @@ impl RestorePoints {
         release_result
     }
 
-    /// The owners of all shards in the current view, including the controller, which owns shard 0.
+    /// The current owners of all shards, including the controller, which owns shard 0.
     fn owners(&self) -> Result<BTreeSet<Owner>, StoreError> {
         let status = self.handle.status().borrow().clone();
         let controller = status.view.controller_id.ok_or_else(|| void("there is no controller"))?;

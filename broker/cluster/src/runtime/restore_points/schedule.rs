@@ -1,4 +1,5 @@
-//! The controller's schedule of restore points: it creates those that are due, and deletes the expired ones.
+//! The controller's schedule of *restore points*, the states to which the cluster can be set back. It creates those that are due, and
+//! deletes the expired ones. It runs on the broker that *leads* (writes) the *catalog*, the cluster's metadata.
 //!
 //! Each round also updates the numbers for the metrics: how many points are usable, how old the newest one is, and how old
 //! the one is that `lockgate backup copy` has last copied to another bucket.
@@ -136,6 +137,7 @@ impl RestorePoints {
     /// Deletes the expired points, and returns the creation times of the undamaged ones that stay.
     async fn delete_expired(&self) -> Result<Vec<i64>, ControlError> {
         let points = self.points().statuses().await.map_err(failed)?;
+        // This is the earlier of the own and the cluster's time, so that a clock that is ahead deletes nothing too soon.
         let now_ms = self.clock.expiry_now_ms();
         let is_expired = |point: &RestorePointStatus| point.expires_ms.is_some_and(|at_ms| at_ms <= now_ms);
 

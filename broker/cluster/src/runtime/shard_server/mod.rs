@@ -1,4 +1,5 @@
-//! Serves one data shard: keeps the open partitions equal to those that the catalog assigns to the shard.
+//! Serves one *shard*, a database of partitions. It keeps those partitions open that the *catalog* (the cluster's metadata) assigns
+//! to the shard.
 //!
 //! After each change of the catalog, [`ShardServer::sync`] opens or reconfigures the assigned partitions, *releases* (closes
 //! without deleting) those that have moved, and deletes those of deleted topics. It is repeated until all of that succeeds.
@@ -17,7 +18,7 @@
 //! - A partition is deleted only when its topic has been deleted, and any grace period is over.
 //! - A partition that the catalog assigns to another shard is only released. Its batches stay here as a *loan*, which
 //!   the new shard reads.
-//! - A partition that has ever moved is never created empty: it has to come from an import.
+//! - A partition that has ever moved is never created empty: it has to be *imported* from its previous shard.
 
 mod coordinators;
 mod move_steps;
@@ -57,7 +58,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Opens, configures and deletes the partitions of data shards.
 pub(super) struct ShardServer {
-    /// The settings of journals; `None` if the bucket acknowledges all writes.
+    /// A *journal* acknowledges writes once other brokers, its *members*, have copies. `None` if the bucket acknowledges all writes.
     pub(super) journal: Option<JournalSettings>,
     /// Is cancelled when the broker stops serving clients.
     pub(super) stopping: CancellationToken,
@@ -288,7 +289,7 @@ impl ShardServer {
         open_partitions: &mut OpenPartitions,
     ) -> SyncOutcome {
         let image = self.catalog.image();
-        // When the cluster has switched to the storage format with data objects, each shard follows.
+        // When the cluster has switched to the format that stores batches in objects outside the database, each shard follows.
         if image.has_format(Feature::DataObjects)
             && let Err(error) = shard.enable_format(Feature::DataObjects).await
         {
@@ -418,6 +419,7 @@ impl ShardServer {
             // If the partition comes from another shard of this broker, the claim unloads the coordinator's old state.
             self.coordinators.claim(id, shard.number(), move_number, coordinator);
         }
+        // The partition's leader epoch is the shard's epoch plus `epoch_offset`.
         let placement = PartitionPlacement { last_move: move_number, epoch_offset };
         // Only a partition that has never moved may be created. Any other has to be here from its import.
         let may_create = move_number == 0;

@@ -1,5 +1,8 @@
-//! The part of a shard's owner in moves of partitions. The source shard *seals* a partition, which ends its writes there,
-//! and the target shard *imports* it. An owner also answers the requests of other shards.
+//! This broker's part in moving partitions between *shards* (databases of partitions). The source shard *seals* a partition, which
+//! ends its writes there, and the target shard *imports* it. A *batch* is several moves between the same two shards.
+//!
+//! A step needs the move to be in the *catalog*, the cluster's metadata. It also needs a *lease*, the time for which this broker is
+//! sure to own the shard. So do the answers to other shards' requests.
 //!
 //! The moves of a partition are numbered, so before move `n` the partition is where move `n - 1` has put it.
 

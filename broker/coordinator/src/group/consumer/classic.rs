@@ -6,6 +6,7 @@
 //! partitions that the member owns, and the following SyncGroup returns its new assignment.
 //!
 //! A *static* member has an instance id, by which it keeps its place when it restarts.
+//! An `image` is a snapshot of the cluster's metadata. It translates between topic ids and the classic protocol's topic names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

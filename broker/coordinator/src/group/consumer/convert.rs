@@ -27,8 +27,8 @@ struct UpgradedMember {
 }
 
 impl ConsumerGroup {
-    /// Upgrades a classic group. The caller has to append the new group's pending records. An empty group starts at
-    /// epoch 0.
+    /// Upgrades a classic group. The new group's records are *pending*: applied in memory, and left for the caller to append. An empty
+    /// group starts at epoch 0.
     pub(super) fn from_classic(group: &ClassicGroup, context: &RequestContext) -> Result<Self, GroupError> {
         let mut consumer = Self::new(Arc::clone(&group.id), Arc::clone(&group.settings));
         if group.members.is_empty() {
@@ -60,7 +60,7 @@ impl ConsumerGroup {
         partitions
     }
 
-    /// Adds a member that owns `assigned` and is to keep it. Its records are applied, and *pending* until appended.
+    /// Adds a member that owns `assigned` and is to keep it.
     fn add_stable_member(&mut self, id: &Arc<str>, metadata: MemberMetadata, assigned: Assignment, epoch: i32) {
         let current = CurrentAssignment {
             epoch,

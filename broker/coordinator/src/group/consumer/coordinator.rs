@@ -63,6 +63,7 @@ impl GroupCoordinator {
             _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| not_found(&request.group))?,
         };
 
+        // The *image* is a snapshot of the cluster's metadata.
         let image = self.catalog.image();
         let zones = self.shard_zones();
         let context = RequestContext { image: &image, shard_zones: zones.as_ref(), may_describe };
@@ -71,6 +72,7 @@ impl GroupCoordinator {
         Ok(response)
     }
 
+    /// The zone (Kafka's rack) of each *shard*, a set of partitions that one broker leads. The assignors use it.
     fn shard_zones(&self) -> Option<ShardZones> {
         self.zones.as_ref().and_then(|read_zones| read_zones())
     }
@@ -161,6 +163,7 @@ impl GroupCoordinator {
 
         consumer.clear_pending();
         consumer.start_sessions(image, now);
+        // A *modern* group is one of any kind but classic.
         group.become_modern_group(GroupKind::Consumer(consumer));
         Ok(())
     }

@@ -14,9 +14,9 @@ pub(super) const SINK: usize = 1;
 pub(super) struct Cost {
     /// Grows as partitions are spread less evenly among the members.
     pub(super) imbalance: i64,
-    /// The number of partitions outside the zone of their member.
+    /// The number of partitions outside the availability zone (Kafka's rack) of their member.
     pub(super) remote_partitions: i64,
-    /// The number of changes of owner.
+    /// The number of changes from one member to another.
     pub(super) moves: i64,
 }
 

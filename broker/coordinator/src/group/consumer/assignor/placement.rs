@@ -1,6 +1,7 @@
 //! Places partitions on members. The goals are, in this order: an even load, partitions in their member's zone, and
 //! few changes of owner.
 //!
+//! - A *zone* is an availability zone, Kafka's rack.
 //! - A *unit* is a set of partitions that go to one member together. Its *owner* is the member that has it now.
 //! - A *subscription* is a set of topics that one or more members subscribe to.
 //! - The *audience* of a unit is the set of subscriptions that include its topics.
@@ -66,11 +67,11 @@ pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]
     let kinds = Grouping::by(units.iter().map(|unit| (unit.audience, &unit.zones)));
     let placement = Placement { members, units, classes, kinds };
 
-    // Step 1: count the units that each link carries now.
+    // Count the units that each link carries now.
     let owned = placement.count_owned(audiences)?;
-    // Step 2: decide how many units each link should carry.
+    // Decide how many units each link should carry.
     let amounts = placement.amounts(&owned);
-    // Step 3: choose the individual units and members.
+    // Choose the individual units and members.
     let owned_units = placement.owned_units(&owned, &amounts);
     placement.distribute(owned_units, amounts)
 }

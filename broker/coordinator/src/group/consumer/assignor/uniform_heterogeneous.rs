@@ -58,7 +58,7 @@ impl<'a> UniformAssignmentBuilder<'a> {
         Self { spec, subscribers, assigned: vec![Assignment::default(); count], sizes: vec![0; count], owners }
     }
 
-    /// Step 1: members keep their partitions of the topics that they still subscribe to.
+    /// Lets members keep their partitions of the topics that they still subscribe to.
     fn keep_owned(&mut self) {
         for (number, member) in self.spec.members.values().enumerate() {
             for (topic, partition) in member.owned.partitions().filter(|(topic, _)| member.topics.contains(topic)) {
@@ -81,7 +81,7 @@ impl<'a> UniformAssignmentBuilder<'a> {
         self.sizes[member] += 1;
     }
 
-    /// Step 2: gives each partition without an owner to the least loaded subscriber of its topic.
+    /// Gives each partition without an owner to the least loaded subscriber of its topic.
     fn assign_free(&mut self) {
         for topic in self.sorted_topics() {
             let mut subscribers = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
@@ -126,7 +126,7 @@ impl<'a> UniformAssignmentBuilder<'a> {
         by_ratio.then(subscribers.cmp(&other_subscribers)).then(one.cmp(&other))
     }
 
-    /// Step 3: balances the topics in turn, until all of them are balanced at the same time.
+    /// Balances the topics in turn, until all of them are balanced at the same time.
     fn balance(&mut self) {
         let mut topics = self.sorted_topics();
         topics.retain(|topic| self.subscribers[topic].len() >= 2);

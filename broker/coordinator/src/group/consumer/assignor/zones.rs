@@ -1,5 +1,5 @@
-//! The zone-aware assignors (KIP-881). They balance as well as the *plain* assignors, which ignore zones. Among the
-//! balanced assignments, they choose one that gives members as many partitions of their own zone as possible.
+//! The assignors that consider *zones*, Kafka's racks (KIP-881). They balance as well as the *plain* assignors, which ignore zones.
+//! Among the balanced assignments, they choose one that gives members as many partitions of their own zone as possible.
 //!
 //! This file translates a group into the input of [`place`], and the result back into assignments. In that input:
 //!
