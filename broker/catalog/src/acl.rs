@@ -1,4 +1,4 @@
-//! ACL bindings as the catalog stores them. The broker's authorizer applies them.
+//! ACL bindings as the catalog (the cluster's metadata) stores them. The broker's authorizer applies them.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The cluster-wide settings that each broker has reported, and the features that they hold back.
 //!
-//! Some settings should be equal in the config files of all brokers. Each broker stores its values in the catalog as a *report*,
-//! so that the cluster can show differences and choose the safest value.
+//! Some settings should be equal in the config files of all brokers. Each broker stores its values as a *report* in the
+//! catalog (the cluster's metadata), so that the cluster can show differences and choose the safest value.
 //!
 //! One of these settings is `hold_features`. It *holds back* the features that are new in this release: they are not activated,
 //! so a downgrade stays possible. *Finalizing* a feature ends that hold for good.
@@ -37,7 +37,7 @@ pub struct SettingsReport {
     /// The values by full name. A setting that is missing here has its default.
     pub values: BTreeMap<String, String>,
     /// The topic defaults that the config file explicitly sets to their built-in values. `values` omits these, but they matter:
-    /// an explicit value replaces a [remembered](crate::topic_config::remembered) one. Release 0.4.0 ignores the field.
+    /// they replace the values that the catalog has kept from earlier files. Release 0.4.0 ignores the field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub written_out_defaults: DefaultsSection,
 }
@@ -78,7 +78,7 @@ impl Retention {
     }
 }
 
-/// The part of the catalog's image that has the reports and the finalized features.
+/// The reports and the finalized features. They are part of the *image*, the catalog's content in memory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BrokerSettings {
     /// The last report from each address. It outlasts a short absence of its broker.

@@ -1,7 +1,7 @@
-//! Changes the catalog from any broker, whichever one leads it.
+//! Changes the *catalog*, the cluster's metadata, from any broker.
 //!
-//! The caller supplies a function that *decides* on the change: it reads an image of the catalog, and returns either the records
-//! to write or a refusal. There are three cases:
+//! The caller supplies a function that *decides* on the change: it reads an *image*, the catalog at one version, and
+//! returns either the records to write or a refusal. There are three cases:
 //!
 //! - A single broker commits the records itself (`change_as_single_broker`).
 //! - So does the controller of a cluster, which is the catalog's *leader* (`change_as_leader`).
@@ -28,8 +28,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(12);
 /// Interval between attempts while there is no controller.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long an outdated broker waits for a newer image. The feed delivers it within milliseconds unless it is
-/// interrupted.
+/// How long an outdated broker waits for a newer image. The leader's updates normally arrive within milliseconds.
 const NEWER_IMAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The right to decide on this broker's next proposal. Of two proposals that are based on the same image, the leader rejects
@@ -85,7 +84,8 @@ impl Catalog {
     /// Decides on a change by the newest image, and stores it. `decide` returns the records to write and the result of
     /// this call; without records nothing changes. It is called again if another broker's change came first.
     ///
-    /// When this returns, the change is durable, in this broker's image, and applied by all brokers with a valid lease.
+    /// When this returns, the change is durable, in this broker's image, and applied by all brokers that have a *lease*:
+    /// the controller's time-limited permission to rely on their image.
     pub async fn change<T: Send, E: Send>(
         &self,
         decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,

@@ -1,7 +1,7 @@
-//! Tracks which ACLs, quotas and users a mirror has copied from another cluster.
+//! Tracks which ACLs, quotas and users were copied by a *mirror*, which replicates another cluster into this one.
 //!
-//! The image lists these *copies* in `copied_access`, and mirrors keep them equal to their source. If anyone but a mirror changes
-//! a copy, it is removed from that list: it is then this cluster's own.
+//! The *image*, the cluster's metadata in memory, lists these *copies* in `copied_access`, and mirrors keep them equal
+//! to their source. If anyone but a mirror changes a copy, it is removed from that list: it is then this cluster's own.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The feed of catalog changes from the leader to the other brokers.
+//! The *feed* streams changes of the *catalog*, the cluster's metadata, from the leader to the other brokers. Each of
+//! them keeps an *image*: the catalog at one version, in memory.
 //!
 //! The leader is the broker that writes the catalog's log, and the others are its followers. A follower subscribes with the
 //! version that it has ([`Catalog::feed`]), and applies each update that it receives ([`Catalog::apply`]). An update leads from one
@@ -227,6 +228,7 @@ impl Catalog {
         batch.apply(&mut image);
         image.version = version;
         role.usable = true;
+        // Makes this the image that readers get.
         self.publish(image);
         Ok(version)
     }

@@ -2,6 +2,8 @@
 //!
 //! They apply to three kinds of groups: consumer groups with the protocol of KIP-848, in which the broker sets the members'
 //! timeouts, [share groups](super::share_config), and [streams groups](super::streams_config).
+//!
+//! The values that are set come from the `CatalogImage`, the cluster's metadata in memory.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -279,6 +281,7 @@ pub fn from_file(consumer_times: GroupTimes, share_settings: &ShareGroupSettings
         (HEARTBEAT_INTERVAL, consumer_times.heartbeat_interval.as_millis()),
         (SESSION_TIMEOUT, consumer_times.session_timeout.as_millis()),
     ];
+    // `bounded` lists the numeric configs for which the file has a default, a minimum and a maximum.
     let share_values = share_settings.bounded().map(|config| (config.name, u128::from(config.default)));
 
     consumer_values

@@ -1,4 +1,5 @@
-//! The catalog's content at one version, like Kafka's `MetadataImage`. A published image never changes.
+//! An *image* is the catalog (the cluster's metadata) at one version, like Kafka's `MetadataImage`. It never changes
+//! once readers can see it.
 //!
 //! [`CatalogImage::apply`] builds an image from the records of the catalog's log, and [`CatalogImage::snapshot`] turns it back
 //! into records.
@@ -119,6 +120,7 @@ pub struct CatalogImage {
     pub format: u8,
     /// The features that all brokers are asked to activate, because a client's request needs them.
     pub requested_features: Vec<Feature>,
+    /// The moves of partitions between shards.
     pub moves: Moves,
     pub mirrors: Arc<BTreeMap<String, Arc<Mirror>>>,
     /// When each mirror last reached its source. This is not part of `mirrors`, because it changes regularly.
@@ -128,6 +130,7 @@ pub struct CatalogImage {
     pub copied_access: Arc<BTreeMap<AccessItem, String>>,
     /// The cluster's last restore from a restore point, if there was one.
     pub restored: Option<Restored>,
+    /// The name prefixes that have their own owners and limits.
     pub namespaces: Arc<Namespaces>,
 }
 
@@ -222,6 +225,7 @@ impl CatalogImage {
     pub(crate) fn count_partitions(&mut self, before: Option<&Topic>, after: Option<&Topic>) {
         let shards_before: &[u32] = before.map_or(&[], |topic| &topic.shards);
         let shards_after: &[u32] = after.map_or(&[], |topic| &topic.shards);
+        // Updates `shard_loads`.
         self.count_shards(shards_before, shards_after);
 
         let partitions_before = before.map_or(0, |topic| i64::from(topic.partitions));

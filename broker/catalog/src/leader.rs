@@ -1,12 +1,13 @@
-//! The catalog's leader: the broker that owns the log. It stores changes one after the other, its own and those that
-//! other brokers propose.
+//! The *leader* is the broker that writes the log of the *catalog*, the cluster's metadata. It stores changes one after
+//! the other: its own, and those that the other brokers, its *followers*, propose. An *image* is the catalog at one
+//! version, in memory.
 //!
 //! A *commit* has these steps:
 //!
 //! 1. Lock the log's writer. Read the log again if the writer is *stale*: the log may have records that the image lacks.
 //! 2. *Decide*: the caller's function reads the newest image, and returns the records of the change or refuses it.
 //! 3. Append the records to the log.
-//! 4. *Publish* the new image, so that this broker's readers and the followers' feed see it.
+//! 4. *Publish* the new image, so that this broker's readers and the followers see it.
 //! 5. Wait until the other brokers have applied the change. Meanwhile, replace the log by a snapshot if it has grown long.
 //!
 //! Each period of leadership is a *term*, and has a [`CatalogLeader`] of its own. The catalog's `role` holds that of the current

@@ -1,13 +1,13 @@
-//! The catalog: topics, configs, ACLs, users, quotas and producer-id blocks. One image in memory, changed by an ordered
-//! log of records, like Kafka's metadata log.
+//! The catalog: topics, configs, ACLs, users, quotas and producer-id blocks. It is stored as an ordered log of records,
+//! like Kafka's metadata log. An *image* is its content at one version, in memory.
 //!
 //! A change is checked against the newest image and appended as one atomic batch. When it is durable, the resulting image is
 //! *published*: it replaces the one that readers get.
 //! [`CatalogLog`] hides where the log is stored.
 //!
-//! The broker that owns the log is the catalog's *leader*. In a cluster, that is the controller. The other brokers follow its
-//! [feed](Catalog::feed) and propose their changes to it. A version of the image is an offset of the log, so it means the same on
-//! every broker.
+//! The broker that writes the log is the catalog's *leader*. In a cluster, that is the controller. The other brokers
+//! follow its [feed](Catalog::feed), a stream of updates, and propose their changes to it. A version is an offset of
+//! the log, so it means the same on every broker.
 
 pub mod acl;
 mod assign;

@@ -1,4 +1,4 @@
-//! Mirrors and the state of their topics, as the catalog stores them.
+//! Mirrors and the state of their topics, as the catalog (the cluster's metadata) stores them.
 //!
 //! A *mirror* copies topics from another cluster, its *source*. The copies refuse producers until a *promotion*, which first waits
 //! for all records of the source, or a *failover*, which does not. A *sealed* topic gets no records at all.
@@ -236,6 +236,7 @@ impl CatalogImage {
         Arc::make_mut(&mut self.mirror_contacts).remove(&id);
     }
 
+    /// The records that rebuild the mirrors, and the times at which they last reached their sources.
     pub(crate) fn mirror_snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         let contacts = self.mirror_contacts.iter().map(|(&id, &at_ms)| CatalogRecord::MirrorContact { id, at_ms });
         self.mirrors.values().map(|mirror| Mirror::clone(mirror).into_record()).chain(contacts)

@@ -1,4 +1,4 @@
-//! Stores the catalog's log in a partition, which is recovered and reopened like every other one.
+//! Stores the log of the catalog (the cluster's metadata) in a partition, which is recovered and reopened like any other.
 
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ impl CatalogLog for PartitionCatalogLog {
             let partition = self.logs.get(CATALOG_PARTITION).map_err(log_error)?;
             let bounds = partition.bounds();
 
-            // Waits until all records are durable: the image must not have any that a crash could lose.
+            // Waits until all records are durable: the caller must not apply any that a crash could lose.
             let mut durability = partition.watch();
             let wait_result = durability.wait_for(|state| state.end >= bounds.log_end || state.failed.is_some()).await;
             let is_durable = wait_result.is_ok_and(|state| state.failed.is_none());

@@ -1,4 +1,7 @@
-//! The records of the catalog's log. Each is a JSON object; several records form an atomic batch.
+//! The records in the log of the *catalog*, the cluster's metadata. Each is a JSON object; several form an atomic batch.
+//!
+//! A *shard* is a database with many partitions. A *mirror* copies topics from another cluster. A *namespace* is a name
+//! prefix with owners and limits.
 //!
 //! A *format* is a numbered version of the cluster's stored data. A release that does not know a format cannot decode the record
 //! that switches to it, and so stops before it misreads any data.

@@ -1,4 +1,5 @@
-//! Writes the catalog's log, replays it, and replaces it by snapshots. Only the catalog's leader has a writer.
+//! Writes the log of the *catalog*, the cluster's metadata, and replays it into an *image*: its content in memory. Only
+//! the controller, or a single broker, has a writer.
 //!
 //! A *snapshot* is a run of records that rebuilds the whole image. It is appended like any change, and the records before it can
 //! then be deleted. A *version* is one past the offset of the last record that an image includes.
@@ -63,6 +64,7 @@ impl CatalogLogWriter {
 
     /// Whether the log has many more records than the image needs.
     pub(super) fn is_long(&self, image: &CatalogImage) -> bool {
+        // An estimate of the number of records in a snapshot.
         let needed_records = image.topics.len()
             + image.acls.len()
             + image.users.len()

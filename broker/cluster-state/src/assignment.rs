@@ -1,7 +1,7 @@
-//! The owner of one data shard, as the controller knows it.
+//! The controller's record of which broker *owns* (writes and serves) one *shard*, a database with many partitions.
 //!
 //! Each opening of a shard raises its *epoch*, which is stored in the shard's *manifest* in the bucket. That fences all
-//! earlier owners: they can no longer write. But they may still serve reads until their leases expire.
+//! earlier owners: they can no longer write. But they may still have a *lease*, a time-limited permission to serve reads.
 //!
 //! The controller *orders* a broker to open the shard. The broker then *claims* the shard in its heartbeats, and the
 //! controller *confirms* it as the owner by granting it a lease.
@@ -245,7 +245,7 @@ impl Assignment {
     /// tried, a new round starts.
     ///
     /// Taking turns helps if only one broker is able to open the shard: for example, the only one that can reach the
-    /// shard's journal members.
+    /// brokers with copies of the shard's newest writes.
     pub(super) fn narrow_candidates(&mut self, candidates: &mut Vec<PlacementCandidate>) {
         let retries = &mut self.retries;
         if candidates.iter().all(|candidate| retries.tried.contains(&candidate.incarnation)) {

@@ -1,9 +1,9 @@
-//! Choice of brokers for shards: evenly over brokers first and then over zones, with as few moves as possible. These
-//! are pure functions.
+//! Chooses the brokers for *shards*, the databases that store the partitions: evenly over brokers first and then over
+//! zones, with as few moves as possible. These are pure functions.
 //!
-//! The *load* of a broker or a zone is its number of shards. The *size* of a shard is its number of partitions, and that of
-//! a broker is the sum over its shards. The controller always has shard 0, which holds the catalog and causes almost no work.
-//! It is *idle* if it has no other shard.
+//! The *load* of a broker or a zone is its number of shards. The *size* of a shard is its number of partitions, and that
+//! of a broker is the sum over its shards. The controller always has shard 0, which holds the cluster's metadata and
+//! causes almost no work. All others are *data shards*, and a controller without one is *idle*.
 //!
 //! Loads decide whether a shard moves:
 //!
@@ -25,6 +25,7 @@ const MIN_UNEVEN_DIFFERENCE: usize = 2;
 /// A broker that accepts shards.
 #[derive(Clone, Debug)]
 pub(super) struct PlacementCandidate {
+    /// The id of the broker's process.
     pub(super) incarnation: Incarnation,
     pub(super) id: BrokerId,
     pub(super) zone: Arc<str>,

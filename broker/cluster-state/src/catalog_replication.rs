@@ -1,7 +1,10 @@
-//! Decides when a catalog change is acknowledged: after all brokers with a lease on the catalog have applied it.
+//! Decides when a change of the *catalog*, the cluster's metadata, is acknowledged: after all brokers with a lease have
+//! applied it. A *lease* is the controller's time-limited permission for a broker to rely on its copy of the catalog.
 //!
 //! A slow broker delays the acknowledgement by at most `max_wait_ms`. That is safe, because the broker's lease counts from
 //! the moment at which it was last up to date, and so has expired by then.
+//!
+//! Waits are measured in `at.active_time`, the time for which this process has been running.
 
 use std::collections::VecDeque;
 

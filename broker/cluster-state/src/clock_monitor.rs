@@ -4,9 +4,7 @@
 //! The wall clock is *trusted* unless it has jumped, compared with the monotonic clock, or is far from the clock of the
 //! bucket (the *store*). The *cluster's time* is the latest time that any broker has seen.
 //!
-//! Records get their timestamps from `ClusterClock` in `lockgate_store_bucket`, which is told the cluster's time. That type
-//! reads the system's clocks, while this one gets all times as arguments and can be simulated. Which broker may write never
-//! depends on clocks.
+//! All times are passed in as arguments, so that this can be simulated. Which broker may write never depends on clocks.
 
 use lockgate_common::clock::ClockTooFarAhead;
 
@@ -86,7 +84,7 @@ impl ClockMonitor {
         self.jump_ms = 0;
 
         // If the wall clock was far ahead from the start, so is `last_ms`. It may go back in this one case, because a broker
-        // with such a clock has had no shard.
+        // with such a clock has led no partitions.
         let last_ahead_ms = self.last_ms.saturating_sub(store_ms);
         if self.is_far_ahead(last_ahead_ms) {
             self.last_ms = now.wall_ms;
@@ -94,7 +92,7 @@ impl ClockMonitor {
         }
     }
 
-    /// Whether the wall clock can be trusted. If not, the broker releases its shards.
+    /// Whether the wall clock can be trusted. If not, the broker gives up its partitions.
     pub(super) fn is_trusted(&self) -> bool {
         !self.is_far(self.jump_ms) && !self.is_far(self.ahead_of_store_ms)
     }

@@ -1,6 +1,9 @@
 //! The controller's state, which exists while this broker is the controller: registers brokers, assigns shards,
 //! confirms their owners, and answers heartbeats.
 //!
+//! A *shard* is a database with many partitions, which one broker, its *owner*, writes. Shard 0 has the *catalog*, the
+//! cluster's metadata. A *lease* is a time-limited permission to serve reads. An *incarnation* is one process of a broker.
+//!
 //! The controller *orders* a broker to open a shard, which raises the shard's *epoch*. The broker then *claims* the shard in
 //! its heartbeats, and the controller *confirms* the claim by granting a lease. A claim is *active* once the broker serves it.
 //!
@@ -12,15 +15,8 @@
 //! who owns which shard, and renews the *view*, the list of brokers and owners that clients get. [`ControllerState::answer`]
 //! then gives each broker in `answers_due` its leases, its orders and the view.
 //!
-//! A new controller knows only its predecessor's last view, and learns the rest from heartbeats. So it takes up its tasks one
-//! by one. With the default timing, they begin this long after its election:
-//!
-//! | Time   | Field                  | Task                                                                    |
-//! |--------|------------------------|-------------------------------------------------------------------------|
-//! | 0.5 s  | `place_shards_at`      | Assign free shards; earlier if all brokers and epochs are known.        |
-//! | 6 s    | `all_registered_at`    | Assign new broker ids, and drop unregistered brokers from the view.     |
-//! | 6 s    | `activate_features_at` | Activate features.                                                      |
-//! | 15 min | `delayed_features`     | Activate the features that no setting asks for.                         |
+//! A new controller knows only its predecessor's last view, and learns the rest from heartbeats. So it delays its tasks
+//! until `place_shards_at`, `all_registered_at` and `activate_features_at`: by default for 0.5 s, 6 s and 6 s.
 //!
 //! A proof serves two purposes, with different age limits: for 4.5 s it renews leases (`is_proof_current`), and for 6 s it
 //! allows changes of assignments (`is_proven`).

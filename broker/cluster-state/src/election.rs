@@ -1,7 +1,8 @@
 //! Election of the controller.
 //!
-//! The controller is the broker that has shard 0, the catalog's shard, open. Each opening raises the shard's *epoch*, which
-//! fences the previous controller. An *incarnation* is one process of a broker.
+//! The controller is the broker that has opened *shard 0*, the database with the *catalog* (the cluster's metadata).
+//! Each opening raises the shard's *epoch*, which fences the previous controller. The controller answers heartbeats
+//! with *leases*: time-limited permissions to serve reads. An *incarnation* is one process of a broker.
 //!
 //! The newest *controller object*, an object under `controller/` in the bucket, names the controller. A broker starts a
 //! *pre-vote*, as in Kafka, if the controller has not answered for the failover time or is [suspected](super::suspicion):
@@ -588,6 +589,7 @@ impl ControllerElection {
     /// Whether this epoch of shard 0 has lacked a controller object for so long that its broker has probably failed.
     fn is_abandoned(&self, at: &Moment, epoch: Epoch) -> bool {
         let Some(unannounced) = self.unannounced else { return false };
+        // The time that an opening takes at the bucket's present latency.
         let opening_ms = OPENING_REQUESTS * at.bucket_ms;
         unannounced.epoch == epoch
             && at.active_time.since(unannounced.first_seen) >= UNANNOUNCED_TIMEOUT_MS + opening_ms

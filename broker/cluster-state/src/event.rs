@@ -2,6 +2,10 @@
 //!
 //! The *driver* is the code that does the state machine's I/O. It carries out each [`Effect`], and reports the result, and
 //! anything else that happens, as an [`Event`].
+//!
+//! A *shard* is a database in the bucket with many partitions, which one broker, its *owner*, writes. Each opening
+//! raises the *epoch* in the shard's *manifest* object, which fences earlier owners. The *catalog* is the cluster's
+//! metadata, and a *lease* is a time-limited permission to serve reads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,7 +88,7 @@ pub enum Event {
         epoch: Epoch,
         since: Option<MonotonicTime>,
     },
-    /// The value for [`Claim::journal_copies`](super::Claim::journal_copies) has changed.
+    /// The number of brokers that keep the shard's new writes until the bucket has them has changed.
     JournalCopies {
         shard: ShardId,
         epoch: Epoch,
@@ -135,8 +139,10 @@ pub enum Effect {
         message: Message,
     },
 
+    /// List the bucket's objects `controller/<epoch>`. The newest one names the controller.
     ListControllers,
     CreateController(ControllerRef),
+    /// Read one of the two objects through which brokers ask whether the controller is alive, and it responds.
     ReadLiveness(LivenessObject),
     WriteLiveness(LivenessObject, LivenessNote),
     ReadEpoch {
@@ -166,6 +172,7 @@ pub enum Effect {
         shard: ShardId,
         epoch: Epoch,
     },
+    /// Read the bucket's clock.
     ReadStoreClock,
 
     /// The shard may be served from now on, with reads only while

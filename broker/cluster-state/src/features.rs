@@ -4,10 +4,10 @@
 //! when all registered brokers want it, independently of other features, and never deactivates it. From then on it
 //! refuses brokers that do not support the feature.
 //!
-//! Messages carry features as *flags*, one bit for each. The active features are part of the [`View`](crate::View). A
-//! broker that has just started has no view, and can still become controller. So brokers repeat the active flags in their
-//! heartbeats, and a new controller adopts them, even flags that it does not know. A controller of release 0.1.0 cannot do
-//! that: brokers ignore its answers and elect another controller, which then refuses the outdated broker.
+//! Messages carry features as *flags*, one bit for each. The controller sends the active ones to all brokers in its
+//! [`View`](crate::View) of the cluster. A broker that has just started has no view, and can still become controller.
+//! So brokers repeat the active flags in their heartbeats, and a new controller adopts them, even unknown ones.
+//! A controller of release 0.1.0 cannot, so brokers replace it.
 //!
 //! This module stores nothing, so it forgets the active features if all brokers stop at once. A feature that changes stored
 //! data therefore also has to store a marker that earlier releases refuse to open. Brokers that find the marker report the

@@ -1,7 +1,8 @@
 //! A lease: how long a broker may serve reads without a new confirmation.
 //!
-//! A lease counts from a *proof*: a request to the bucket which shows that no other broker had opened a shard when the
-//! request began. On a slow bucket, a lease can be *late*: it arrives only after the previous one has expired.
+//! A *shard* is a database with many partitions, and the broker that opened it last is its *owner*. A lease counts from a
+//! *proof*: a request to the bucket which shows that no other broker had opened a shard when the request began. On a slow
+//! bucket, a lease can be *late*: it arrives only after the previous one has expired.
 
 use super::time::{ClockReading, signed};
 
@@ -79,6 +80,7 @@ impl LateLease {
     /// Stores `lease` in `newest` if it ends later and its proof is recent. The age is checked because a controller without
     /// new proofs keeps repeating its last one.
     pub(super) fn update(newest: &mut Option<Self>, lease: Lease, received: ClockReading) {
+        // `longest_since` is the elapsed time on the monotonic clock or on the wall clock, whichever is more.
         let is_recent = received.longest_since(lease.proven) < LATE_LEASE_MS as i64;
         let ends_later = newest.is_none_or(|newest| lease.end_ms() > newest.lease.end_ms());
         if is_recent && ends_later {

@@ -1,7 +1,7 @@
 //! Whether the controller is alive, asked through the bucket.
 //!
-//! To a broker behind a closed port, a healthy controller looks like a dead one. So a broker that misses the controller
-//! writes a request into the bucket, and the controller responds there. An idle cluster pays only for reading the request.
+//! To a broker behind a closed port, a healthy controller looks like a dead one. So a broker that *misses* the controller
+//! (its heartbeats get no answers) writes a request into the bucket, and the controller responds there.
 //! Nothing here affects safety: a lost response causes an election, and a stray one delays it.
 //!
 //! Normally, the controller answers heartbeats over the network. A broker that hears from it only through the bucket is
@@ -16,7 +16,7 @@
 //!    If it is unchanged after the timeout, the request is *unanswered*, and the broker may take over without a majority.
 //!
 //! Waits are measured in `at.active_time`, the time for which this process has been running. `at.extended(limit)` lengthens a
-//! limit on a slow bucket.
+//! limit on a slow bucket. The *failover time* is the controller's silence after which an election is due.
 
 use super::event::Effect;
 use super::message::{Address, Identity, Incarnation, Message};
@@ -39,13 +39,14 @@ pub enum LivenessObject {
 /// Content of a [`LivenessObject`], which differs with every write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LivenessNote {
+    /// The id of the writer's process.
     pub incarnation: Incarnation,
     /// Counts the writes of this incarnation, so that no two notes are equal.
     pub number: u64,
     pub address: Address,
     /// The writer knows that the controller is alive, and gets no answers from it.
     pub isolated: bool,
-    /// The number of brokers in the controller's view. It counts only in a response.
+    /// The number of brokers in the controller's *view*, its list of the cluster's brokers. It counts only in a response.
     pub brokers: usize,
 }
 
@@ -153,7 +154,7 @@ struct NetworkEvidence {
     delivered_at: Option<ActiveTime>,
     /// When a message of any broker last arrived here.
     received_at: ActiveTime,
-    /// When the answer to a heartbeat last arrived, even one that was too late to renew leases.
+    /// When the answer to a heartbeat last arrived, however late it was.
     answer_at: ActiveTime,
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Messages may be lost, delayed, duplicated or reordered. So each one describes a state, and none a change.
 //!
+//! A *shard* is a database with many partitions, which one broker, its *owner*, writes. The *catalog* is the cluster's
+//! metadata. A *lease* is a time-limited permission to serve reads from either.
+//!
 //! Each broker sends [`Heartbeat`]s to the controller, with a [`Claim`] for each shard that it has open. The [`Answer`] has
 //! leases, [`Order`]s and the [`View`]. Leases count from the controller's *proof*: a request to the bucket which shows that
 //! it still owned shard 0. The other messages serve the election of a controller.
@@ -37,7 +40,7 @@ impl fmt::Debug for Incarnation {
     }
 }
 
-/// The controller object `controller/<epoch>`.
+/// The bucket's object `controller/<epoch>`, with which an elected controller announces itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerRef {
     pub epoch: Epoch,
@@ -147,8 +150,8 @@ pub struct Claim {
     pub active: bool,
     /// Age of the oldest write that is not durable yet (ms).
     pub undurable_ms: u64,
-    /// The number of brokers that keep new writes: the owner and its working journal members. It is 0 without a journal, and
-    /// in heartbeats of earlier releases.
+    /// The number of brokers that keep new writes until the bucket has them, including the owner. It is 0 without such
+    /// copies (the *journal*), and in heartbeats of earlier releases.
     pub journal_copies: u32,
 }
 
@@ -170,6 +173,7 @@ pub struct Order {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Open the shard if its epoch is still `expected`, and acknowledge nothing for `settle_ms` afterwards.
+    /// In that time, the leases that earlier owners gave themselves expire.
     Own { expected: Epoch, settle_ms: u64 },
     /// Stop serving the shard if it is open with this epoch or an older one.
     Release { epoch: Epoch },

@@ -1,7 +1,12 @@
 //! One broker's state machine: takes events, returns effects, and knows what may be served.
 //!
+//! A *shard* is a database with many partitions. A broker becomes its *owner* by opening it, which raises its *epoch*.
+//! The *catalog* is the cluster's metadata. A *lease* is a time-limited permission to serve reads from either. It counts
+//! from a *proof*: a request to the bucket which shows that no other broker has opened a shard. A lease is *late* if it
+//! arrives after the previous one has expired.
+//!
 //! For each event, [`ClusterNode::handle`] ends the expired leases, passes the event to the part that it concerns, and then
-//! does the [work that is due](super::tick). The parts explain their own terms:
+//! does the [work that is due](super::tick). The parts are:
 //!
 //! * [`super::ownership`] has this broker's shards, with their proofs, leases and late leases.
 //! * [`super::election`] and [`super::liveness`] find the controller, and replace one that has failed.
@@ -224,6 +229,7 @@ impl ClusterNode {
             },
 
             Event::LivenessRead(LivenessObject::Request, request) => {
+                // A broker that gets no answers asks through the bucket whether the controller is alive.
                 let may_respond = self.vouches_for_controller(at);
                 if may_respond {
                     self.liveness.request_read(at, request, self.view.brokers.len(), effects);

@@ -1,6 +1,8 @@
 //! The shards that this broker opens, serves and releases.
 //!
-//! A data shard goes through these steps:
+//! A *shard* is a database with many partitions, which one broker, its *owner*, writes. A *lease* is a time-limited
+//! permission to serve reads from it. Shard 0 has the *catalog*, the cluster's metadata. All others are *data shards*,
+//! and go through these steps:
 //!
 //! 1. *Opening*: the controller has ordered this broker to open the shard, and the opening is under way.
 //! 2. *Claimed*: the shard is open in a new *epoch*, which fences earlier owners. The broker's heartbeats list it.
@@ -52,7 +54,7 @@ enum ShardHandle {
     },
 }
 
-/// The steps 2 to 5 of the module's description, in which a shard is open.
+/// The states in which a shard is open. The module's description explains them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Claimed,
@@ -103,7 +105,7 @@ struct OpenShard {
     proof_asked: Option<ActiveTime>,
     /// The start of the oldest write that is not durable yet.
     undurable_since: Option<MonotonicTime>,
-    /// The value that heartbeats report as [`Claim::journal_copies`].
+    /// The number of brokers that keep new writes until the bucket has them. Heartbeats report it.
     journal_copies: u32,
 }
 
@@ -414,7 +416,7 @@ impl ShardOwnership {
         }
     }
 
-    /// Confirms this broker as the owner of shard 0, after it has created the controller object.
+    /// Confirms this broker as the owner of shard 0, after it has announced itself as the controller in the bucket.
     pub(super) fn confirm_catalog(&mut self) {
         if let Some(ShardHandle::Open(open)) = self.handles.get_mut(&CATALOG_SHARD) {
             open.confirm();

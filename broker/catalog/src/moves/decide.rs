@@ -1,4 +1,5 @@
-//! The records that start, queue and finish moves. These are pure functions of an image.
+//! Builds the records that start, queue and finish moves of partitions between *shards*: databases with many
+//! partitions, each written by one broker, its *owner*. They depend on an *image*, the cluster's metadata at one version.
 //!
 //! In a move, the *source* shard first *seals* the partition against writes, and the *target* shard then *imports* it.
 //! A partition that a person has placed is *pinned*: for some time, balancing leaves it where it is.
@@ -107,6 +108,7 @@ impl MovePlan {
 
     /// Checks that the target exists, and that the partition's leader epoch has room for another move.
     fn check_possible(&self, placement: Placement, to: u32) -> Result<(), MoveRefusal> {
+        // Shard 0 has the cluster's metadata, and is no target.
         if !(1..=self.image.data_shards).contains(&to) {
             return Err(MoveRefusal::UnknownShard(to));
         }

@@ -1,5 +1,5 @@
 //! Moves of partitions between shards: where moved partitions are, which moves are in progress, and the last ones that
-//! have finished.
+//! have finished. A *shard* is a database with many partitions, which one broker, its *owner*, leads.
 //!
 //! The moves of a partition are numbered, and its [`Placement`] has the number of the last finished one. At most one move is in
 //! progress, and it has the next number. Once a move is stored, it is never rolled back.
@@ -114,7 +114,7 @@ pub struct Placement {
     pub shard: u32,
     /// The number of the move that brought the partition to this shard; 0 if it was created there.
     pub move_number: u32,
-    /// The partition's leader epoch is the shard's writer epoch plus this offset.
+    /// The partition's leader epoch is this offset plus the shard's epoch, which rises each time a broker opens the shard.
     pub epoch_offset: i32,
     /// The time at which the last move finished; 0 if the partition has never moved.
     pub moved_ms: i64,
@@ -128,7 +128,7 @@ impl Placement {
     }
 }
 
-/// The part of the image that is about moves.
+/// The part of the *image*, the cluster's metadata in memory, that is about moves.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Moves {
     /// The moves in progress.
@@ -247,8 +247,10 @@ impl CatalogImage {
         }
 
         let has_moved = placement.move_number > old_placement.move_number;
+        // This also finds a deleted topic that can still be restored.
         if has_moved && let Some(topic) = self.stored_topic_mut(id.topic) {
             topic.shards[id.index as usize] = placement.shard;
+            // Updates the partition counts of both shards.
             self.count_shards(&[old_placement.shard], &[placement.shard]);
         }
     }

@@ -1,7 +1,8 @@
 //! Configs of share groups: the broker's defaults and bounds, and the effective values for one group.
 //!
-//! [`ShareGroupSettings`] comes from the broker's config file. A group can override its defaults with group configs, which the
-//! catalog stores as text. [`ShareGroupSettings::of`] combines both into a [`ShareGroupConfig`].
+//! [`ShareGroupSettings`] comes from the broker's config file. A group can override its defaults with group configs,
+//! which `CatalogImage`, the cluster's metadata, has as text. [`ShareGroupSettings::of`] combines both into a
+//! [`ShareGroupConfig`].
 
 mod offset_reset;
 #[cfg(test)]

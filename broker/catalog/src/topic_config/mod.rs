@@ -4,8 +4,8 @@
 //! A config's value comes from the first of these sources that has one: the topic, the broker configs that were set through the
 //! API, the broker's config file, and the built-in default in [`TOPIC_CONFIGS`].
 //!
-//! The catalog *remembers* the file's defaults that decide how long records live, so that a line that is lost from the file
-//! deletes no records.
+//! The file's defaults that decide how long records live are also *remembered*: stored in the cluster's metadata, so
+//! that a line that is lost from the file deletes no records.
 
 pub mod acknowledge;
 pub mod min_insync;
@@ -287,7 +287,7 @@ fn compression_and_level(
 }
 
 /// The log settings of a topic's partitions. `internal` is passed on as [`LogConfig::internal`]. [`LogConfig::journaled`] is
-/// false; a caller that needs the journal sets it.
+/// false; a caller sets it if copies on other brokers may acknowledge writes before the bucket has them.
 pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, internal: bool) -> LogConfig {
     let text = |name| text_value(configs, defaults, name);
     let long = |name| number::<i64>(configs, defaults, name);

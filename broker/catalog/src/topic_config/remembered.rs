@@ -1,5 +1,5 @@
-//! The defaults that decide how long records live. The catalog remembers them, so that no records are deleted because a config
-//! file has lost a line.
+//! The defaults that decide how long records live. The catalog (the cluster's metadata) remembers them, so that no
+//! records are deleted because a config file has lost a line.
 //!
 //! For example, a file sets `retention.ms` to a year, and later lacks that line. The remembered year then applies instead of the
 //! built-in week. To shorten the retention, the file has to state the shorter value.

@@ -1,4 +1,6 @@
 //! The balancer's input: the brokers, shards and partitions of a cluster, and the loads of the partitions.
+//!
+//! A *shard* is a database with many partitions, all of which are led by one broker, its *owner*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,6 +58,7 @@ pub struct Broker {
     /// Identifies the broker's process, so it differs after a restart.
     pub incarnation: u128,
     pub zone: Arc<str>,
+    /// The broker hands its shards over and accepts none.
     pub draining: bool,
 }
 
@@ -70,7 +73,7 @@ pub struct Partition {
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub brokers: Vec<Broker>,
-    /// Number of data shards, which are numbered from 1.
+    /// Number of shards, which are numbered from 1. Shard 0, with the cluster's metadata, is not counted.
     pub shards: u32,
     pub owners: BTreeMap<ShardId, BrokerId>,
     /// The partitions of all topics, internal ones included.

@@ -1,7 +1,8 @@
 //! Evens out the numbers of partitions on the brokers, for topics with too little traffic to be balanced by load. An even
 //! spread of each topic comes first, and an even total second.
 //!
-//! Topics, partitions and brokers are positions in the lists of the [`Layout`].
+//! Topics, partitions and brokers are positions in the lists of the [`Layout`], a working copy of the cluster. A *weight*
+//! is traffic in bytes per second. A *pinned* partition has to stay: a person has placed it, or it is still moving.
 
 use crate::balancer::Reason;
 use crate::balancer::layout::Layout;
@@ -13,6 +14,7 @@ const MAX_PASSES: usize = 8;
 /// Whether moves would lower the difference between two brokers' numbers of partitions significantly.
 pub(crate) fn are_uneven(layout: &Layout) -> bool {
     let mean = layout.partitions.len() as f64 / layout.brokers.len() as f64;
+    // Brokers may differ by a share of the mean, or by a fixed number of partitions if that is more.
     let allowed_difference = SIGNIFICANT_PARTITIONS.max((mean * START_DIFFERENCE) as usize);
     if largest_difference(layout) <= allowed_difference {
         return false;

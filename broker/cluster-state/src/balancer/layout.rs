@@ -6,8 +6,9 @@
 //! A *weight* is a load as one number: the bytes in and out per second, or more if the batches are small. A *pinned* partition
 //! is one that a person has placed, or that is still moving. The balancer never moves it.
 //!
-//! A shard is *busy* from [`BUSY_WRITES`] writes per second on, and each busy shard costs requests to the bucket. So all
-//! partitions that move to a broker go into one of its shards, its *receiving* shard.
+//! A *shard* is a database with many partitions, all of which are led by one broker, its *owner*. It is *busy* from
+//! [`BUSY_WRITES`] writes per second on, and each busy shard costs requests to the bucket. So all partitions that move
+//! to a broker go into one of its shards, its *receiving* shard.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

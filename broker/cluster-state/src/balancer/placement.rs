@@ -1,5 +1,7 @@
-//! Chooses the shards of new partitions. A topic is spread evenly over the zones, and then over their brokers. All new
-//! partitions of one broker go into the same shard.
+//! Chooses the shards of new partitions. A *shard* is a database whose partitions are all led by one broker, its *owner*.
+//!
+//! A topic is spread evenly over the zones, and then over their brokers. All new partitions of one broker go into the
+//! same shard.
 //!
 //! Partition `p` prefers zone `p % zones` in every topic. Range assignors give the partitions with the same index to one
 //! consumer, which then finds them all in one zone.

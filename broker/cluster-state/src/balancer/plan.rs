@@ -1,5 +1,6 @@
 //! Finds the imbalances of a settled cluster, and the moves that repair them. Both depend only on the cluster and its loads.
 //!
+//! A *shard* is a database with many partitions, all of which are led by one broker, its *owner*.
 //! A cluster is *settled* if every shard has an owner and nothing is moving. A shard is *busy* if it is written often
 //! enough for its requests to the bucket to cost money. A broker needs only one busy shard; its others are *surplus*.
 //!

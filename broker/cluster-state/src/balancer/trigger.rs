@@ -1,7 +1,8 @@
 //! When to move: follows the loads over time, and hands out the moves of a plan in batches.
 //!
-//! A *finding* is an imbalance that moves could mend. A plan is made when a finding has lasted long enough, and the cluster
-//! is *settled*: every shard has an owner that is not draining, and nothing is moving.
+//! Partitions move between *shards*: databases whose partitions are all led by one broker, the *owner*. A *finding* is an
+//! imbalance that moves could mend. A plan is made when a finding has lasted long enough, and the cluster is *settled*:
+//! every shard has an owner that is not *draining* (handing its shards over), and nothing is moving.
 //!
 //! The controller passes each poll of the loads to [`Balancer::record`], and asks [`Balancer::decide`] what to do.
 //!

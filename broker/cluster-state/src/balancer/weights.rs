@@ -190,6 +190,7 @@ impl Pass {
     /// The least loaded broker to which a move of the partition is allowed and worthwhile.
     fn target(&self, layout: &Layout, partition: PartitionPosition) -> Option<Target> {
         let load = &layout.partitions[partition];
+        // A pinned partition has to stay: a person has placed it, or it is still moving.
         if load.partition.is_pinned || load.weight == 0 {
             return None;
         }

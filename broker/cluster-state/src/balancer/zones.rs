@@ -1,6 +1,8 @@
 //! Gives each topic equally many partitions in each zone, so that clients can keep their traffic within their own zone.
 //!
-//! Topics, partitions, brokers and zones are positions in the lists of the [`Layout`].
+//! Topics, partitions, brokers and zones are positions in the lists of the [`Layout`], a working copy of the cluster.
+//! A *weight* is traffic in bytes per second. A *pinned* partition has to stay: a person has placed it, or it is still
+//! moving. A partition's *preferred* zone is its index modulo the number of zones.
 
 use std::collections::BTreeSet;
 
@@ -62,8 +64,8 @@ fn move_from_fullest_zones(layout: &mut Layout, topic: usize, counts: &mut [u32]
     }
 
     loop {
-        // Fullness compares the zones first. So `from` is in the fullest zone with a movable partition, and `to` is in the
-        // emptiest zone.
+        // `fullness` ranks a broker first by the topic's partitions in its zone, and `receiver` picks the lowest rank.
+        // So `from` is in the fullest zone with a movable partition, and `to` is in the emptiest zone.
         let sources = (0..layout.brokers.len()).filter(|broker| !movable_by_broker[*broker].is_empty());
         let fullest_source = sources.max_by_key(|broker| layout.fullness(topic, *broker, counts));
         let Some(from) = fullest_source else { return };

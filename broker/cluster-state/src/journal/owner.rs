@@ -1,13 +1,14 @@
 //! The owner's side of a journal: which of its writes are acknowledged.
 //!
-//! A shard's owner copies each write to other brokers, the journal's *members*, so that producers need not wait for the bucket.
+//! A *shard* is a database in the bucket, which one broker, its *owner*, writes. The *journal* is the copies of its
+//! newest writes on other brokers, the *members*. With them, producers need not wait for the bucket.
 //!
-//! The owner *names* the members by writing a *row* with their list to the shard. A row has a sequence number like any other
-//! write. The *current* row is the newest one that the bucket has, and the *next* row is written but not durable yet.
+//! The owner *names* the members by writing a *row*, a database entry with their list. It has a sequence number like any
+//! other write. The *current* row is the newest one that the bucket has, and the *next* row is still on its way there.
 //!
 //! A *follower* is a member of either row. A write is *acknowledged* when it is *durable*, which means in the bucket, or
-//! when all followers hold it. A broker can be a member several times, so its answers are matched by its incarnation and by
-//! `joined`, the number of the row that began its membership.
+//! when all followers hold it. A broker can be a member several times, so its answers are matched by its *incarnation*
+//! (the id of its process) and by `joined`, the number of the row that began its membership.
 //!
 //! The methods `named`, `held`, `failed` and `durable` each record an event. In this example, C replaces the member B:
 //!

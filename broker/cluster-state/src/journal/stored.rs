@@ -1,5 +1,6 @@
-//! The format in which a journal member stores a shard's writes in its journal folder: a header, and a stream with one
-//! record for each write.
+//! The file format of a *tail*: the newest writes of a *shard* (a database with many partitions), which the bucket may
+//! still lack. The shard's writer, its *owner*, copies them to other brokers, the *members* of its *journal*. A member
+//! stores them as a header, and a stream with one record for each write.
 //!
 //! The header says which part of the stream counts, and is written after the records. So a torn record lies behind the
 //! end, and a stream that has lost its end is not mistaken for a shorter journal. Numbers are big-endian.
@@ -19,8 +20,9 @@ const FIXED_FIELDS_CAPACITY: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TailHeader {
     pub shard: ShardId,
-    /// Epoch of the owner that named the member.
+    /// Identifies the owner that chose the member. A shard's epoch rises each time a broker opens it.
     pub epoch: Epoch,
+    /// The id of the member's process.
     pub member: Incarnation,
     /// The bucket has all writes up to this one. The record at `start` is the next.
     pub durable: Sequence,
@@ -91,6 +93,7 @@ impl TailHeader {
 
         let mut writes = Vec::new();
         while !records.is_empty() {
+            // Writes are numbered consecutively, from the one after `durable`.
             let sequence = self.durable.checked_add(writes.len() as Sequence + 1)?;
             let prefix = records.try_get_u64().ok()?;
             // The length is the upper half of the prefix.

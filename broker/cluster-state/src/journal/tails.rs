@@ -1,7 +1,9 @@
-//! The member's side of journals: the newest writes of shards that other brokers own.
+//! Keeps copies of other brokers' newest writes until the bucket has them.
 //!
-//! A shard's *tail* is the writes that the bucket may still lack. An owner is identified by its epoch. It makes this broker
-//! a member by writing a *row* that names it, and `joined` is the sequence number of that write.
+//! A *shard* is a database in the bucket. One broker writes it: its *owner*, which is identified by an *epoch* that rises
+//! with each new owner. The shard's *tail* is the writes that the bucket may still lack. The brokers that keep it are the
+//! *members* of the shard's *journal*. The owner makes this broker a member by writing a *row*, a database entry that
+//! names it, and `joined` is the sequence number of that write.
 //!
 //! A member first [joins](JournalTails::join) an owner. It then [appends](JournalTails::append) that owner's writes, and
 //! [trims](JournalTails::trim) them when they are *durable*, which means in the bucket. After a failover, the new owner

@@ -1,7 +1,9 @@
 //! Measures how long the openings of shards have waited for journal members.
 //!
-//! A shard's *journal members* are the brokers that keep copies of its owner's newest writes. When that owner fails, the
-//! broker that opens the shard next asks them for those writes. A member that stays silent for too long counts as *lost*.
+//! A *shard* is a database that one broker, its *owner*, writes. Its *journal members* are the brokers that keep copies
+//! of the newest writes. When the owner fails, the next one *opens* the shard with a higher *epoch*, and asks them for
+//! those writes. A member that stays silent for too long counts as *lost*. The `View` lists the registered brokers and
+//! the owners.
 //!
 //! An attempt to open a shard is given up after some seconds, and the next attempt may be on another broker. So each attempt
 //! reports the members' states to the controller, which adds up the time. A new controller starts counting at 0, so a change
