@@ -1,12 +1,14 @@
-//! The controller's assignment of shards to brokers. Shards without an owner are placed at once. Shards that have an owner
-//! are moved only a few at a time.
+//! The controller's assignment of shards to brokers. A *shard* is a database in the bucket with many partitions, which
+//! one broker, its *owner*, writes. Shard 0 has the cluster's metadata, and stays with the controller.
 //!
-//! A move has two steps: the controller orders the owner to release the shard, and then places it like any shard without an
-//! owner. A *candidate* is a broker that accepts shards. A shard has *stalled* if a write takes too long to become durable.
+//! Shards without an owner go at once to a *candidate*: a broker that accepts shards. Others are moved a few at a time,
+//! through the phases `Held`, `Releasing`, `Free`, `Ordered` (to be opened) and `Held` again.
 //!
-//! A moving shard goes through the phases `Held`, `Releasing`, `Free`, `Ordered` and `Held` again. Each opening raises its
-//! *epoch*. A new owner has to *settle*: it waits until the leases of earlier owners have expired. It need not wait after a
-//! *clean* stop, in which a settled owner has reported that it no longer serves the shard.
+//! Each opening raises the shard's *epoch*. The new owner then has to *settle*: it waits for the end of earlier owners'
+//! *leases*, the times in which they may still answer reads. It need not wait after a *clean* stop, in which a settled
+//! owner has reported that it no longer serves the shard.
+//!
+//! Brokers are identified by *incarnation*, which is new at each start of a process.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +21,7 @@ use super::timing::SLOW_BUCKET_MS;
 
 /// Number of concurrent moves. Each interrupts its shard for about a second.
 const MAX_CONCURRENT_MOVES: usize = 2;
-/// A broker's writes count as healthy while none has waited for a quarter of the time after which a shard has stalled.
+/// A shard has *stalled* if a write waits too long for the bucket. Writes are healthy below a quarter of that limit.
 const HEALTHY_WRITE_DIVISOR: u64 = 4;
 
 impl ControllerState {
@@ -67,6 +69,7 @@ impl ControllerState {
                 clean: cleanly_stopped_epoch,
                 since: at.active_time,
             };
+            // Orders travel in the controller's answers to heartbeats.
             self.answers_due.insert(to);
         }
     }
@@ -101,8 +104,8 @@ impl ControllerState {
         shards
     }
 
-    /// Starts the next move, if one is due: from a draining broker, from a broker with a stalled store, or for
-    /// balance.
+    /// Starts the next move, if one is due: from a *draining* broker (one that gives up all shards), of a stalled shard,
+    /// or for balance.
     pub(super) fn plan_moves(&mut self, at: &Moment) {
         let running_moves = self.assignments.values().filter(|assignment| is_moving(assignment.phase)).count();
         let candidates = self.candidates(at);
@@ -184,6 +187,7 @@ impl ControllerState {
     /// The age of a shard's oldest write that is not durable yet; 0 if its owner reports none.
     fn oldest_write_in_shard_ms(&self, owner: Incarnation, shard: ShardId) -> u64 {
         let Some(registration) = self.registry.get(owner) else { return 0 };
+        // The claims are the shards that a broker lists in its heartbeat.
         registration.claims().iter().find(|claim| claim.shard == shard).map_or(0, |claim| claim.undurable_ms)
     }
 
@@ -247,7 +251,7 @@ impl ControllerState {
             .assignments
             .keys()
             .all(|shard| owners.get(shard).is_some_and(|owner| owner.incarnation != self.controller.incarnation));
-        // The view alone is not enough, because it still shows an owner that is releasing its shard.
+        // The view, which is the list of owners sent to all brokers, still shows an owner that is releasing its shard.
         others_serve_all && self.is_complete()
     }
 }

@@ -1,7 +1,12 @@
-//! Handles messages from other brokers.
+//! Handles messages from other brokers. It does no I/O: what has to be done is added to `effects`.
 //!
-//! Most of the work is for the controller's *answer* to a heartbeat, which brings the view, leases, this broker's id, and
-//! orders. Leases count from the controller's *proof*: a request to the bucket which shows that it still owned shard 0.
+//! A *shard* is a database of partitions that one broker owns. Shard 0 has the *catalog*, the cluster's metadata, and
+//! its owner is the controller. The controller's *answer* to a heartbeat brings this broker's id, and:
+//!
+//! - the *view*: the list of brokers and shard owners;
+//! - *orders* to open or release shards;
+//! - *leases*: times in which this broker may answer reads of a shard, or rely on its copy of the catalog. They count
+//!   from the controller's *proof*, a request to the bucket which shows that it still owned shard 0.
 //!
 //! Brokers share no clock, so an answer gives its times as offsets from the heartbeat's arrival. This broker applies them to the
 //! heartbeat's sending, which was earlier, so a lease can only come out too short. For example, a heartbeat is sent at 10.0 s,
@@ -21,6 +26,7 @@ const SETTLE_AFTER_RESIGNATION_MS: u64 = 0;
 
 impl ClusterNode {
     pub(super) fn receive(&mut self, at: &Moment, from: Address, message: Message, effects: &mut Vec<Effect>) {
+        // `liveness` asks through the bucket whether the controller is alive, when the network does not show it.
         self.liveness.received(at, &message);
 
         match message {
@@ -67,7 +73,8 @@ impl ClusterNode {
 
     /// Opens shard 0, because the controller has resigned and has chosen this broker as its successor.
     fn succeed_controller(&mut self, resigned_epoch: Epoch, effects: &mut Vec<Effect>) {
-        // Only a wrong clock is a reason to decline. Draining is not, because the cluster would be left without a controller.
+        // Only a wrong clock is a reason to decline. Even a broker that is giving up its shards accepts, because the
+        // cluster would be left without a controller.
         if !self.is_clock_trusted() {
             return;
         }
@@ -106,7 +113,7 @@ impl ClusterNode {
         state.heartbeat(at, heartbeat, skewed, effects);
     }
 
-    /// Whether this broker has answered its own heartbeat, as a controller does.
+    /// Whether this broker has answered its own heartbeat, as a controller does. An incarnation identifies a process.
     fn is_own_answer(&self, answer: &Answer) -> bool {
         answer.controller.incarnation == self.identity.incarnation
     }

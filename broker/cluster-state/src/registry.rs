@@ -7,6 +7,9 @@
 //! when it becomes unreachable or is [suspected](super::suspicion) of having failed. It is removed when it leaves, or has
 //! been silent for the failover time.
 //!
+//! Entries are keyed by *incarnation*, which is new at each start of a broker's process. Only brokers with an id get
+//! *shards*, the databases that hold the partitions. *Active time* leaves out pauses of the controller's process.
+//!
 //! For example:
 //!
 //! | Heartbeat | `heard` | State        | Reason                                                          |
@@ -55,7 +58,7 @@ pub(super) struct BrokerRegistration {
     contact: Contact,
     /// The first sign of a failure since the newest heartbeat.
     pub(super) sign: Option<FailureSign>,
-    /// The broker may have a lease on the catalog until this time.
+    /// Until this time the broker may have a *lease*: the right to rely on its copy of the *catalog* (cluster metadata).
     pub(super) leased_until: ActiveTime,
     /// When the broker last failed to open a shard.
     failed: Option<ActiveTime>,
@@ -87,6 +90,7 @@ impl BrokerRegistration {
         }
     }
 
+    /// The shards that the broker says it has.
     pub(super) fn claims(&self) -> &[Claim] {
         &self.heartbeat.shards
     }

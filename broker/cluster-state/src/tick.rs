@@ -1,13 +1,12 @@
-//! Periodic work of the state machine, which follows every event: clock check, election, heartbeats, answers and
-//! draining.
+//! The work of the cluster's state machine after every event: clock check, election, heartbeats, the controller's
+//! *answers* to them, and draining. It does no I/O: what has to be done is added to `effects`.
 //!
-//! A broker that *drains* hands its shards over. It is *drained*, and may stop, in any of these cases:
+//! A *shard* is a database of partitions. Its *owner* may answer reads for a limited time, a *lease*, which answers
+//! renew. Shard 0 has the *catalog*, the cluster's metadata, and its owner is the controller. The *view* is the
+//! controller's list of brokers and owners. An *incarnation* identifies one run of a broker's process.
 //!
-//! * It has no shards left, and the controller knows that or has had time to answer (`handover_acknowledged`).
-//! * No other broker can take its shards (`has_no_handover_target`).
-//! * It is the controller, and no broker can succeed it (`controller_may_leave`).
-//!
-//! A controller with a successor hands over shard 0, which holds the catalog, last. It then drains like any other broker.
+//! A broker that *drains* hands its shards over, shard 0 last. It is *drained*, and may stop, when it has none left or
+//! no other broker can take them.
 
 use super::controller::ControllerState;
 use super::election::{Candidacy, Takeover};
@@ -36,6 +35,7 @@ impl ClusterNode {
         }
 
         self.check_clock(at, effects);
+        // Ask through the bucket whether a silent controller is alive, or respond to such a question.
         self.liveness.tick(at, self.election.misses_controller(at), self.vouches_for_controller(at), effects);
         self.run_election(at, effects);
         self.exchange_heartbeats(at, effects);
@@ -143,8 +143,8 @@ impl ClusterNode {
         match &mut self.controller_state {
             // The controller handles its own heartbeat. It is never skewed, because skew is measured against its clock.
             Some(state) => state.heartbeat(at, heartbeat, /* skewed */ false, effects),
-            // After a restart, the controller object may still name an earlier process at this address. This broker would only
-            // send the heartbeat to itself.
+            // After a restart, the bucket may still name an earlier process at this address as the controller. This
+            // broker would only send the heartbeat to itself.
             None if controller.address == self.identity.address => {}
             None => {
                 let message = Message::Heartbeat(Box::new(heartbeat));
@@ -274,6 +274,7 @@ impl ClusterNode {
     /// Whether this broker serves shard 0, and other brokers serve all data shards.
     fn has_only_catalog_left(&self, at: &Moment) -> bool {
         self.ownership.active(CATALOG_SHARD).is_some()
+            // The claims are this broker's shards other than shard 0.
             && self.ownership.claims(at).is_empty()
             && self.controller_state.as_ref().is_some_and(ControllerState::has_handed_over)
     }

@@ -1,4 +1,4 @@
-//! Types for time. The driver reads the clocks and passes the values in.
+//! Types for time in the cluster's state machine, which reads no clock itself: its caller passes the values in.
 
 use std::ops::Add;
 
@@ -89,7 +89,7 @@ pub(super) struct Moment {
     pub(super) now: ClockReading,
     pub(super) active_time: ActiveTime,
     /// The latency of the bucket (ms). A time limit grows by this much for each consecutive request that it has to cover.
-    /// Leases are never extended.
+    /// Leases, the times in which a broker may answer reads, are never extended.
     pub(super) bucket_ms: u64,
 }
 

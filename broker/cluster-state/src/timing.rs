@@ -1,7 +1,10 @@
 //! Durations of the cluster protocol, and the relations between them that its safety depends on.
 //!
-//! A *proof* is a request to the bucket which shows that no other broker had opened a shard when the request began. A
-//! broker is *suspected* when there are signs of its failure before the failover time has passed.
+//! - A *shard* is a database in the bucket that one broker, its *owner*, writes. *Data shards* hold the partitions.
+//! - The *catalog* is the cluster's metadata.
+//! - A *lease* is the time in which a broker may answer reads of a shard, or rely on its copy of the catalog.
+//! - A *proof* is a request to the bucket which shows that no other broker had opened a shard when the request began.
+//! - A broker is *suspected* when there are signs of its failure before the failover time has passed.
 
 use thiserror::Error;
 
@@ -135,12 +138,14 @@ impl ClusterTiming {
     }
 
     pub fn check(&self) -> Result<(), UnsafeTiming> {
+        // A lease has to end before its broker counts as failed, or a catalog change is acknowledged without it.
         if self.granted_lease_ms >= self.failover_ms || self.granted_lease_ms >= self.catalog_bound_ms {
             return Err(UnsafeTiming::GrantedLease);
         }
         if self.shard_lease_ms > self.granted_lease_ms {
             return Err(UnsafeTiming::ShardLease);
         }
+        // The previous owner's lease has to end before the new owner acknowledges a write.
         if self.proven_lease_ms >= self.settle_ms {
             return Err(UnsafeTiming::ProvenLease);
         }

@@ -1,8 +1,11 @@
 //! The brokers and shard owners that this broker knows. Request handlers use it for single brokers and for clusters
 //! alike.
 //!
+//! A *shard* is a database of partitions, all led by one broker, its *owner*. Each opening raises its *epoch*. Shard 0
+//! has the *catalog*, the cluster's metadata.
+//!
 //! The *view* is the controller's list of brokers and shard owners. A broker that has left the view has *departed*. It is
-//! also *lost* if it did not hand its shards over first.
+//! also *lost* if it did not *drain* (hand its shards over) first.
 //!
 //! Reads need a *lease*: a time in which no other broker can serve the shard. On a slow bucket, leases are *late*: each arrives
 //! only after the previous one has expired. A request then waits for the next lease, which *confirms* that this broker still
@@ -403,7 +406,8 @@ fn is_lost(broker: &BrokerView, view: &View) -> bool {
     !broker.draining && !has_broker_at(view, &broker.address)
 }
 
-/// Logs which brokers have joined and left, and warns when copies of a journal begin to share a machine.
+/// Logs which brokers have joined and left. Warns when copies of a *journal*, a shard's writes that the bucket does not
+/// have yet, begin to share a machine.
 fn log_changes(before: &View, view: &View) {
     for (id, broker) in view.brokers.iter().filter(|(_, broker)| !has_broker_at(before, &broker.address)) {
         tracing::info!(id, address = &*broker.address, "broker joined");

@@ -1,7 +1,7 @@
 //! `lockgate backup copy` and `lockgate backup restore`, which run in the command line and not in a broker.
 //!
-//! A *point* is a restore point. `lockgate_store_bucket` copies its objects. This module puts the steps of a restore in
-//! order:
+//! A *point* is a restore point: a saved state of the cluster's *shards*, the databases that hold its partitions, and
+//! of its *catalog*, the metadata. An *image* is the catalog in memory. A restore has these steps:
 //!
 //! 1. Open the point, and change its catalog in memory: skip schema ids, pause mirrors, and disable retention if asked
 //!    to.
@@ -123,6 +123,7 @@ pub fn restore<'a>(
             let task = DamageTask { repair: true, checksums: true };
             damage::run_on_shards(to, task, restore.damaged_scope(), &skip_audit).await?
         } else {
+            // A point has one manifest, a list of files, for each shard.
             DamageReport { shards: point.manifests.len(), ..DamageReport::default() }
         };
         // The restore itself has repaired the catalog, so that damage is only reported.
@@ -206,7 +207,7 @@ fn changes(
         ..RestoreReport::default()
     };
 
-    // Mirrors are paused, because the original cluster may still run them.
+    // Mirrors, which copy topics between clusters, are paused, because the original cluster may still run them.
     for mirror in image.mirrors.values().filter(|mirror| mirror.is_running()) {
         let pausing_records = mirror.cancel_records(image, MirrorState::Paused);
         records.extend(pausing_records);

@@ -1,4 +1,5 @@
-//! One topic of a restore point, for `lockgate backup restore-topic`.
+//! Reads one topic of a *restore point*, a saved state of the cluster, for `lockgate backup restore-topic`.
+//! The topic is looked up in the point's *catalog*: the log of the cluster's metadata.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub struct SourcePartition {
 }
 
 impl PointTopic {
-    /// Finds the topic with this name, or else the last deleted one that was still in its grace period.
+    /// Finds the topic with this name, or else the last deleted one whose records were still kept (*retained*).
     pub async fn open(from: &PointStore, point: &RestorePoint, name: &str) -> Result<Option<Self>, BackupError> {
         let reader = PointReader::open(from, point).await?;
         let catalog = read_catalog(&reader).await?;
@@ -77,6 +78,7 @@ impl PointTopic {
 
     /// Looks a partition of any topic up in the restore point.
     fn stored(&self, topic: &Topic, index: i32) -> Result<PointPartition, StoreError> {
+        // The shard is the database that holds the partition.
         let shard = topic.shard(index).ok_or(StoreError::NotFound)?;
         self.reader.partition(topic.partition_id(index), shard)
     }

@@ -1,7 +1,8 @@
 //! `lockgate cluster check` and `lockgate cluster repair`, which run in a broker or in the command line.
 //!
-//! `lockgate_store_bucket` finds and repairs the damage of each shard. This module reads the catalog to name the
-//! affected topics, writes an audit entry before each repair, and puts the results together in one report.
+//! `lockgate_store_bucket` finds and repairs the damage of each *shard*, a database in the bucket with many partitions.
+//! This module names the affected topics from the *catalog* (the cluster's metadata), writes an audit entry before each
+//! repair, and puts the results together in one report.
 
 mod report;
 
@@ -90,9 +91,8 @@ pub(crate) fn run_on_shards<'a>(
             reports.iter().map(|report| describe(bucket, report, &catalog)).collect()
         };
 
-        // The repair of a shard that lacks writes rebuilds partition headers. The header of a moved partition can then
-        // refer to a loan (batches left in its old shard) that the old shard has given up since. So all shards are
-        // checked again.
+        // If a shard has lost writes, its repair rebuilds the descriptions of its partitions (*headers*). That of a moved
+        // partition may then refer to batches that its old shard has deleted since. So all shards are checked again.
         let has_rebuilt_headers = task.repair && reports.iter().any(|report| report.lacks_writes);
         let are_all_repaired = damaged.iter().all(|shard| shard.error.is_none());
         if has_rebuilt_headers && are_all_repaired {
@@ -192,8 +192,8 @@ async fn read_catalog(bucket: &Bucket) -> Result<CatalogImage, DamageError> {
     Ok(catalog)
 }
 
-/// Repairs one shard, and stores the report next to the objects that the repair has set aside. Returns that report, or
-/// `None` if the shard is no longer damaged.
+/// Repairs one shard, and stores the report in the folder `set_aside`, where the repair keeps the objects that it has
+/// taken out of the shard. Returns that report, or `None` if the shard is no longer damaged.
 async fn repair_shard(
     bucket: &Bucket,
     damage: &ShardReport,

@@ -1,4 +1,5 @@
 //! The damage of a shard in an operator's terms: names of topics, and the consequences of a repair.
+//! A *shard* is a database with many partitions. One shard has the *catalog*, the cluster's metadata.
 //!
 //! *Lost* offsets become gaps in a repair. *Offline* offsets are not served now, and a repair brings them back unless
 //! they are lost too. If a shard *lacks writes*, the content of these writes is unknown, so the offsets after the
@@ -55,6 +56,7 @@ pub(crate) fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogI
 
 /// Explains the consequences of the damage, in sentences for the operator.
 fn consequences(report: &ShardReport, records: &[UnreadableRecords]) -> Vec<String> {
+    // `ends` has the end offset of each partition that was found.
     let has_no_partitions = report.ends.is_empty();
     let is_catalog_gone = report.shard == CATALOG_SHARD && report.lacks_writes && has_no_partitions;
     if is_catalog_gone {

@@ -1,4 +1,9 @@
 //! Requests to other brokers for administration, quotas, schemas and metrics.
+//!
+//! `ask` sends one request with a time limit; its closure makes the gRPC call.
+//!
+//! A *shard* is a database of partitions that one broker, its *owner*, writes. Its *journal members* are other brokers
+//! that keep its newest writes until the bucket has them. An *incarnation* identifies one run of a broker's process.
 
 use std::ops::Range;
 
@@ -52,7 +57,7 @@ impl PeerMesh {
         Ok(response.body)
     }
 
-    /// Drains another broker, or lets it accept shards again. The inner error is the reason for a refusal.
+    /// Has another broker hand all its shards over, or accept shards again. The inner error is the reason for a refusal.
     pub async fn drain(&self, to: &Address, drain: bool) -> Result<Result<(), String>, PeerError> {
         let request = proto::DrainRequest { version: PROTOCOL, drain };
         let response = self.ask(to, request, |mut client, request| async move { client.drain(request).await }).await?;

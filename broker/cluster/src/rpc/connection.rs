@@ -1,8 +1,7 @@
 //! Connections to other brokers, and their reuse.
 //!
-//! A [`PeerConnector`] opens a connection in four steps: TCP, TLS, the [bucket check](super::bucket_check) and HTTP/2.
-//! The first three yield a [`PeerSocket`], and the last one a [`PeerConnection`]. A [`PeerLink`] keeps one connection
-//! for reuse.
+//! A [`PeerConnector`] makes a [`PeerSocket`] with TCP, TLS and the *bucket check*, which tests that both brokers use
+//! the same bucket. HTTP/2 on that socket makes a [`PeerConnection`]. A [`PeerLink`] keeps one connection for reuse.
 //!
 //! An *incarnation* identifies one run of a broker's process. [`checked_peer`] reads it from the peer's certificate, if
 //! the peer's release has the bucket check. Errors pass it on as `running`, to show that this process is alive.
@@ -154,7 +153,7 @@ impl PeerConnector {
     }
 }
 
-/// A TLS connection to another broker, on which neither HTTP/2 nor journal frames have started yet.
+/// A TLS connection to another broker, on which the agreed protocol has not started yet.
 pub(super) struct PeerSocket {
     pub(super) stream: TlsStream<TcpStream>,
     /// This token is cancelled when a certificate authority is no longer trusted. The connection then has to close.
@@ -202,8 +201,8 @@ impl PeerConnection {
             .max_decoding_message_size(limits::PEER_PART_BYTES_CEILING)
     }
 
-    /// A client for moves. It accepts responses of any size, because they carry record batches, which only their
-    /// topic's settings limit.
+    /// A client for moves of partitions. It accepts responses of any size, because they carry record batches, which only
+    /// their topic's settings limit.
     pub(super) fn moves_client(&self) -> MovesClient<Self> {
         MovesClient::with_origin(self.clone(), Uri::from_static(ORIGIN)).max_decoding_message_size(i32::MAX as usize)
     }

@@ -111,8 +111,7 @@ struct Shared {
     refusals: broadcast::Sender<Address>,
 }
 
-/// The connections to one broker. Messages, proposals, journals and other requests use separate ones, so that none
-/// delays the heartbeats.
+/// The connections to one broker. Each kind of traffic has its own, so that none delays the heartbeats.
 pub(super) struct RemoteBroker {
     /// The messages that wait for their delivery.
     queue: MessageQueue,
@@ -121,14 +120,14 @@ pub(super) struct RemoteBroker {
     /// Whether the last message has arrived, or why not. It is `None` before the first result.
     last_delivery: Mutex<Option<Result<(), Arc<str>>>>,
     messages: PeerLink,
-    /// The connection for proposed changes of the catalog.
+    /// The connection for proposed changes of the *catalog*, the cluster's metadata.
     pub(super) proposals: PeerLink,
     pub(super) requests: PeerLink,
-    /// The connection for journals, once it has been opened.
+    /// The connection, once opened, for *journals*: writes that the other broker keeps until the bucket has them.
     pub(super) journal_frames: tokio::sync::Mutex<Option<JournalLink>>,
     /// The connection for journals if the broker has release 0.3.0 or an earlier one.
     pub(super) journals: PeerLink,
-    /// The connection for requests of one shard to another, whose responses are large.
+    /// The connection for requests between *shards*, the databases that hold partitions. Their responses are large.
     pub(super) shards: PeerLink,
     /// When this entry was last looked up for a message or a request.
     used: Mutex<Instant>,
@@ -279,6 +278,7 @@ impl Shared {
                 () = report_refusals(&peer.messages, &shared.refusals) => {}
             }
         };
+        // `essential` reports a panic of the task.
         self.connector.tasks.spawn_on(essential("peer", work), &self.runtime);
     }
 

@@ -1,7 +1,8 @@
-//! Requests between brokers about moves of partitions and their loans, as defined in `proto/moves.proto`.
+//! Requests between brokers about moves of partitions, as defined in `proto/moves.proto`.
 //!
-//! The controller moves a batch of partitions in two [steps](MoveStep). Their old records stay in the source shard, as
-//! a *loan*, and the target shard reads them with [`PeerMesh::call_shard`].
+//! A *shard* is a database of partitions that one broker, its *owner*, writes. The controller moves partitions from one
+//! shard to another in two [steps](MoveStep). Their old records stay in the source shard, and the target shard reads
+//! them with [`PeerMesh::call_shard`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(super) const MOVES_PATH: &str = "/lockgate.cluster.v1.Moves/";
 /// Partitions that move together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MoveBatch {
-    /// A version of the catalog that has these moves.
+    /// A version of the cluster's metadata that has these moves.
     pub catalog_version: u64,
     pub source: ShardId,
     pub target: ShardId,
@@ -55,13 +56,13 @@ impl MoveStep {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepResults {
-    /// The writer epoch of the shard that did the step.
+    /// The leader epoch of the shard that did the step.
     pub epoch: i32,
     /// One result for each move of the batch, in its order. `Ok` means that the step is durable in the bucket.
     pub results: Vec<Result<(), String>>,
 }
 
-/// Handles requests about moves for the shards that this broker serves. It needs a valid lease for the shard.
+/// Handles requests about moves, for the shards that this broker may serve at present.
 pub trait MoveHandler: Send + Sync + 'static {
     /// Does a step for a batch of moves. The step goes on if the future is dropped.
     fn step(self: Arc<Self>, step: MoveStep, batch: MoveBatch) -> BoxFuture<'static, Result<StepResults, StoreError>>;
@@ -83,6 +84,7 @@ impl PeerMesh {
                 }
             }
         };
+        // The first argument chooses among the connections to the broker. `call` may run twice.
         let response = self.ask_over(|peer| &peer.requests, limits::MOVE_STEP_TIMEOUT, to, call).await?;
 
         let answer = StepResults::decode(response).map_err(|malformed| PeerError::broken(to, malformed))?;

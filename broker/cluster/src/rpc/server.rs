@@ -1,7 +1,8 @@
 //! The internal listener, which receives messages and requests from other brokers.
 //!
-//! A new connection has to pass the TLS handshake, the connection limit and the [bucket check](super::bucket_check). It
-//! then carries either journal frames or gRPC, whichever was agreed in the handshake.
+//! A new connection has to pass the TLS handshake, the connection limit and the *bucket check*, which tests that both
+//! brokers use the same bucket. As agreed in the handshake, it then carries either gRPC or *journal frames*: the
+//! caller's newest writes, which this broker keeps until the bucket has them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -208,6 +209,7 @@ fn admission_without_check(check: &BucketCheck) -> Admission {
         // This broker's bucket is a copy, and the caller may be using the original.
         Admission::Nothing
     } else if check.is_required() {
+        // The answer to a heartbeat tells the caller that it is refused. Without one it would try to become controller.
         Admission::Heartbeats
     } else {
         Admission::Everything

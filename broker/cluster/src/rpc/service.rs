@@ -26,9 +26,9 @@ use super::wire::{self, WireFormat, proto};
 use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerRequestHandler};
 use crate::limits::RESTORE_POINT_TIMEOUT;
 
-/// Limit for a catalog change. The sender does not wait longer.
+/// Limit for a *proposal*: a change of the *catalog*, the cluster's metadata. The sender does not wait longer.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The reason for refusing a broker whose release lacks the [bucket check](super::bucket_check).
+/// The reason for refusing a broker whose release lacks the *bucket check*, the test that both use the same bucket.
 pub(super) const UNCHECKED_REFUSAL: &str = "this release does not prove which bucket it uses; install a newer release";
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -47,6 +47,7 @@ pub(super) struct PeerService {
 
 #[tonic::async_trait]
 impl Cluster for PeerService {
+    /// Takes a one-way message of the cluster's state machine, such as a heartbeat.
     async fn tell(&self, request: Request<proto::TellRequest>) -> Reply<proto::TellResponse> {
         let (from, message) = wire::decode_tell(request.into_inner())?;
         if self.heartbeats_only && !matches!(message, Message::Heartbeat(_)) {
@@ -144,6 +145,7 @@ impl Cluster for PeerService {
         Ok(Response::new(proto::RestorePointMessage { body: self.within(RESTORE_POINT_TIMEOUT, answer).await? }))
     }
 
+    /// Has this broker hand all its partitions over, or accept partitions again.
     async fn drain(&self, request: Request<proto::DrainRequest>) -> Reply<proto::DrainResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
@@ -171,6 +173,7 @@ impl Cluster for PeerService {
         Ok(Response::new(wire::watermarks_response(offset_ranges)))
     }
 
+    /// Answers a client's request that another broker has forwarded.
     async fn answer_client(&self, request: Request<proto::AnswerClientRequest>) -> Reply<proto::AnswerClientResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
@@ -193,6 +196,7 @@ impl Cluster for PeerService {
         Ok(Response::new(answer.into()))
     }
 
+    /// Loads or writes a share group's delivery state, or stores its undeliverable records.
     async fn exchange_share(
         &self,
         request: Request<proto::ExchangeShareRequest>,
@@ -207,6 +211,7 @@ impl Cluster for PeerService {
 
     type KeepWritesStream = BoxStream<'static, Result<proto::KeepWritesResponse, Status>>;
 
+    /// Makes this broker a *journal member*: it keeps the caller's newest writes until the bucket has them.
     async fn keep_writes(
         &self,
         request: Request<Streaming<proto::KeepWritesRequest>>,
@@ -217,6 +222,7 @@ impl Cluster for PeerService {
 
     type ReadWritesStream = BoxStream<'static, Result<proto::ReadWritesResponse, Status>>;
 
+    /// Returns the kept writes to the broker that takes their partitions over.
     async fn read_writes(&self, request: Request<proto::ReadWritesRequest>) -> Reply<Self::ReadWritesStream> {
         self.handler.journal_keeper().read_writes(request.into_inner()).map(Response::new)
     }
@@ -230,6 +236,7 @@ impl Cluster for PeerService {
         Ok(Response::new(proto::ForgetBrokerResponse {}))
     }
 
+    /// Declares the journal members at an address lost, except for the process (*incarnation*) that runs there now.
     async fn forget_members(
         &self,
         request: Request<proto::ForgetMembersRequest>,
@@ -243,6 +250,7 @@ impl Cluster for PeerService {
         Ok(Response::new(proto::ForgetBrokerResponse {}))
     }
 
+    /// Records or lists the journal members whose writes other brokers are waiting for.
     async fn await_members(&self, request: Request<proto::AwaitMembersRequest>) -> Reply<proto::AwaitMembersResponse> {
         let proto::AwaitMembersRequest { version, report } = request.into_inner();
         wire::check_version(version)?;

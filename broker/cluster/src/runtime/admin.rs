@@ -1,5 +1,9 @@
 //! Administration of a cluster: status, draining of brokers, rebalancing, and rotation of secrets.
 //!
+//! A *shard* is a database of partitions that one broker, its *owner*, writes. Its *journal members* are other brokers
+//! that keep its newest writes until the bucket has them. The *view* is the controller's list of brokers and owners.
+//! An *incarnation* identifies one run of a broker's process.
+//!
 //! Any broker accepts these commands. It forwards a request for the status to the controller, and a request to *drain*
 //! a broker (to hand all its shards over to others) to that broker.
 
@@ -33,7 +37,9 @@ use crate::runtime::driver::{DriverHandle, DriverStatus};
 const DRAIN_VISIBLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct ClusterAdmin {
+    /// Access to the cluster's state machine.
     pub(super) handle: DriverHandle,
+    /// The connections to the other brokers.
     pub(super) mesh: Arc<PeerMesh>,
     pub(super) cluster: ClusterServices,
     pub(super) trust: Arc<ClusterTrust>,
@@ -48,6 +54,7 @@ pub(super) struct ClusterAdmin {
 impl ClusterAdmin {
     /// The cluster's status; `None` unless this broker is the controller.
     pub(super) async fn status_as_controller(&self) -> Option<Result<Bytes, ControlError>> {
+        // The image is the cluster's metadata in memory. `shard_loads` has the number of partitions in each shard.
         let image = self.cluster.catalog.image();
         let mut description = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.view();
@@ -69,6 +76,7 @@ impl ClusterAdmin {
             balancer: Some(self.balancing.status(&view)),
             damage: self.damage.noticed_by_all_brokers().await,
             differing_settings: settings::differences(&image, &view),
+            // These features wait for `lockgate cluster finalize`.
             held_features: self.cluster.held_features(),
             remembered_defaults: remembered_defaults::in_force(&image, &image.broker_settings.topic_defaults()),
         };

@@ -3,6 +3,9 @@
 //! 1. [`ClusterBootstrap::open`] binds the internal listener, and opens the bucket and the journal folder.
 //! 2. [`ClusterBootstrap::join`] starts the [`driver`], which runs the cluster's state machine and so registers the
 //!    broker. It also creates the catalog, the store and the services for operators.
+//!
+//! The *catalog* is the cluster's metadata. A *shard* is a database of partitions that one broker, its *owner*, writes.
+//! Other brokers keep its newest writes, the *journal*, until the bucket has them, optionally in a local folder.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -68,6 +71,7 @@ pub struct ClusterBootstrap {
     pub uncounted_bucket: Bucket,
     listener: TcpListener,
     address: Address,
+    /// Identifies this run of the process.
     incarnation: Incarnation,
     /// This machine's wall clock.
     clock: Arc<dyn Clock>,
@@ -148,7 +152,7 @@ impl ClusterBootstrap {
             PeerJournalReader::new(mesh.clone(), journal_keeper.clone(), self.incarnation, &config.cluster);
         let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());
 
-        // Start the driver, and the tasks that exchange information with it.
+        // Start the driver, and the tasks that exchange information with it. `essential` reports a task's panic.
         let driver_config = self.driver_config(config, &advertised, &environment, &mesh);
         let StartedDriver { handle, notices, task } = driver::start(driver_config, stop);
         let driver = tokio::spawn(essential("driver", task));
@@ -386,6 +390,7 @@ fn bucket_environment(
     let settings = BucketSettings {
         flush_interval: Duration::from_millis(config.cluster.flush_interval_ms),
         open_timeout: OPEN_TIMEOUT,
+        // SlateDB flushes its write buffer at this size, which limits what the next owner has to replay.
         l0_bytes: config.cluster.replay_bytes,
         garbage_interval: garbage_age,
         garbage_age,
@@ -407,8 +412,8 @@ fn bucket_store(catalog: Arc<Catalog>) -> Arc<BucketStore> {
     }))
 }
 
-/// Creates the request handlers' view of the cluster. It asks the driver whether a shard has a lease, and waits there
-/// for *late* leases: those that a slow bucket delays until after the previous lease has expired.
+/// Creates the request handlers' view of the cluster. It asks the driver for *leases*, the times in which this broker
+/// may answer reads of a shard. Requests wait for *late* ones, which a slow bucket has delayed.
 fn membership(handle: DriverHandle) -> Arc<Membership> {
     let late_leases = Arc::new(handle.clone());
     Membership::with_late_leases(Arc::new(move |shard| handle.has_lease(shard)), Some(late_leases))

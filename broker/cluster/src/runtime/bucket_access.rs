@@ -1,7 +1,7 @@
 //! The first requests of a starting broker to its bucket.
 //!
-//! If they fail, a broker without journal files exits. A broker with such files keeps retrying: if it exited, the other
-//! brokers would count its journal as lost, and give up records that it still has.
+//! If they fail, the broker exits, unless it has *journal files*: local copies of writes that the bucket may lack. It
+//! then keeps retrying, because the other brokers would otherwise give these writes up as lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,9 @@ pub(super) struct BucketOpener<'a> {
     pub(super) bucket: Option<Bucket>,
     pub(super) config: &'a Config,
     pub(super) certificate_names: &'a [String],
+    /// The journal files that earlier processes have left.
     pub(super) held_files: &'a HeldFiles,
+    /// Identifies this run of the process.
     pub(super) incarnation: Incarnation,
     pub(super) clock: Arc<dyn Clock>,
 }
@@ -73,6 +75,7 @@ impl BucketOpener<'_> {
         }
         self.held_files.check_cluster(trust.cluster_id())?;
 
+        // This writes a small object, by which other brokers test that they use the same bucket.
         let bucket_check = BucketCheck::start(bucket.clone(), self.incarnation).await;
         let bucket_check = bucket_check.with_context(|| format!("cannot write a probe object to {}", bucket.url))?;
         let tls = PeerTls::new(trust.clone(), bucket_check, self.clock.clone()).await?;

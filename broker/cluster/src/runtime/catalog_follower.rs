@@ -1,4 +1,4 @@
-//! Follows the catalog of the controller, and sends proposed changes to it.
+//! Keeps this broker's copy of the *catalog*, the cluster's metadata, up to date, and proposes changes to the controller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +24,10 @@ const NO_CATALOG_VERSION: u64 = 0;
 /// Applies the controller's catalog updates on a broker that is not the controller.
 pub(super) struct CatalogFollower {
     pub(super) config: Arc<Config>,
+    /// Access to the cluster's state machine, which knows the controller.
     pub(super) handle: DriverHandle,
     pub(super) catalog: Arc<Catalog>,
+    /// The connections to the other brokers.
     pub(super) mesh: Arc<PeerMesh>,
 }
 
@@ -60,7 +62,8 @@ impl CatalogFollower {
     }
 
     /// Reports each applied version to the state machine: the controller acknowledges a change when all brokers have
-    /// it. The number of shards and the stored features are reported too, in case this broker becomes controller.
+    /// it. The features and the number of *shards* (databases of partitions) are reported too, in case this broker
+    /// becomes controller.
     async fn report_versions(&self) {
         let mut versions = self.catalog.watch();
         loop {

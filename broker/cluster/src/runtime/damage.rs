@@ -1,5 +1,8 @@
 //! Reports the damage in the bucket that this broker has noticed, and runs checks and repairs for clients.
 //!
+//! A *shard* is a database of partitions in the bucket. Shard 0 has the *catalog*, the cluster's metadata. The *view* is
+//! the controller's list of brokers and their shards.
+//!
 //! A broker *notices* damage in its normal work: a shard that cannot be opened and so stays *offline*, missing or
 //! unreadable objects, or an *emptied* bucket, from which the cluster's objects were deleted. An emptied bucket raises
 //! an *alarm*, which stops this broker's shards.
@@ -53,6 +56,7 @@ pub(super) struct DamageService {
     pub(super) handle: DriverHandle,
     pub(super) mesh: Arc<PeerMesh>,
     pub(super) store: Arc<BucketStore>,
+    /// What this broker's shards share, including the list of those that are offline.
     pub(super) environment: ShardEnvironment,
     /// The checks and repairs by id.
     pub(super) jobs: Mutex<BTreeMap<u64, PolledJob>>,
@@ -97,7 +101,8 @@ impl DamageService {
         self.environment.offline.without(|shard| self.is_served(&view, shard));
     }
 
-    /// Whether any broker serves the shard. A lease on the catalog shows that the controller serves shard 0.
+    /// Whether any broker serves the shard. A *lease* on the catalog is the controller's recent confirmation of this
+    /// broker's copy, and so shows that it serves shard 0.
     fn is_served(&self, view: &View, shard: ShardId) -> bool {
         if shard == CATALOG_SHARD { self.handle.has_catalog_lease() } else { view.shards.contains_key(&shard) }
     }
@@ -200,6 +205,7 @@ impl DamageService {
             let number = shard.number();
             let missing_objects = shard.missing_objects();
             let read_errors = shard.unreadable();
+            // Merges are SlateDB's compactions of the shard's files.
             let failing_merges = shard.failing_merges();
 
             // If the whole cluster is lost, its entry above stands for the missing objects of all shards.
@@ -259,7 +265,7 @@ impl DamageService {
         request: DamageRequest,
         audit: RepairAudit,
     ) -> Result<DamageProgress, ControlError> {
-        // The client may name the bucket that it means, by its fingerprint.
+        // The client may name the bucket that it means, by a text that differs between a bucket and its copies.
         if let Some(expected_fingerprint) = request.bucket
             && expected_fingerprint != bucket_fingerprint(&self.bucket).await.map_err(failed)?
         {

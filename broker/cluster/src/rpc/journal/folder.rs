@@ -1,11 +1,11 @@
-//! The journal folder: a copy of a member's writes that outlives its process.
+//! The journal folder: local files with other brokers' newest writes, so that these outlive this process.
 //!
-//! A *membership* is one period in which a process keeps the writes of one shard for one owner. Each membership has a
-//! subfolder `<shard>-<incarnation>`, which [`tail_files`] describes. The subfolders of earlier processes are
-//! *inherited*: they are read once, at the start, and are deleted when no new owner can need them. A *tail* is the kept
-//! writes of one membership. A write is *durable* once the bucket has it, and is then dropped.
+//! A *shard* is a database of partitions that one broker, its *owner*, writes. Each new owner has a higher *epoch*.
+//! Other brokers, the *members* of its *journal*, keep each write until it is *durable*: stored in the bucket.
 //!
-//! The *member* is the process that keeps the writes. It is identified by its *incarnation*, which is new at each start.
+//! A *membership* is one period in which a process does that for one shard and owner, and its *tail* is the kept
+//! writes. They are in the subfolder `<shard>-<incarnation>`, where the *incarnation* identifies the process. Subfolders
+//! of earlier processes are *inherited*: they are read at the start, and deleted when no new owner can need them.
 //!
 //! Nothing is synced, so files are valid only until the machine reboots. They therefore record their *origin*: a text
 //! that names the boot, the cluster and the bucket. Files with another origin are discarded.

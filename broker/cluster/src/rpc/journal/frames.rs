@@ -1,10 +1,10 @@
-//! The transport of journals from one broker to another: length-prefixed Protobuf messages (*frames*) on a TLS
-//! connection of their own.
+//! Sends writes to another broker as length-prefixed Protobuf messages (*frames*), on a TLS connection of their own.
 //!
-//! The owner of a shard sends its writes, and the journal member answers with the sequence number up to which it
-//! *holds* them. The connection carries one numbered *stream* for each membership, that is, for each shard whose writes
-//! the member keeps. A single task at each end serves all streams, whereas with gRPC each write would pass through six
-//! tasks.
+//! The *owner* of a *shard*, a database of partitions, sends its writes to a *journal member*, which keeps them until
+//! the bucket has them. The member answers with the sequence number up to which it *holds* them.
+//!
+//! The connection carries one numbered *stream* for each *membership*: each shard whose writes the member keeps. A
+//! single task at each end serves all streams, whereas with gRPC each write would pass through six tasks.
 //!
 //! | frame of the owner | answer of the member |
 //! | --- | --- |
@@ -13,7 +13,8 @@
 //! | no request: the end of the stream | `ended` |
 //! | no request and the id 0: a ping | `ended` with the id 0, which belongs to no stream |
 //!
-//! The member also sends `ended`, with the reason, when it refuses a request or its journal folder fails.
+//! The member also sends `ended`, with the reason, when it refuses a request or cannot write to its *journal folder*,
+//! the optional copy of the writes in local files.
 //!
 //! A *packed* write is a write in the shorter encoding of [`pack_write`]. A member announces in its first frame that it
 //! can unpack writes. From then on, the owner packs the writes of each request where it can.

@@ -1,7 +1,8 @@
 //! Lets a restarted broker say that it still has journal files, before it can use its bucket.
 //!
-//! The new owner of a shard needs the writes that a journal member has kept. If the member's broker is restarting, the
-//! owner sends it a *question* over plain TCP: do you have the files of this shard and this incarnation?
+//! A *shard* is a database of partitions that one broker, its *owner*, writes. Another broker, a *member*, keeps the
+//! writes that the bucket lacks in *journal files*, and the next owner needs them. If the member is restarting, that
+//! owner sends it a *question* over plain TCP: do you have the files of this shard and *incarnation* (run of a process)?
 //!
 //! Without the bucket, the restarted broker has no certificate, so neither side is authenticated. A "yes" therefore
 //! only makes the owner go on waiting for the member, until an operator ends the wait. No write is sent, and no file is
@@ -33,7 +34,8 @@ const YES: [u8; 4] = *b"held";
 /// Limit for a question and its answer, at both ends.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The memberships that earlier processes have left in the journal folder since the machine's boot.
+/// The files that earlier processes have left since the machine's boot. Each *membership*, a pair of shard and process,
+/// has a subfolder with a *header* file that describes it.
 #[derive(Default)]
 pub struct HeldFiles {
     /// The encoded questions to which the answer is yes: one for each membership.
@@ -62,6 +64,7 @@ impl HeldFiles {
             let Some(origin) = header.origin.strip_prefix(boot.as_bytes()) else { continue };
             files.questions.push(question(header.shard, header.member));
 
+            // `start..end` are the bytes of the writes that the bucket may lack.
             let has_unflushed_writes = header.end > header.start;
             if has_unflushed_writes {
                 files.origins_of_writes.push(String::from_utf8_lossy(origin).into_owned());

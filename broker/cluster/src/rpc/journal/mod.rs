@@ -1,4 +1,7 @@
-//! Journals between brokers: owners stream their writes to members, and a new owner reads them.
+//! Keeps other brokers' newest writes until the bucket has them.
+//!
+//! A *shard* is a database of partitions that one broker, its *owner*, writes. Each new owner has a higher *epoch*. The
+//! owner streams its writes to other brokers, the *members* of its *journal*.
 //!
 //! This file has the member's side, the [`JournalKeeper`]. A *membership* is one period in which this process keeps the
 //! writes of one shard for one owner, and a shard's *tail* is the kept writes that the bucket may still lack.
@@ -8,7 +11,7 @@
 //!    the durable writes and keeps the new ones, in memory and in the optional journal folder.
 //! 3. If the owner fails, the next owner reads the tail. That *seals* it: the member refuses earlier owners from then
 //!    on.
-//! 4. The tail is forgotten when the cluster's view shows a later owner.
+//! 4. The tail is forgotten when the *view*, the controller's list of owners, shows a later owner.
 //!
 //! The journal folder outlives the process. The tails that earlier processes have left there are *inherited*, and their
 //! shards are *unrecovered* until they have an owner again.

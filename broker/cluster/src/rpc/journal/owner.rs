@@ -1,7 +1,9 @@
 //! The requests of a shard's owner to journal members.
 //!
-//! An owner streams its writes to each member, as [frames](super::frames) or, if the member's release lacks them, over
-//! gRPC. A new owner asks a member for the writes that the previous owner has not flushed to the bucket.
+//! A *shard* is a database of partitions that one broker, its *owner*, writes. Its *journal members* are other brokers
+//! that keep its *tail*: the writes that the bucket does not have yet. A new owner asks a member for that tail.
+//!
+//! Writes travel as *frames* (length-prefixed messages on TLS) or, if the member's release lacks them, over gRPC.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -51,6 +53,7 @@ impl RemoteBroker {
         }
 
         let (link, new_streams) = mpsc::unbounded_channel();
+        // The connection ends when a certificate authority is removed, or the broker stops. `essential` reports a panic.
         let while_trusted = trust_ended.run_until_cancelled_owned(run_owner(stream, new_streams));
         let until_stop = connector.stop.clone().run_until_cancelled_owned(while_trusted);
         connector.tasks.spawn(essential("journal connection", until_stop));
@@ -72,6 +75,7 @@ impl PeerMesh {
     ) -> String {
         let Some(peer) = self.peer(&to.address) else { return "broker limit reached".to_owned() };
 
+        // The first request has only the membership, which names the shard, the owner's epoch and the member.
         let first = proto::KeepWritesRequest { membership: Some(membership.encode()), ..Default::default() };
         let rest = parts.map(|JournalPart { durable, writes }| {
             let writes = writes.into_iter().map(|(sequence, write)| proto::JournalWrite { sequence, write });
@@ -122,6 +126,7 @@ impl PeerMesh {
         request: TailRequest,
     ) -> Result<Vec<(Sequence, Bytes)>, TailError> {
         let TailRequest { shard, epoch, owner, after } = request;
+        // The incarnation names the process that kept the writes, which may have been restarted since.
         let incarnation = Bytes::copy_from_slice(from.incarnation.0.as_bytes());
         let request = proto::ReadWritesRequest { version: JOURNAL_PROTOCOL, incarnation, shard, epoch, owner, after };
 

@@ -1,5 +1,6 @@
-//! The files in which a journal member keeps the writes of one shard: `header`, and numbered segment files of equal
-//! size.
+//! The files in which this broker, as a *journal member*, keeps the *tail* of another broker's database (*shard*): the
+//! writes that the bucket does not have yet. They are `header`, and numbered segment files of equal size. Records and
+//! segments here are not Kafka's.
 //!
 //! The *stream* is all records in a row, one for each write. Segment file `n` has the bytes from `n * SEGMENT_BYTES`
 //! on. The header says which range of the stream, `start..end`, has the writes that the bucket may still lack. Its
@@ -111,6 +112,7 @@ impl TailFiles {
 
     /// Adds the record of a write to the buffered stream, and to the header in memory.
     fn append_record(&mut self, sequence: Sequence, write: &[u8]) -> io::Result<()> {
+        // The prefix has the write's length and checksum.
         let prefix = TailHeader::record_prefix(sequence, write);
         self.stream.write_all(&prefix)?;
         self.stream.write_all(write)?;

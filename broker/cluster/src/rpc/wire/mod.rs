@@ -51,7 +51,8 @@ pub(super) mod proto {
 /// active.
 pub(super) const PROTOCOL: u32 = 1;
 
-/// The version that the journal's requests name. Brokers without a journal refuse it.
+/// The version in requests about the *journal*: the writes that other brokers keep until the bucket has them. Releases
+/// without a journal refuse it.
 pub(super) const JOURNAL_PROTOCOL: u32 = 2;
 
 /// A field that is missing or invalid.
@@ -75,7 +76,7 @@ pub(super) trait WireFormat: Sized {
     fn decode(proto: Self::Proto) -> Result<Self, MalformedMessage>;
 }
 
-/// Encodes a message of the state machine as a `Tell` request. Returns `None` if it exceeds the receiver's size limit.
+/// Encodes a one-way message, such as a heartbeat, as a `Tell` request. `None` if it exceeds the receiver's size limit.
 pub(super) fn encode_tell(from: &Address, message: &Message) -> Option<proto::TellRequest> {
     let body = message.encode().encode_to_vec();
     if body.len() > limits::PEER_STATUS_BYTES {
@@ -162,6 +163,7 @@ fn uuid_bytes(value: Uuid) -> Bytes {
     Bytes::copy_from_slice(value.as_bytes())
 }
 
+/// Decodes the id of one run of a broker's process.
 pub(super) fn incarnation(field: &'static str, value: &Bytes) -> Result<Incarnation, MalformedMessage> {
     uuid(field, value).map(Incarnation)
 }

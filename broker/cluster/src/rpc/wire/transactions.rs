@@ -15,6 +15,7 @@ impl WireFormat for MarkerRequest {
     type Proto = proto::WriteMarkerRequest;
 
     fn encode(&self) -> proto::WriteMarkerRequest {
+        // `attempt` lets the leader refuse a delayed copy of an earlier attempt. `decided_ms` is the marker's timestamp.
         let EndMarker { producer_id, producer_epoch, coordinator_epoch, commit, attempt, decided_ms } = self.marker;
         proto::WriteMarkerRequest {
             version: PROTOCOL,
@@ -97,6 +98,7 @@ impl WireFormat for FoundTransactions {
 
     fn encode(&self) -> proto::FindTransactionsResponse {
         let transactions = self.transactions.iter().map(txn::encode_transaction).collect();
+        // `searched` lists the partitions of `__transaction_state` that the answer covers.
         proto::FindTransactionsResponse { searched: self.searched.clone(), transactions }
     }
 

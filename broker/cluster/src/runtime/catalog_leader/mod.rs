@@ -1,9 +1,11 @@
-//! The controller's work on the catalog: opens it from shard 0, publishes the bootstrap addresses, adds data shards,
-//! and finishes moves of partitions.
+//! The controller's work on the *catalog*, the cluster's metadata: opens it, publishes the bootstrap addresses, adds
+//! shards, and finishes moves of partitions.
+//!
+//! A *shard* is a database in the bucket. Shard 0 has the catalog, and the *data shards* have the topics. A broker may
+//! rely on its copy of the catalog only for a limited time, its *lease*.
 //!
 //! A *format* is a version of the stored data, which some features raise. Whenever the catalog has a new format, the
 //! controller *marks* shard 0 with it too, so that a release without the feature cannot open that shard.
-//! For data objects, the controller also *switches* the catalog to the new format first.
 
 mod format;
 
@@ -134,7 +136,8 @@ impl CatalogLeader {
         }
     }
 
-    /// Waits until the cluster activates data objects, and then switches the catalog and shard 0 to their format.
+    /// Waits until the cluster activates *data objects*, which hold batches outside of the shards' databases. Then
+    /// switches the catalog and shard 0 to their format.
     async fn switch_format_when_active(&self, shard: &Shard) {
         if self.handle.status().wait_for(|status| status.view.is_active(Feature::DataObjects)).await.is_err() {
             return;
@@ -195,6 +198,7 @@ impl CatalogLeader {
         mask_in_new_catalog(&self.catalog).await?;
 
         switch_format(&self.catalog, shard, SwitchScope::NewClusterOnly).await?;
+        // This adds the cluster's initial users, if they are missing.
         self.trust.install_users(&self.catalog).await?;
         // A new catalog gets a random id, which tells its restore points from those of a lost one.
         identify_new_catalog(&self.catalog).await?;

@@ -45,6 +45,7 @@ const PROBE_RETENTION: Duration = Duration::from_secs(3600);
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ControllerObject {
     broker: Option<BrokerId>,
+    /// Identifies one run of the broker's process.
     incarnation: Uuid,
     address: String,
 }

@@ -1,6 +1,9 @@
 //! The driver's interface for the rest of the broker: events go in, and copies of leases and status come out.
 //! The *driver* is the task that runs the cluster's state machine, the [`ClusterNode`].
 //!
+//! A *shard* is a database of partitions that one broker, its *owner*, writes. Each opening raises its *writer epoch*.
+//! Shard 0 has the *catalog*, the cluster's metadata.
+//!
 //! A [`Lease`] is the time for which this broker may answer reads of a shard, or rely on its copy of the catalog. It
 //! counts from the moment at which the bucket showed who the owner is.
 //!
@@ -89,6 +92,7 @@ enum Coverage {
 pub struct DriverStatus {
     /// This broker's id, once it is registered.
     pub id: Option<BrokerId>,
+    /// The controller's list of brokers and shard owners.
     pub view: Arc<View>,
     /// The newest known controller.
     pub controller: Option<ControllerRef>,
@@ -314,7 +318,7 @@ impl StatusPublisher {
         Self { handle }
     }
 
-    /// Publishes the node's state. It has to run after every event and before its effects.
+    /// Publishes the node's state. It has to run after every event, before the actions that the event has caused.
     pub(super) fn publish(&self, node: &ClusterNode, now: ClockReading, isolation: Option<Arc<str>>) {
         self.publish_leases(node, now);
         self.publish_status(node, now, isolation);
