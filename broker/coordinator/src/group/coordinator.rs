@@ -39,14 +39,16 @@ pub struct GroupCoordinator {
     pub(super) settings: Arc<GroupCoordinatorSettings>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) runtime: CoordinatorRuntime<AppendLock<Group>>,
-    /// The source of the topics whose partitions are assigned.
+    /// The cluster metadata. `image()` returns a snapshot of it.
     pub(super) catalog: Arc<Catalog>,
-    /// Returns the availability zones of the shards, so that members can get partitions in their own zone.
+    /// Tells the availability zones of the partitions, so that members can get partitions in their own zone.
     pub(super) zones: Option<ShardZoneSource>,
+    /// Records why groups rebalance.
     pub causes: RebalanceCauses,
     pub(super) timers: GroupTimers,
     pub(super) memory: GroupMemory,
-    /// For partitions of the offsets topic, the last time at which this broker had no lease for them.
+    /// When this broker last lacked the *lease* (the temporary right to answer) for each partition of the offsets topic.
+    /// Heartbeats are refused without it, so members cannot extend their sessions.
     pub(super) without_lease: Mutex<HashMap<i32, Instant>>,
 }
 
@@ -187,6 +189,7 @@ impl GroupCoordinator {
             GroupKind::Consumer(consumer) => {
                 let result = consumer.classic_heartbeat(identity, now);
                 self.schedule_timer(&entry, &mut group);
+                // The group's memory now counts towards this requester's limit.
                 group.note_use(requester);
                 result
             }
@@ -250,7 +253,8 @@ impl GroupCoordinator {
 
         let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_commit(identity, &offsets, now)?;
-            // Move the offsets of deleted topics away first, so that this commit cannot overwrite them.
+            // A deleted topic can be restored. Move its offsets to another key, so that a commit for a new topic with
+            // the same name cannot overwrite them.
             self.place_offsets(&entry, group, now)?;
             if !group.has_room_for(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
@@ -329,6 +333,7 @@ impl GroupCoordinator {
         let entry = partition.get_or_insert(group, || {
             let mut new_group = Group::new(Arc::clone(group), Arc::clone(&self.settings), now);
             new_group.holder = Some(holder);
+            // Count the group in the memory of all groups, and of the requester.
             new_group.update_memory_share(&self.memory);
             if let Some(requester) = requester {
                 new_group.note_use(requester);

@@ -28,13 +28,13 @@ use crate::runtime::{StateLog, StoredHolders, log_skipped_record};
 
 type OffsetsByPartition = HashMap<TopicPartition, OffsetCommitValue>;
 
-/// The number of a change that is always durable, because real changes are numbered from 1.
+/// A group numbers its appends from 1, to track which are durable. Loaded offsets get 0, which always counts as durable.
 const ALREADY_DURABLE: u64 = 0;
 
 /// The latest values of all keys in a partition.
 #[derive(Default)]
 pub(super) struct LoadedPartition {
-    /// The principals that created the groups.
+    /// The *holder* of a group is the principal that created it. Records of their own name the holders.
     pub(super) holders: StoredHolders,
     classic_groups: HashMap<Arc<str>, GroupMetadataValue>,
     consumer_groups: HashMap<Arc<str>, ConsumerGroup>,
@@ -192,6 +192,7 @@ impl LoadedPartition {
         }
 
         for (id, mut share) in self.share_groups.into_iter().filter(|(_, share)| share.exists()) {
+            // `of` applies the group's own configs, from the cluster metadata in `image`.
             share.start_sessions(settings.share.of(&id, image).session_timeout, now.at);
             let group = find_or_create(&mut groups, id, settings, now);
             group.kind = GroupKind::Share(Box::new(share));

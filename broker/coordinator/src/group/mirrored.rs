@@ -4,7 +4,10 @@
 //! A group has *moved here* once its consumers have used this cluster since the mirror was created. From then on the
 //! mirror leaves its offsets alone.
 //!
-//! A share group has no committed offsets. Its position in a partition is the start offset of its delivery state.
+//! A share group has no committed offsets. Its position in a partition is its start offset, which is stored in the
+//! partition's *delivery state*.
+//!
+//! A change is *in flight* from its append until it is durable. An `image` is a snapshot of the cluster metadata.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,6 +61,7 @@ impl GroupCoordinator {
         check_group_id(id)?;
         let offsets = commit_values(&self.catalog.image(), offsets)?;
         let is_new = self.runtime.partitions.find(id)?.is_none();
+        // Mirrors have lower limits than clients, so that a source cannot crowd out local groups.
         if is_new && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
@@ -86,6 +90,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<CopyOutcome, ResponseError> {
         group.check_alive()?;
+        // Move the offsets of deleted but restorable topics to other keys, where the copies cannot overwrite them.
         self.place_offsets(entry, group, now)?;
         if matches!(group.kind, GroupKind::Share(_)) || group.has_committed_since(mirror_created_ms) {
             return Ok(CopyOutcome::Refused);

@@ -4,7 +4,7 @@
 //!
 //! - In a [`classic`] group, one member, the leader, assigns the partitions.
 //! - In a [`consumer`] or [`streams`] group, the coordinator assigns them, with the code in [`modern`].
-//! - In a [`share`] group, several members can read one partition. It has delivery states in place of [`offsets`].
+//! - In a [`share`] group, several members can read one partition. It tracks deliveries in place of [`offsets`].
 //!
 //! Changes are appended to a partition of `__consumer_offsets` under the group's lock, and take effect when they are
 //! durable ([`changes`]).

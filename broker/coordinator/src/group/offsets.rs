@@ -3,6 +3,8 @@
 //! An offset is *in flight* from its append until it is durable, and *pending* while its transaction is open. It
 //! expires after the retention time, unless a member subscribes to its topic. Offsets are stored by topic name, and
 //! carry the topic's id to tell a deleted topic from a new one with the same name.
+//!
+//! The *catalog* is the cluster metadata, and an `image` is this broker's copy of it, which may lag behind.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -144,8 +146,8 @@ impl OffsetCommitValue {
         let Some(id) = self.topic_id else { return true };
         match image.topic(topic) {
             Some(topic) => topic.id == id,
-            // A topic that this broker has not received yet counts as current. An offset under an alias never does: an
-            // alias is the name under which `restore.rs` keeps the offsets of a deleted topic.
+            // A topic that this broker has not heard of yet counts as current. The exception is an *alias*: a name
+            // made from a topic's id, under which the offsets of a deleted topic wait for its restore.
             None => is_of_later_catalog(image, self) && parse_id_alias(topic).is_none(),
         }
     }
@@ -154,6 +156,7 @@ impl OffsetCommitValue {
     /// topics: this broker's catalog may still have an older topic with the same name.
     pub(super) fn is_orphaned(&self, image: &CatalogImage, topic: &str) -> bool {
         let Some(id) = self.topic_id else { return false };
+        // Only a cluster divides its storage into shards. A single broker has none.
         let is_cluster = image.data_shards > 0;
         if is_cluster {
             return image.deleted_topics.contains(&id);
@@ -209,6 +212,7 @@ impl Group {
     }
 
     /// Whether the limits allow these offsets. Replacing offsets without more metadata is always allowed.
+    /// `room` checks the memory limit that all groups share.
     pub(super) fn has_room_for(&self, offsets: &[(TopicPartition, OffsetCommitValue)], room: MemoryRoom<'_>) -> bool {
         self.is_within_limits(self.offsets.growth(offsets), room)
     }
@@ -276,7 +280,7 @@ impl Group {
     pub(super) fn removable_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
         let mut offsets = self.offsets_of_deleted_topics(image);
         let expired = self.expired_offsets(image, now).into_iter();
-        // For a mirrored topic, the retention time begins only when the mirroring ends.
+        // For a topic that is mirrored from another cluster, the retention time begins only when the mirroring ends.
         offsets.extend(expired.filter(|partition| !self.is_kept_for_mirror(image, partition, now)));
         offsets.sort();
         offsets.dedup();

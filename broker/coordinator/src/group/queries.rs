@@ -94,10 +94,10 @@ impl GroupCoordinator {
         }
     }
 
-    /// Prepares a read: moves the offsets of deleted and restored topics (see [`super::restore`]). Returns a wait for
-    /// these moves and all other changes of offsets, or `None` if all are durable already.
+    /// Returns a wait for the changes of offsets that are not durable yet, or `None` if there are none.
     fn commits_in_flight(self: &Arc<Self>, entry: Arc<GroupEntry>) -> Result<Option<DurabilityWait>, ResponseError> {
         let mut group = entry.lock();
+        // Offsets are stored by topic name, so those of deleted and restored topics have to move before a read.
         self.place_offsets(&entry, &mut group, self.now())?;
         if group.has_offsets_in_flight() { Ok(Some(DurabilityWait::new(&group))) } else { Ok(None) }
     }

@@ -4,8 +4,11 @@
 //! 2. The group holds back the response to each JoinGroup, in the member's `joining` field.
 //! 3. When all members have joined, or at the deadline, a new generation begins and all responses are sent.
 //!
-//! A group that was empty always waits for an *initial delay* in step 2, so that members which start together need only
-//! one rebalance. A *static* member has an instance id, and keeps its place when it restarts. All others are *dynamic*.
+//! A group that was empty holds the responses back for an *initial delay*, so that members which start together need
+//! only one rebalance. A *static* member has an instance id, and keeps its place when it restarts. Others are *dynamic*.
+//!
+//! `pending_join` has the member ids that were handed out but not used yet, and `pending_sync` the members that still
+//! owe a SyncGroup. The caller appends what is in `metadata_writes`. `note_cause` records why the group rebalances.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +41,7 @@ enum Joiner {
 
 impl ClassicGroup {
     /// Handles a JoinGroup. The response is sent when the next generation begins, or at once.
+    /// `room` checks the memory limit that all groups share.
     pub(super) fn join(
         &mut self,
         join: JoinRequest,
@@ -121,6 +125,7 @@ impl ClassicGroup {
         let name_bytes = join.client_id.len() + join.client_host.len() + instance_bytes;
         let requested_bytes = name_bytes + protocol_bytes(&join.protocols);
 
+        // A known member's request replaces what it has stored. A new member also costs a fixed overhead.
         let (bytes_of_others, added_bytes) = match self.members.get(&join.member) {
             Some(member) => (self.bytes() - member.bytes(), requested_bytes.saturating_sub(member.bytes())),
             None => (self.bytes(), MEMBER_BYTES + requested_bytes),

@@ -46,7 +46,8 @@ pub struct OffsetCommitValue {
     pub commit_timestamp: i64,
     /// When the offset expires (ms since 1970), if an old client has requested its own retention time.
     pub expire_timestamp: Option<i64>,
-    /// For a commit within an hour of the group's first one: the second of that hour, from 1. The coordinator sets it.
+    /// For a commit within an hour of the group's first one: the second of that hour, from 1. The coordinator sets it, to
+    /// recognize short-lived groups.
     pub second_of_first_hour: Option<NonZeroU16>,
     /// The id of the topic. Older record versions lack it, including the only version that has an expiry time.
     pub topic_id: Option<Uuid>,

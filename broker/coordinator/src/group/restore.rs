@@ -1,4 +1,4 @@
-//! Keeps the offsets of a deleted topic during its grace period, and gives them back when it is restored.
+//! Keeps the offsets of a deleted topic while it can be restored, and gives them back when it is.
 //!
 //! Offsets are stored by topic name, and a new topic may take the name of a deleted one. So the deleted topic's offsets
 //! are *parked*: moved to an *alias*, which is a name made from the topic's id. When the topic is restored, they are
@@ -11,8 +11,10 @@
 //! | A new `orders` with id 8 gets commits. | the alias of 7 |
 //! | Topic 7 is restored as `old-orders`. | `old-orders` |
 //!
-//! A move writes a copy under the new name, and only then a tombstone under the old one, so a crash loses no offset. A
-//! move that was based on an outdated catalog is undone by the opposite step.
+//! A move writes a copy under the new name, and only then a tombstone under the old one, so a crash loses no offset.
+//!
+//! The *catalog* is the cluster metadata, and an `image` is this broker's copy of it. A move that was based on an
+//! outdated copy is undone by the opposite step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -194,6 +196,7 @@ impl Group {
 /// Whether the offset's topic has not reached this broker yet. In a cluster, a topic may arrive later than its offsets.
 pub(super) fn is_of_later_catalog(image: &CatalogImage, value: &OffsetCommitValue) -> bool {
     let Some(id) = value.topic_id else { return false };
+    // Only a cluster divides its storage into shards. `stored_topic` finds both live and restorable topics.
     let is_cluster = image.data_shards > 0;
     is_cluster && image.stored_topic(id).is_none() && !image.deleted_topics.contains(&id)
 }
@@ -209,7 +212,7 @@ impl GroupCoordinator {
     ) -> Result<(), ResponseError> {
         let image = self.catalog.image();
         let is_already_placed = group.offsets_placed_at == Some(image.version);
-        // The catalog's format that introduced mirrors also introduced the grace period.
+        // Restorable topics have no feature flag of their own: they came with `Feature::Mirrors`.
         let supports_grace_period = image.has_format(Feature::Mirrors);
         if !supports_grace_period || is_already_placed || group.is_dead() {
             return Ok(());

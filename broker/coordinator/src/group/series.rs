@@ -62,7 +62,7 @@ pub struct CommittedOffset {
     pub topic_id: Uuid,
     pub partition: i32,
     pub offset: i64,
-    /// The delivery state of a share group. Records after `offset` that the group has finished do not count as lag.
+    /// For a share group, the delivery progress of the records after `offset`. Finished ones do not count as lag.
     pub snapshot: Option<Snapshot>,
 }
 
@@ -208,6 +208,7 @@ fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
 fn committed(group: &Group, image: &CatalogImage) -> Vec<CommittedOffset> {
     let mut offsets = Vec::new();
     for StoredOffset { topic: name, partition, value } in group.offsets.iter() {
+        // `is_current` excludes the offset of a deleted topic with the same name. `image` is the cluster metadata.
         if value.is_current(image, name)
             && let Some(topic) = image.topic(name)
         {

@@ -3,6 +3,9 @@
 //! Each member of a new generation sends a SyncGroup. The leader's request has the assignments of all members, and the
 //! responses are held back until those are durable. The group is then `Stable`, and each heartbeat restarts its
 //! member's *session*. A member whose session expires is removed, which starts the next rebalance.
+//!
+//! `pending_join` has the member ids that were handed out but not used yet, and `pending_sync` the members that still
+//! owe a SyncGroup. `note_cause` records why the group rebalances.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -97,6 +100,7 @@ impl ClassicGroup {
 
         let old_bytes: usize = self.members.values().map(|member| member.assignment.len()).sum();
         let new_bytes: usize = assignments.values().map(Bytes::len).sum();
+        // The new assignments replace the old ones. `room` checks the memory limit that all groups share.
         let fits =
             self.bytes() - old_bytes + new_bytes <= MAX_GROUP_BYTES && room.fits(new_bytes.saturating_sub(old_bytes));
         if !fits {

@@ -44,7 +44,7 @@ pub enum GroupState {
     Reconciling,
     /// A streams group whose topics are missing or do not fit its topology.
     NotReady,
-    /// Deleted or unloaded. Requests that still hold a reference to the group return an error.
+    /// Deleted, or *unloaded*: dropped from this broker's memory. Requests that still refer to the group return an error.
     Dead,
 }
 
@@ -77,6 +77,7 @@ impl GroupState {
 /// A change whose records are appended. It takes effect when they are durable.
 #[derive(Debug)]
 pub(super) enum GroupChange {
+    /// The record with a classic group's generation and members.
     MetadataWritten(MetadataWrite),
     OffsetsCommitted(Vec<(TopicPartition, OffsetCommitValue)>),
     /// Offsets of a transaction, which are pending until it ends.
@@ -125,7 +126,8 @@ pub struct Group {
     /// Whether the group is deleted or unloaded. A classic group is then in [`GroupState::Dead`], too.
     is_dead: bool,
     pub(super) offsets: GroupOffsets,
-    /// The catalog version for which all offsets are known to be stored under the right topic name: see [`super::restore`].
+    /// Offsets move to another topic name when their topic is deleted or restored. This is the version of the cluster
+    /// metadata for which none is left to move.
     pub(super) offsets_placed_at: Option<u64>,
     /// Changes that are not durable yet, in the order of the log.
     in_flight: VecDeque<InFlightChange>,
@@ -288,6 +290,7 @@ impl Group {
     }
 
     /// Handles a JoinGroup, after the coordinator has found that this is not a consumer group.
+    /// `room` checks the memory limit that all groups share.
     pub(super) fn join(
         &mut self,
         join: JoinRequest,
@@ -384,6 +387,7 @@ impl Group {
     /// Whether the group has no members, offsets or changes in flight.
     pub(super) fn is_disposable(&self) -> bool {
         let has_pending_members = match &self.kind {
+            // These clients have received a member id, but have not joined with it yet.
             GroupKind::Classic(classic) => !classic.pending_join.is_empty(),
             GroupKind::Consumer(_) | GroupKind::Streams(_) => false,
             // As in Kafka, a share group stays until an administrator deletes it.
@@ -410,6 +414,7 @@ impl Group {
             GroupKind::Share(share) => share.bytes(),
         };
 
+        // `MEMBER_BYTES` is a member's fixed overhead, besides its metadata.
         let bytes = MEMBER_BYTES * self.member_count() + metadata_bytes + self.offsets.bytes();
         let memory_share = self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total));
         memory_share.set(bytes);

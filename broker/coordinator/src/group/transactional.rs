@@ -1,5 +1,7 @@
 //! Offsets that producers commit in transactions. They are pending until the transaction's marker is in the group's
 //! partition of the offsets topic. Of two commits for one partition, the later one in the log wins.
+//!
+//! A *change* is an append for a group. Changes are numbered, and take effect in that order once they are durable.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -22,7 +24,7 @@ pub struct TransactionalOffsetCommit {
     pub member: MemberIdentity,
     /// Producer id and epoch.
     pub producer: (i64, i16),
-    /// The guard that [`GroupCoordinator::begin_verification`] has returned.
+    /// Ties the commit to the check that its transaction includes the group: see [`GroupCoordinator::begin_verification`].
     pub guard: Option<VerificationGuard>,
     pub offsets: Vec<(TopicPartition, OffsetCommitValue)>,
 }
@@ -176,7 +178,7 @@ impl GroupCoordinator {
         // The closure runs under the group's lock.
         let outcome_receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_transactional_commit(&identity, &offsets)?;
-            // First move the existing offsets to the names that their topics now have in the catalog.
+            // Offsets are stored by topic name, so those of deleted and restored topics have to move first.
             self.place_offsets(&entry, group, now)?;
             if !group.has_room_for_transactional(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
@@ -205,7 +207,7 @@ impl GroupCoordinator {
     /// groups.
     pub async fn end_transaction(self: &Arc<Self>, partition: i32, marker: EndMarker) -> Result<(), LogError> {
         let loaded_partition = self.runtime.partitions.get(partition).ok_or(LogError::NotLeader)?;
-        // Refuse unless the partition is active: a load in progress might miss the marker, and leave the offsets pending.
+        // Refuse until the partition's log is replayed: a replay in progress might miss the marker.
         if loaded_partition.error().is_some() {
             return Err(LogError::NotLeader);
         }

@@ -34,10 +34,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub struct CoordinatorRuntime<T> {
     pub log: Arc<dyn StateLog>,
     pub partitions: CoordinatorPartitions<T>,
+    /// The limits and counts that decide whether another entry may be created.
     pub admission: Admission,
     /// Changes that are being stored. They finish even if their client disconnects.
     pub tasks: TaskTracker,
-    /// Whether a single broker is still in its first attempt to open the topic.
+    /// Whether a broker that runs without a cluster is still in its first attempt to open the topic.
     opening: AtomicBool,
     /// The partitions that have to be reloaded.
     failed: Mutex<Vec<FailedPartition>>,
@@ -73,9 +74,7 @@ impl<T> CoordinatorRuntime<T> {
         }
     }
 
-    /// Leaves both the unloading and the loading of an entry's partition to a background task. So, unlike with
-    /// [`Coordinator::reload_partition_of`], it does not matter which locks [`Coordinator::refuse_waiting`] takes: the caller
-    /// may hold the entry's lock.
+    /// Has a background task unload and load an entry's partition. The caller may hold the entry's lock.
     pub fn schedule_reload(&self, entry: &CoordinatorEntry<T>) {
         let entries = StaleEntries::StillLoaded { load_epoch: entry.load_epoch };
         self.add_failed(FailedPartition { index: entry.partition, entries });
@@ -103,7 +102,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Reads the state of a partition from its records.
     fn read_partition(&self, index: i32) -> BoxFuture<'_, Result<LoadedState<Self::State>, LogError>>;
 
-    /// Called for each entry of a partition that has just become active.
+    /// Called for each entry of a partition that has just become *active*: loaded, and open for requests.
     fn on_loaded(self: &Arc<Self>, entry: &Arc<CoordinatorEntry<Self::State>>);
 
     /// Called once, when the partitions that this broker had at its start are loaded.
@@ -237,6 +236,7 @@ async fn load_all<C: Coordinator>(coordinator: &Arc<C>) {
 }
 
 fn spawn_load<C: Coordinator>(coordinator: &Arc<C>, partition: Arc<CoordinatorPartition<C::State>>) {
+    // A panic in an essential task ends the process.
     let load_task = essential("coordinator load", load(Arc::clone(coordinator), partition));
     coordinator.runtime().tasks.spawn(load_task);
 }

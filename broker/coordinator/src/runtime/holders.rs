@@ -42,7 +42,7 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Requester {
     pub principal: Arc<str>,
-    /// The catalog by which the request was authorized. It has the namespaces and their limits.
+    /// The snapshot of the cluster metadata by which the request was authorized. It has the namespaces and their limits.
     pub image: Arc<CatalogImage>,
 }
 
@@ -80,6 +80,7 @@ struct Counts {
 /// Counts an entry for its holder until it is dropped.
 #[derive(Debug)]
 pub struct EntryHolder {
+    /// This entry's part of its principal's count. Dropping it lowers that count.
     holding: Holding,
     /// Whether the entry gets a holder record in the log.
     is_stored: bool,
@@ -168,7 +169,7 @@ impl Admission {
 
 impl<T> CoordinatorRuntime<T> {
     /// Checks the limits for a new entry, and counts it for its principal and its namespace. Call [`Self::store_holder`] once the
-    /// entry is created. `requester` is `None` if a mirror creates the entry.
+    /// entry is created. `requester` is `None` if the entry is mirrored from another cluster.
     pub(crate) fn admit(&self, id: &str, requester: Option<&Requester>) -> Result<EntryHolder, ResponseError> {
         let Admission { limit, holdings, .. } = &self.admission;
         let principal = requester.map(|requester| &*requester.principal);

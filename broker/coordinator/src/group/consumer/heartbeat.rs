@@ -6,6 +6,8 @@
 //! 2. The group epoch rises if anything has changed that the assignment depends on.
 //! 3. A new group epoch gets a new *target assignment*: the partitions that each member should end up with.
 //! 4. The member's current assignment moves one step towards its target, and is sent in the response.
+//!
+//! `put` applies a record in memory and queues it for the log. An `image` is a snapshot of the cluster metadata.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -204,7 +206,7 @@ impl ConsumerGroup {
         let old_assignment = old_member.as_ref().map(|member| member.current.assigned.clone());
         let metadata = request.updated_metadata(&old_member.unwrap_or_default().metadata);
         self.update_member(&id, metadata, context, now)?;
-        // Step 4, which also restarts the member's session.
+        // Move the member towards its target, and restart its session.
         let current = self.keep_member(&id, owned_partitions.as_ref(), context.image, now)?;
 
         // A member that waits for its first assignment is told to come back as soon as that can be computed.
@@ -238,7 +240,7 @@ impl ConsumerGroup {
         Ok(ConsumerHeartbeatResponse { member, epoch, heartbeat_interval: None, assignment: None })
     }
 
-    /// Steps 1 to 3: stores a member's metadata, then updates the group epoch and the target assignment if necessary.
+    /// Stores a member's metadata, then updates the group epoch and the target assignment if necessary.
     pub(super) fn update_member(
         &mut self,
         id: &Arc<str>,
@@ -255,6 +257,7 @@ impl ConsumerGroup {
         let deferred_regex = if changes.regex && !metadata.names.is_empty() { metadata.regex.clone() } else { None };
 
         if changes.rack {
+            // A member's rack is its availability zone. `follow_zones` later checks if that is worth a new assignment.
             self.protocol.zone_changes.note_change(now);
         }
         // The members vote for the group's assignor. The votes are counted only if this member changes its own.
@@ -287,7 +290,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Steps 2 and 3, for a request of the member `id`.
+    /// Raises the group epoch and computes a new target assignment where they are due. `id` is the request's member.
     fn update_epoch_and_target(
         &mut self,
         id: &str,

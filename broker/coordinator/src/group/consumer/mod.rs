@@ -1,5 +1,6 @@
-//! Groups with the consumer protocol (KIP-848): [modern](super::modern) groups whose members subscribe to topics. The
-//! rules are those of Kafka's `GroupMetadataManager`.
+//! Groups with the consumer protocol (KIP-848). The rules are those of Kafka's `GroupMetadataManager`.
+//!
+//! `ModernGroup` has the code that they share with streams groups. `ConsumerProtocol` adds the subscriptions to topics.
 
 pub(super) mod assignor;
 mod classic;
@@ -41,9 +42,11 @@ pub(super) use target::metadata_hash;
 use zones::ZoneChanges;
 pub use zones::{ShardZoneSource, ShardZones};
 
-/// The catalog, zones and access rights with which a request is handled.
+/// What a request needs to know from outside its group.
 pub(super) struct RequestContext<'a> {
+    /// A snapshot of the cluster metadata.
     pub(super) image: &'a CatalogImage,
+    /// The availability zone of each shard, which is a set of partitions with one leader.
     pub(super) shard_zones: Option<&'a ShardZones>,
     /// Whether the client has access to a topic.
     pub(super) may_describe: &'a (dyn Fn(&str) -> bool + Sync),
@@ -61,7 +64,9 @@ pub(super) struct ConsumerProtocol {
 }
 
 impl Protocol for ConsumerProtocol {
+    /// Assignments name topics by their ids.
     type Key = Uuid;
+    /// What only one member can own at a time: a partition.
     type Claim = (Uuid, i32);
     type Metadata = MemberMetadata;
     type Record = SubscriptionRecord;
@@ -79,6 +84,7 @@ impl Protocol for ConsumerProtocol {
         record.encode(group)
     }
 
+    /// The broker's timeouts, unless the group's configs override them.
     fn times(group: &ConsumerGroup, image: &CatalogImage) -> GroupTimes {
         let ConsumerGroupSettings { session_timeout, heartbeat_interval, .. } = *group.consumer_settings();
         GroupTimes { session_timeout, heartbeat_interval }.of(&group.id, image)
@@ -88,6 +94,7 @@ impl Protocol for ConsumerProtocol {
         std::iter::once((topic, partition))
     }
 
+    /// Only streams groups have standbys.
     fn standby_of(_: &Uuid) -> Option<Uuid> {
         None
     }
@@ -96,6 +103,7 @@ impl Protocol for ConsumerProtocol {
         offset.topic_id
     }
 
+    /// Applies a record, and returns the record that reverts it.
     fn apply(&mut self, record: SubscriptionRecord) -> SubscriptionRecord {
         match record {
             // This record of Kafka 4.0 has no effect, so it reverts itself.

@@ -58,7 +58,7 @@ pub(in crate::group) enum SubscriptionRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct ResolvedRegex {
     pub(in crate::group) topics: BTreeSet<Arc<str>>,
-    /// The version of the catalog whose topics were matched.
+    /// The version of the cluster metadata whose topics were matched.
     pub(in crate::group) version: i64,
     /// When the expression was matched (ms since 1970).
     pub(in crate::group) at_ms: i64,

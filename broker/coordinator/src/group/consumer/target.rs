@@ -3,6 +3,9 @@
 //! 1. Subscribed regular expressions are *resolved* to the topics that match them.
 //! 2. A change of subscriptions or of subscribed topics increases the group epoch.
 //! 3. A new group epoch gets a new target assignment. Large groups keep a minimum interval between two of them.
+//!
+//! `put` applies a record in memory and queues it for the log. The *catalog* is the cluster metadata, and an `image` is
+//! one version of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -136,6 +139,7 @@ impl ConsumerGroup {
         }
         let topics: Vec<_> =
             self.subscribed_topics().into_iter().filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
+        // This also raises the epoch if the hash has changed.
         self.set_metadata_hash(force_new_epoch, metadata_hash(&topics), image);
     }
 
@@ -186,6 +190,7 @@ impl ConsumerGroup {
             spec.members.insert(Arc::clone(id), member);
         }
 
+        // With availability zones, the assignor can give members the partitions in their own zone.
         self.add_zones(&mut spec, context);
         spec
     }

@@ -1,5 +1,6 @@
-//! Reassigns a group when its partitions or members move to other availability zones. A member's zone is its rack, and
-//! a partition's zone is that of its shard. A partition is *local* if it is in the zone of its member.
+//! Reassigns a group when its partitions or members move to other availability zones. A member's zone is its rack. A
+//! partition's zone is that of its *shard*, a set of partitions with one leader. A partition is *local* if it is in the
+//! zone of its member.
 //!
 //! Failovers and restarts change zones only briefly. So a change is first just noted, as *unchecked*. When the zones
 //! have settled, the *check* computes a trial assignment. The group gets a new epoch only if the trial assignment has
@@ -43,6 +44,7 @@ struct HashedZones {
 
 #[derive(Debug, PartialEq)]
 struct HashInputs {
+    /// The version of the cluster metadata.
     image_version: u64,
     shard_zones: ShardZones,
 }
@@ -62,6 +64,7 @@ impl ZoneChanges {
         self.unchecked = Some(ChangeTimes { first, last: now.at });
     }
 
+    /// Whether the zones have settled since the last change, or have kept changing for too long.
     fn is_check_due(&self, now: CurrentTime) -> bool {
         let Some(ChangeTimes { first, last }) = self.unchecked else { return false };
         now.at >= last + ZONE_SETTLE_TIME || now.at >= first + MAX_ZONE_SETTLE_TIME

@@ -2,6 +2,8 @@
 //!
 //! A request first changes its group in memory, which leaves *pending* records. These are then appended as one batch.
 //! If either step fails, the group is rolled back.
+//!
+//! `entry` has a group's id and lock, and `group` is what that lock guards.
 
 use std::sync::Arc;
 
@@ -154,6 +156,7 @@ fn fence_expired<P: Protocol>(
     fence: impl FnOnce(&mut Group, &[Arc<str>]) -> Result<(), ResponseError>,
 ) {
     let Some(modern) = P::group(&mut group.kind) else { return };
+    // Drop the revocation deadlines of members that have reached another epoch since.
     modern.remove_void_deadlines(now);
     let expired = modern.expired_members(now);
     if expired.is_empty() {

@@ -1,4 +1,4 @@
-//! Members: metadata, current assignment and deadlines.
+//! The members of consumer and streams groups: their metadata, current assignments and deadlines.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

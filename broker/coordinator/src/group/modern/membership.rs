@@ -1,4 +1,4 @@
-//! Members that join, stay and leave, and checks for requests with offsets.
+//! Members that join, stay in and leave a *modern* (consumer or streams) group, and checks for requests with offsets.
 //!
 //! A *dynamic* member is known by its member id alone. A *static* member also has an instance id. It can leave
 //! temporarily, and the next member that joins with that instance id takes over its partitions.
@@ -48,7 +48,7 @@ impl GroupError {
 
 impl From<ResponseError> for GroupError {
     fn from(code: ResponseError) -> Self {
-        // The limit of a namespace is the only policy that the coordinator enforces.
+        // The coordinator's only policy is the limit of groups in a namespace, which is all ids with a given prefix.
         if code == ResponseError::PolicyViolation {
             return Self::new(
                 code,
@@ -301,6 +301,7 @@ impl<P: Protocol> ModernGroup<P> {
         earlier_epoch: i32,
     ) -> bool {
         offsets.iter().all(|((topic, partition), offset)| {
+            // Assignments are not keyed by topic name, but by topic id or by the subtopology that reads the topic.
             let Some(key) = self.protocol.key_of(topic, offset) else { return false };
             // For a partition that the member lacks, this is its current epoch, which fails the comparison.
             let assigned_epoch = current.epoch_of(key, *partition);

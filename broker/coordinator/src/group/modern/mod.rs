@@ -5,9 +5,8 @@
 //! the *target assignment*: the partitions that each member should have in that epoch. A member's *current assignment*
 //! is the partitions that it has now. *Reconciling* moves the current assignment towards the target.
 //!
-//! The state consists of the group's records ([`ModernGroup::apply`]), so that a restart at any point leads to the
-//! same state. A request applies its records at once. They are rolled back if the request is refused or the append
-//! fails, and the response waits until they are durable.
+//! Stored state changes only through records, so *loading* a group (replaying its log) leads to the same state. A
+//! request applies its records at once. They are rolled back if the request is refused or the append fails.
 
 mod assignment;
 mod coordinator;
@@ -121,7 +120,7 @@ pub(super) struct ModernGroup<P: Protocol> {
     pub(super) owners: HashMap<P::Claim, Arc<str>>,
     /// The earliest time for the next target assignment, see [`Self::set_target_assignment`]. `None` after a load.
     pub(super) next_assignment_at: Option<Instant>,
-    /// Version of the catalog's image at the last check of the metadata hash. `None` after a load.
+    /// The version of the cluster metadata (`CatalogImage`) at the last check of the metadata hash. `None` after a load.
     pub(super) hashed_image_version: Option<u64>,
     /// Counts the changes of members' metadata and assignments, so that a cache can tell when it is outdated.
     pub(super) member_changes: u32,

@@ -1,8 +1,8 @@
 //! Heartbeats and timeouts of share groups, and how all their changes are stored.
 //!
-//! Each change begins with a *plan*, which reads the group and returns records. These are checked against the limits, appended
-//! and applied: by `create_share_group` for a group's first change, and by `change_existing_share_group` for all later ones.
-//! A *state* is the group's delivery state for one partition.
+//! Each change begins with a *plan*, which reads the group and returns records. These are checked against the limits,
+//! appended and applied. A *state* is the group's delivery progress in one partition. The *catalog* is the cluster
+//! metadata, and an `image` is one version of it.
 //!
 //! In the functions here, `entry` has a group's id and lock, `group` is what that lock guards, and `share` is the part that only
 //! share groups have. `requester` is the client whose memory limit applies to the change, if there is one.
@@ -120,6 +120,7 @@ impl GroupCoordinator {
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let assignment_change = self.store_share_heartbeat(requester, entry, group, request, image, now)?;
 
+        // The broker's settings, overridden by the group's own configs.
         let config = self.settings.share.of(&entry.id, image);
         let share = group.as_share()?;
         // Later heartbeats need not look for changed topics while the catalog has this version.
@@ -133,6 +134,7 @@ impl GroupCoordinator {
             member: Arc::clone(&request.member),
             epoch: current.epoch,
             heartbeat_interval: Some(config.heartbeat_interval),
+            // `named` groups the partitions by topic id.
             assignment: sends_assignment.then(|| named(&current.partitions)),
         })
     }
@@ -331,8 +333,8 @@ impl GroupCoordinator {
 
     /// Changes delivery states with [`Self::change_share_group`], and waits until the change is durable.
     ///
-    /// The change has to be as safe as the records of `topics`. So if writes to one of them wait for the bucket, and
-    /// not just for a journal on other brokers, this waits for the bucket too.
+    /// The change has to be as safe as the records of `topics`. A write may count as durable once other brokers have a
+    /// copy. If one of the topics waits for object storage instead (`is_outlived_by`), this does too (`persist`).
     pub(super) async fn change_share_states(
         self: &Arc<Self>,
         requester: Option<&Requester>,
@@ -349,7 +351,7 @@ impl GroupCoordinator {
 
         let image = self.catalog.image();
         let needs_persisting = topics.iter().any(|topic| {
-            // No topic has the empty name, so the log treats it as an unknown topic, which may need the bucket.
+            // No topic has the empty name, so the log treats it as an unknown topic, which may need object storage.
             let name = image.topic_names.get(topic).map_or("", |name| name.as_str());
             self.runtime.log.is_outlived_by(name)
         });

@@ -4,6 +4,9 @@
 //! epoch*, and only writes with that epoch are accepted. So a delayed write, from a former leader or from before a
 //! reset, cannot replace a newer state. A write has the whole state, so the write with the highest sequence number
 //! wins, in whichever order they arrive.
+//!
+//! A *snapshot* has the start offset, and the delivery progress of the records after it. `change_share_states` calls a
+//! closure with the locked group, and stores the records that it returns, as durably as the topics that it is given.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -58,8 +61,8 @@ impl GroupCoordinator {
     }
 }
 
-/// Returns a random epoch, because a counter could repeat after a group is recreated or a journal is lost. It is never
-/// 0, which stands for a state that was not loaded.
+/// Returns a random epoch, because a counter could repeat after a group is recreated or its newest writes are lost. It is
+/// never 0, which stands for a state that was not loaded.
 fn new_state_epoch() -> u64 {
     // The low half of a UUID always has its variant bit set.
     let (_high_half, low_half) = Uuid::new_v4().as_u64_pair();

@@ -4,6 +4,9 @@
 //! The functions here only *plan*: they return records, and the caller appends and applies them. A change of subscriptions or
 //! topics raises the group epoch, and each group epoch gets a *target* assignment for all members. A member's next heartbeat
 //! makes its target its *current* assignment. A record with the value `None` is a tombstone.
+//!
+//! A *delivery state* is the group's progress in one partition, and its *snapshot* has the start offset. The *catalog*
+//! is the cluster metadata, and an `image` is one version of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Share groups (KIP-932). Members share partitions, so an assignment takes effect without a revocation. The group also
-//! stores the [`delivery`] state of its partitions, which their leaders load and write.
+//! Share groups (KIP-932). Members share partitions, so an assignment takes effect without a revocation. For each
+//! partition the group also stores a [`delivery`] *state*: the start offset, and the progress of the records after it.
 //!
-//! A request first plans its records, which changes nothing. They are applied when they are appended, and the response
-//! waits until they are durable. A load applies the same records, so it leads to the same state.
+//! A request first *plans* (computes) its records, which changes nothing. They are applied when they are appended, and
+//! the response waits until they are durable. A *load* replays them from the log, so it leads to the same state.
 
 mod assignor;
 mod coordinator;
@@ -58,7 +58,7 @@ pub(super) struct ShareGroup {
     member_bytes: usize,
     /// Approximate memory of the states.
     state_bytes: usize,
-    /// Version of the catalog's image at the last check of the subscribed topics.
+    /// The version of the cluster metadata at the last check of the subscribed topics.
     checked_image_version: Option<u64>,
     /// The earliest of the deadlines that were set since the last call of [`Self::next_deadline`].
     new_deadline: Option<Instant>,

@@ -180,8 +180,8 @@ fn reset_records(offsets: &[StartOffset], now: CurrentTime) -> Vec<ShareRecord> 
 }
 
 fn is_topic_deleted(image: &CatalogImage, topic: Uuid) -> bool {
-    // In a cluster, a topic that the catalog lacks need not be deleted: this broker may learn of a new topic only after it has
-    // loaded states of that topic.
+    // In a cluster, this broker's metadata (`image`) may lag behind, so a topic that it lacks need not be deleted.
+    // Only a cluster divides its storage into shards. `stored_topic` finds both live and restorable topics.
     let is_cluster = image.data_shards > 0;
     if is_cluster { image.deleted_topics.contains(&topic) } else { image.stored_topic(topic).is_none() }
 }
@@ -261,6 +261,7 @@ impl GroupCoordinator {
         offsets: Vec<MirroredOffset>,
     ) -> Result<bool, ResponseError> {
         check_group_id(id)?;
+        // Mirrors have lower limits than clients, so that another cluster cannot crowd out local groups.
         if self.runtime.partitions.find(id)?.is_none()
             && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS
         {

@@ -72,7 +72,8 @@ pub(in crate::group) struct StoredState {
     pub(super) leader_epoch: i32,
     /// When a leader or an administrator has last changed the snapshot (milliseconds since 1970). 0 if none has.
     pub(super) changed_ms: i64,
-    /// `None` until the leader has applied `share.auto.offset.reset`.
+    /// The start offset, and the delivery progress of the records after it. `None` until the leader has applied
+    /// `share.auto.offset.reset`.
     pub(super) snapshot: Option<Snapshot>,
 }
 

@@ -1,6 +1,5 @@
-//! The sticky assignor. The members' numbers of active tasks differ by at most one. Within that, a task stays with its
-//! member, or goes to one with its standby, or to the process with its newest state on disk.
-//! The copies of a task are in different processes, and if possible racks.
+//! Assigns the tasks of a streams group. It balances the active tasks, moves as little state as it can, and puts a
+//! task's standbys into other processes, and if possible other racks.
 //!
 //! A *copy* of a task is the active task or one of its standbys. A *process* is an instance of the application, whose
 //! members share its disk. A member's *load* is its number of copies. Members and processes are identified by indexes.
@@ -14,8 +13,8 @@
 //! 4. Standbys go to members that had a copy, or whose process has the state on disk.
 //! 5. The missing standbys go to the processes whose racks differ most from those of the task's other copies.
 //!
-//! Steps 1, 2 and 4 avoid moving state, as far as the [`Quota`] allows. For example, A runs tasks 0 to 3 when B joins.
-//! Each may have two, so step 1 leaves tasks 0 and 1 with A, and step 3 gives tasks 2 and 3 to B.
+//! A member gets a task for its state only within its [`Quota`], an even share of the load. For example, A runs tasks
+//! 0 to 3 when B joins. Each may have two, so A keeps tasks 0 and 1, and B gets tasks 2 and 3.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -152,7 +151,7 @@ fn stored_copies<'a>(members: &[MemberSpec<'a>]) -> BTreeMap<(&'a str, i32), Vec
     by_task
 }
 
-/// Steps 1 to 3.
+/// Gives each task its active copy. The members' loads then differ by at most one.
 fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
     let mut quota = Quota::new(tasks.len(), &loads.of_members);
     assign_to_previous_members(tasks, loads, &mut quota);
@@ -160,7 +159,7 @@ fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
     assign_to_least_loaded(tasks, loads);
 }
 
-/// Step 1: leaves each task with the member that runs it, or else gives it to one that has its standby.
+/// Leaves each task with the member that runs it, or else gives it to one that has its standby.
 fn assign_to_previous_members(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
     for role in [Role::Active, Role::Standby] {
         for task in tasks.iter_mut().filter(|task| task.is_unassigned()) {
@@ -181,7 +180,7 @@ enum AcceptedState {
     Any,
 }
 
-/// Step 2: gives unassigned tasks to processes that have their state on disk.
+/// Gives unassigned tasks to processes that have their state on disk.
 fn assign_to_stored_state(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
     // The first round considers only the newest copies, so that an outdated one does not take their place.
     for accepted_state in [AcceptedState::Newest, AcceptedState::Any] {
@@ -225,7 +224,7 @@ struct Candidate {
     member: MemberIndex,
 }
 
-/// Step 3: assigns the remaining tasks, one subtopology after the other, so that each subtopology is spread over the members.
+/// Assigns the remaining tasks, one subtopology after the other, so that each subtopology is spread over the members.
 fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
     let mut unassigned_tasks: Vec<_> = tasks.iter_mut().filter(|task| task.is_unassigned()).collect();
     unassigned_tasks.sort_by_key(|task| &task.subtopology.id);
@@ -246,13 +245,12 @@ fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
     }
 }
 
-/// Steps 4 and 5.
 fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
     assign_standbys_to_members_with_state(tasks, loads);
     assign_missing_standbys(tasks, loads);
 }
 
-/// Step 4: gives standbys to the members that already have a task's state, unless another process would spread the copies better.
+/// Gives standbys to the members that already have a task's state, unless another process would spread the copies better.
 fn assign_standbys_to_members_with_state(tasks: &mut [Task], loads: &mut Loads) {
     let process_count = loads.processes.len();
     let copy_count = tasks.iter().map(|task| task.wanted_copies(process_count)).sum();
@@ -277,7 +275,7 @@ fn assign_standbys_to_members_with_state(tasks: &mut [Task], loads: &mut Loads) 
     }
 }
 
-/// Step 5: gives each copy that is still missing to the least loaded member of the best process.
+/// Gives each copy that is still missing to the least loaded member of the best process.
 fn assign_missing_standbys(tasks: &mut [Task], loads: &mut Loads) {
     let process_count = loads.processes.len();
     for task in tasks {

@@ -219,6 +219,7 @@ fn check_join(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str
 
 impl StreamsGroup {
     /// Handles a heartbeat. The caller rolls back after an error.
+    /// `image` is a snapshot of the cluster metadata, and `room` checks the memory limit that all groups share.
     pub(super) fn heartbeat(
         &mut self,
         heartbeat: &StreamsHeartbeat,
@@ -263,7 +264,6 @@ impl StreamsGroup {
         self.check_group_size(id, instance)?;
         self.store_first_epochs_if_new();
 
-        // Step 1: the topology and the metadata.
         // `old_member` is a copy from before this heartbeat, or `None` for a new member. This call also checks the member's epoch.
         let old_member = self.find_or_replace_member(id, instance, request.member_epoch, owned_tasks.as_ref())?;
         if let Some(topology) = &heartbeat.topology {
@@ -277,16 +277,15 @@ impl StreamsGroup {
         let effect = self.store_metadata(id, heartbeat, old_metadata)?;
         self.note_task_offsets(id, heartbeat, room);
 
-        // Step 2: the group epoch. It also rises if topics or the assignor's configs have changed.
+        // The group epoch also rises if topics or the assignor's configs have changed.
         let members_changed = effect == MetadataEffect::NeedsRebalance;
         self.update_epoch(members_changed, image);
 
-        // Step 3: the target assignment.
         if self.is_task_assignment_due(now) {
             self.update_target_assignment(&config, now);
         }
 
-        // Step 4: `keep_member` moves the member's tasks towards its target, and renews its session.
+        // Move the member's tasks towards its target, and renew its session.
         let current = self.keep_member(id, owned_tasks.as_ref(), image, now)?;
 
         let tasks_changed = old_member.is_none_or(|old_member| old_member.current.assigned != current.assigned);
@@ -417,6 +416,7 @@ impl StreamsGroup {
         tasks
     }
 
+    /// Remembers how far the member's task states have got in their changelogs. The assignor prefers the newest state.
     fn note_task_offsets(&mut self, id: &Arc<str>, heartbeat: &StreamsHeartbeat, room: MemoryRoom<'_>) {
         if heartbeat.is_joining() {
             // The member may have replaced a static one, whose offsets are no longer needed.

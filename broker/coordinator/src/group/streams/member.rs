@@ -113,6 +113,7 @@ impl Metadata for MemberMetadata {
         None
     }
 
+    /// Approximate memory: all strings, and a fixed overhead for each tag.
     fn bytes(&self) -> usize {
         self.texts().map(|text| text.len()).sum::<usize>() + TOPOLOGY_ITEM_BYTES * self.tags.len()
     }

@@ -1,8 +1,11 @@
-//! Groups of Kafka Streams (KIP-1071): [modern](super::modern) groups whose members run the tasks of one topology. A task
-//! is one partition of a subtopology's input topics. The rules are those of Kafka's `GroupMetadataManager`.
+//! Groups of Kafka Streams (KIP-1071), whose members run the tasks of one topology. A task is one partition of a
+//! subtopology's input topics. The rules are those of Kafka's `GroupMetadataManager`.
 //!
 //! A task has one *active* copy, and may have *standby* copies that only keep its state up to date. A *process* is an instance
 //! of the application, and each of its threads is a member.
+//!
+//! `ModernGroup` has the code that is shared with consumer groups. The *catalog* is the cluster metadata, and an `image`
+//! is one version of it.
 
 mod assignor;
 mod coordinator;
@@ -51,8 +54,8 @@ pub(super) struct StreamsProtocol {
     shutdown_by: Option<Arc<str>>,
     /// Number of members with an endpoint for interactive queries.
     endpoints: usize,
-    /// The base of [`StreamsGroup::endpoint_epoch`]. It is taken from the clock, so that after each load the members see a new
-    /// epoch and are sent the endpoints again.
+    /// Members are sent the endpoints whenever the *endpoint epoch* changes. This is its first value. It is taken from the
+    /// clock, so that they are sent again after the group is loaded from the log.
     first_endpoint_epoch: u32,
     /// The changelog offsets that the members' task states have reached.
     task_offsets: TaskOffsets,

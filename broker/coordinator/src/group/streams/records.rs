@@ -160,6 +160,7 @@ fn read_tag(reader: &mut RecordReader) -> Result<(Arc<str>, Arc<str>), RecordErr
 /// `current` supplies the epochs in which the member got the tasks. A target assignment has no such epochs.
 fn put_tasks(value: &mut RecordWriter, tasks: &Tasks, current: Option<&CurrentAssignment<TaskKey>>) {
     for role in [Role::Active, Role::Standby] {
+        // For tasks, `topics()` yields each subtopology and role with its partitions.
         let subtopologies: Vec<_> = tasks.topics().filter(|(key, _)| key.role == role).collect();
         value.put_array_len(subtopologies.len());
         for (key, partitions) in subtopologies {

@@ -10,8 +10,8 @@
 //! 3. Each changelog gets one partition for each task of its subtopology.
 //!
 //! For example, subtopology A reads `orders` (6 partitions) and writes the repartition topic `by-user`. Subtopology B joins
-//! `by-user` with `users` (4 partitions). Step 1 gives `by-user` 6 partitions, and step 2 corrects that to 4. So B has
-//! 4 tasks, and step 3 gives each of its changelogs 4 partitions.
+//! `by-user` with `users` (4 partitions). `by-user` first gets 6 partitions, which the join corrects to 4. So B has
+//! 4 tasks, and each of its changelogs has 4 partitions.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
 
@@ -64,14 +64,14 @@ impl ConfiguredTopics {
         }
     }
 
-    /// Takes the three steps of the module's comment. Fails if a source topic is missing, or if partition counts conflict.
+    /// Derives all partition counts from the topics in `image`, the cluster metadata. Fails if a source topic is missing,
+    /// or if counts conflict.
     fn derive(topology: &StoredTopology, image: &CatalogImage) -> Result<Self, Status> {
         let missing_sources = source_topics(topology).filter(|name| image.topic(name).is_none());
         if let Some(names) = summary(missing_sources) {
             return Err(StreamsStatus::MissingSourceTopics.with(format!("Source topics {names} are missing.")));
         }
 
-        // Step 1: the counts of repartition and source topics.
         let mut counts = repartition_counts(topology.subtopologies(), |name| existing_count(image, name).unwrap_or(0));
         for name in source_topics(topology) {
             if let Some(count) = existing_count(image, name) {
@@ -79,14 +79,13 @@ impl ConfiguredTopics {
             }
         }
 
-        // Step 2: equal counts for joined topics.
+        // Joined topics need equal counts.
         for subtopology in topology.subtopologies() {
             for group in &subtopology.copartition_groups {
                 copartition(subtopology, group, &mut counts, image)?;
             }
         }
 
-        // Step 3: the counts of changelogs.
         add_changelog_counts(topology, &mut counts);
 
         let missing = missing_internal_topics(topology, &counts, image)?;
