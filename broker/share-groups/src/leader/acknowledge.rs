@@ -5,6 +5,8 @@
 //!
 //! A partition's *state* says which of its records the group's members hold or have finished. The leader's copy in memory is the
 //! *live* state, and the group's coordinator stores the durable one.
+//!
+//! A *lease* is this broker's time-limited right to serve a partition. `leases` has those that were confirmed for the request.
 
 use std::sync::Arc;
 
@@ -80,10 +82,11 @@ fn apply_to_partition(
     }
 
     let live = session.group.partition(id).ok_or_else(|| no_state_error(broker, topic, id.index))?;
-    // This fails unless the log is open, and this broker has its lease: the time-limited right to serve it.
+    // This fails unless the log is open, and this broker has its lease.
     live.log.check(broker, leases)?;
 
     let now = Instant::now().into_std();
+    // Records are locked under this name, which combines the member id and the principal.
     let member = session.holder();
     let Some(result) = live.change(|state, config| state.acknowledge(member, batches, config, now)) else {
         // The state is closed, or not loaded yet.

@@ -1,8 +1,10 @@
 //! *Attaches* the new partitions of a session: connects them with their delivery states, so that they can deliver records.
 //!
-//! A state is *live* while this broker has it in memory. If it is not, it is loaded from the coordinator. A live state is
-//! checked against the coordinator, because the group's offsets may have been reset while an earlier session kept it live.
-//! If they were, the live state is *outdated*: it is closed, and a new one is loaded.
+//! A *delivery state* says which records the group's members hold or have finished. It is *live* while this broker has it in
+//! memory, and is loaded from the coordinator otherwise. A live state is *outdated* if the group's offsets were reset since it
+//! was loaded. It is then closed, and a new one is loaded.
+//!
+//! `leases` are this broker's time-limited rights to serve partitions, as confirmed for the request.
 
 use std::sync::Arc;
 
@@ -60,6 +62,7 @@ async fn attach_once(
 ) -> Vec<PartitionId> {
     let partitions = subscribe(broker, access, leases, session, ids, results);
     for live in &partitions {
+        // The coordinator is asked in the background whether the state is outdated. The answer is awaited below.
         live.request_check();
     }
 
@@ -114,7 +117,7 @@ fn subscribe(
         let result = readable_topic(access, id).and_then(|topic| {
             session.group.subscribe(broker, leases, topic, id.index, &session.queue).map_err(ShareError::from)
         });
-        // The partition has no slot if the session has ended, or has dropped the partition meanwhile.
+        // A slot is the session's entry for a partition. It is gone if the session has ended or has dropped the partition.
         match result {
             Ok(subscription) => {
                 if let Some(slot) = session.state.lock().slots.get_mut(&id) {
@@ -199,7 +202,7 @@ fn error_for_refusal(refusal: ResponseError) -> ShareError {
     }
 }
 
-/// Makes a loaded state live. Without a stored snapshot, the group's offset reset decides where it starts.
+/// Makes a loaded state live. If the coordinator had none stored (no `snapshot`), the group's offset reset decides where it starts.
 async fn install(
     broker: &dyn Broker,
     leases: &ConfirmedLeases,

@@ -1,15 +1,14 @@
-//! Acquires records for a ShareFetch, and waits for them as long as the client allows. As in Fetch, responses refer to
-//! records in files, and no read waits for a bucket.
+//! Acquires records for a ShareFetch, and waits for them as long as the client allows.
 //!
-//! To *visit* a partition is to read its log and acquire records from it. A fetch visits the partitions in its session's
-//! ready queue. If they have nothing, it *parks*: it sleeps until a partition is added to the queue. New records wake only
-//! one parked fetch, so a fetch that does not take them has to wake the next one.
+//! A fetch first *attaches* its session's new partitions: it connects each with its *live* state, which says in memory which
+//! records the group's members hold or have finished. Then it runs *rounds*. A round *visits* the partitions that may have records,
+//! which are in the session's queue: it reads their logs and acquires records.
 //!
-//! A partition can be visited only once it is *attached*: connected with its *live* state, the group's delivery state in memory.
-//! A partition is *cold* if its next records are only in the bucket. The fetch starts to load them, and is woken when they arrive.
+//! If they have nothing, the fetch *parks*: it sleeps until a partition is added to the queue. New records wake only one parked
+//! fetch, so a fetch that does not take them has to wake the next one.
 //!
-//! So a fetch first attaches the new partitions, and then runs *rounds*. Each round visits the ready partitions, sorts them by
-//! their [`VisitOutcome`], and chooses the [`NextStep`].
+//! A partition is *cold* if its next records are only in object storage. No read waits for them: the fetch starts to load them,
+//! and is woken when they arrive.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -148,6 +147,7 @@ pub struct ShareFetch<'a> {
     broker: &'a Arc<dyn Broker>,
     is_throttled: &'a (dyn Fn() -> bool + Sync),
     access: &'a Access,
+    /// This broker's time-limited rights to serve partitions, as confirmed for the request.
     leases: &'a ConfirmedLeases,
     session: &'a ShareSession,
     limits: FetchLimits,
@@ -194,7 +194,7 @@ impl<'a> ShareFetch<'a> {
         outcomes: &'a mut Outcomes,
     ) -> Self {
         let mut state = session.state.lock();
-        // After a change of the catalog all partitions are visited: topics, ACLs or the group's configs may have changed.
+        // After a change of the catalog (topics, ACLs and configs), all partitions are visited. `slots` has an entry for each.
         let is_outdated = state.catalog_version != access.image().version;
         state.catalog_version = access.image().version;
         let ready = if is_outdated { state.slots.keys().copied().collect() } else { VecDeque::new() };
@@ -386,7 +386,7 @@ impl<'a> ShareFetch<'a> {
         self.limits.max_records > 0 && self.limits.max_bytes > 0
     }
 
-    /// Fails unless the partition's log is open, and this broker has its *lease*, the time-limited right to serve it.
+    /// Fails unless the partition's log is open, and this broker still has the right to serve it.
     fn check_leadership(&self, live: &LivePartition) -> Result<(), LogError> {
         live.log.check(self.broker.as_ref(), self.leases)
     }
@@ -408,7 +408,7 @@ impl<'a> ShareFetch<'a> {
     /// Finds out how many of `missing_bytes` a partition has, without acquiring records.
     async fn measure(&self, live: &Arc<LivePartition>, missing_bytes: usize, rules: &GroupRules) -> Contribution {
         let queue = &self.session.queue;
-        // Asking for one record is enough, because only the first offset is needed.
+        // `supply` finds the offsets to read next. Only the first is needed, so it is asked for one record.
         let from = match live.supply(queue, 1, rules) {
             Supply::Records(offsets) => offsets.start,
             Supply::Nothing if self.check_leadership(live).is_ok() => return Contribution::Bytes(0),
@@ -444,6 +444,7 @@ impl<'a> ShareFetch<'a> {
         readable_topic(self.access, id)?;
 
         for attempt in 0..SHARE_READS_PER_VISIT {
+            // This finds the offsets to read. If there are none, it arranges that new records wake the session.
             let mut offsets = match live.supply(queue, self.limits.max_records as u64, rules) {
                 Supply::Records(offsets) => offsets,
                 Supply::Closed => return Ok(VisitOutcome::Closed),
@@ -511,6 +512,7 @@ impl<'a> ShareFetch<'a> {
         let batches = batch_offsets(list);
         let read = LogRead { offsets: from..list.next_offset, batches: &batches };
         let FetchLimits { mode, max_records, batch_size, .. } = self.limits;
+        // `holder` is the name under which the session locks records.
         let request = AcquireRequest { member: self.session.holder(), mode, max_records, batch_size };
 
         let now = Instant::now().into_std();

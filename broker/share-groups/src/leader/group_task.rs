@@ -4,6 +4,7 @@
 //! - *Expiry:* it ends the record locks and redelivery delays whose time is over.
 //! - *Checks:* it periodically asks the coordinator whether the stored states were reset or deleted.
 //!
+//! A partition's *delivery state* says which records the members hold or have finished. A `LivePartition` has it in memory.
 //! A write that fails is repeated with the newest state, so that members keep their records while the coordinator moves.
 
 use std::pin::pin;
@@ -25,7 +26,7 @@ use crate::limits::{
 };
 use crate::state::Snapshot;
 
-/// The approximate bytes that a partition adds to a write, besides its snapshot.
+/// The approximate bytes that a partition adds to a write, besides its encoded state.
 const WRITE_OVERHEAD_BYTES: usize = 100;
 
 /// A partition in a write.
@@ -169,6 +170,7 @@ impl GroupTask {
         while bytes < SHARE_WRITE_BYTES
             && let Some(live) = self.group.next_due()
         {
+            // This also starts to write the partition's dead letters, if any are due.
             match live.take_work(&self.broker) {
                 Some(entry) => {
                     bytes += WRITE_OVERHEAD_BYTES + entry.snapshot.as_ref().map_or(0, Snapshot::encoded_len);

@@ -1,4 +1,5 @@
-//! The delivery state of one partition in one share group while it is in memory, and the sessions that wait for its records.
+//! The *delivery state* of one partition in one share group: which records the members hold or have finished. It is *live*
+//! while it is in memory.
 //!
 //! The state is stored with the group's coordinator. A *check* asks the coordinator whether the stored state was reset or
 //! deleted. Each change and each check gets a sequence number. A write carries the whole state, so its success confirms
@@ -7,8 +8,8 @@
 //! A partition does not write by itself. It puts itself on the *agenda*, the work queue of the group's task, which then calls
 //! [`LivePartition::take_work`] and [`LivePartition::finish_write`].
 //!
-//! Sessions *subscribe* to the partition, and are identified by their ready queues. A session whose fetch finds no records *waits*.
-//! When there are records again, the partition adds itself to the queues of waiting sessions, until that wakes a sleeping fetch.
+//! Sessions *subscribe* to the partition. Each is identified by its *ready queue*, the partitions in which its fetches look for
+//! records. A session that finds none *waits*, until the partition has records again and adds itself to the queue.
 //!
 //! A record that was rejected or has reached the delivery limit may need a *dead letter*, a record about it in another topic.
 //! A separate task writes these letters, and then finishes the failed records.
@@ -469,6 +470,7 @@ impl LivePartition {
         let Phase::Loaded(loaded) = &mut inner.phase else { return None };
 
         if loaded.has_new_dead_letters() {
+            // `essential` reports a panic of the task, which ends the process.
             let task = tokio::spawn(essential("dead letters", self.clone().archive(broker.clone())));
             loaded.dead_letters = Some(AbortOnDropHandle::new(task));
         }

@@ -1,14 +1,16 @@
 //! Share groups at the leader of a partition: which member holds which record.
 //!
+//! That is the partition's *state*. The group's coordinator stores it, and the leader's copy in memory is the *live* state.
+//!
 //! 1. A ShareFetch opens a [session](sessions), which subscribes to the [live state](live) of each of its partitions. The
 //!    first subscriber [loads](attach) it from the group's coordinator.
-//! 2. The fetch visits the partitions that are [ready], reads their logs and [acquires](fetch) records. Without any it waits,
+//! 2. The fetch reads the partitions that may have records (the [ready] queue), and [acquires](fetch) some. Without any it waits,
 //!    until a [watched log](watched_log) grows or records are released.
 //! 3. An [acknowledgement](mod@acknowledge) changes the live state at once. The [group's task](group_task) stores the changed
 //!    states with the coordinator, and then the acknowledgement is confirmed, if this broker still leads the partition.
 //!
 //! Locks are taken in this order, and none is held across I/O: the table of sessions, a session, the table of groups, a group's
-//! partitions, the table of logs, a log's partitions, a live partition, and last a ready queue or a group's agenda.
+//! partitions, the table of logs, a log's partitions, a live partition, and last a ready queue or a group's work queue (`agenda`).
 
 mod acknowledge;
 mod attach;

@@ -3,7 +3,7 @@
 //! A session belongs to the principal that opened it, and ends with the connection on which that happened.
 //!
 //! Each partition of a session has a [`Slot`]. The partition is *attached*, and can deliver records, once the slot has subscribed
-//! to the partition's delivery state and the coordinator has confirmed that state.
+//! to its *delivery state* (which records the members hold or have finished), and the coordinator has confirmed that state.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -116,6 +116,7 @@ pub struct ShareSession {
     key: SessionKey,
     connection: ConnectionId,
     pub group: Arc<LiveGroup>,
+    /// The partitions that may have records. A fetch waits on this queue.
     pub(super) queue: Arc<ReadyQueue>,
     pub(super) state: Mutex<SessionState>,
 }
@@ -123,11 +124,11 @@ pub struct ShareSession {
 #[derive(Default)]
 pub(super) struct SessionState {
     next_epoch: i32,
-    /// `None` once the session has ended.
+    /// The session's share of the broker's limits. `None` once the session has ended.
     holdings: Option<SessionHoldings>,
     /// Whether any fetch of this session has returned records.
     pub(super) has_delivered: bool,
-    /// The version of the catalog with which all partitions were last visited.
+    /// The version of the cluster's metadata at which a fetch last looked at all partitions.
     pub(super) catalog_version: u64,
     pub(super) slots: HashMap<PartitionId, Slot>,
     /// Partitions that are new or have had an error. They deliver once their state is loaded or checked.
@@ -181,6 +182,7 @@ impl ShareSession {
             return;
         }
 
+        // The group's current configs decide whether released records are delivered again, and when.
         self.group.refresh_rules(broker);
         let now = Instant::now().into_std();
         for live in self.group.partitions() {

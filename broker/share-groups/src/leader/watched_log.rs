@@ -3,6 +3,8 @@
 //! A log's *readers* are the groups' delivery states of the partition ([`LivePartition`]). One task for each log wakes them when
 //! records arrive, and closes them when the partition fails, is closed, or gets another leader epoch. It also ends when no reader
 //! is left.
+//!
+//! A *lease* is this broker's time-limited right to serve a partition.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -25,7 +27,7 @@ const ANY_LEADER_EPOCH: i32 = -1;
 
 /// A partition in one leader epoch.
 pub(super) struct WatchedLog {
-    /// The topic as it was when the partition was looked up. It names the shard whose lease counts.
+    /// The topic as it was when the partition was looked up. It determines which lease covers the partition.
     pub(super) topic: Arc<Topic>,
     pub(super) partition: Arc<Partition>,
     pub(super) leader_epoch: i32,
@@ -62,6 +64,7 @@ impl WatchedLog {
             _ => {
                 let log = Arc::new(new_log);
                 logs.insert(log.partition.id(), log.clone());
+                // `essential` reports a panic of the task, which ends the process.
                 tokio::spawn(essential("share partition", log.clone().run(broker.clone(), changes)));
                 log
             }
@@ -76,8 +79,8 @@ impl WatchedLog {
         Arc::ptr_eq(&self.partition, &other.partition) && self.leader_epoch == other.leader_epoch
     }
 
-    /// Fails unless the partition is still open in the same leader epoch, and this broker has its *lease*, the time-limited
-    /// right to serve it. With `ConfirmedLeases::NONE`, only a lease that is valid now counts.
+    /// Fails unless the partition is still open in the same leader epoch, and this broker has its lease. `leases` has those that
+    /// were confirmed for a request. With `ConfirmedLeases::NONE`, only a lease that is valid now counts.
     pub(super) fn check(&self, broker: &dyn Broker, leases: &ConfirmedLeases) -> Result<(), LogError> {
         self.check_open()?;
         broker.check_lease(&self.topic, self.partition.id().index, leases)

@@ -4,8 +4,10 @@
 //! are delivered in ever smaller *pieces*, so that one bad record does not use up the deliveries of its neighbors.
 //!
 //! The *window* has the offsets from the start offset to the last delivered one, as *spans* of neighbors in the same state.
-//! Offsets after the window are *new*. Three limits end an acquisition: the request's `max_records`, the *lock limit* for new
-//! records, and the size of a piece. It may *overshoot* the first two to reach the end of a batch.
+//! Offsets after the window are *new*. A *finished* offset is never delivered again.
+//!
+//! Three limits end an acquisition: the request's `max_records`, the *lock limit* (how far beyond the start offset new records are
+//! delivered), and the size of a piece. It may *overshoot* the first two to reach the end of a batch.
 //!
 //! For example, the window has 10..12 (available again) and 12..15 (held by another member). A read finds a batch at 10..15, a
 //! transaction marker at 15, and a batch at 16..30. With `max_records` 5, the plan has three steps:
@@ -118,6 +120,7 @@ impl SharePartition {
         for PlannedStep { offsets, step } in steps {
             let delivery = match step {
                 Step::Skip => {
+                    // Unlike locks, finished offsets have to be stored.
                     self.is_changed = true;
                     Delivery::FINISHED
                 }

@@ -45,8 +45,7 @@ impl Ballast {
 
     /// Grows the file to its full size, if the volume has twice that much free space.
     ///
-    /// A store whose reserve is smaller than the ballast keeps no ballast, because client records could take the
-    /// released space.
+    /// No ballast is kept if `reserve_bytes` is below its size, because client records could take the released space.
     pub(super) fn fill(&self) {
         let mut len = self.len.lock();
         if *len >= BALLAST_BYTES || self.reserve_bytes < BALLAST_BYTES {

@@ -4,16 +4,13 @@
 //! there. The same file has the log start offset, and the *state entries* that the layer above stores, such as its
 //! producers' state. A *trim* advances the log start offset, and deletes the segments below it.
 //!
-//! Everything here blocks, and runs under the partition's `structure` lock. A [`LocalPartition`] is the *handle* of one
-//! opening of a partition. All handles of a partition share that lock, so an old handle cannot change files while a new
-//! one is opened.
+//! Each update of that file moves the checkpoint to the *synced end* (`synced`), up to which the segment files are
+//! synced. Such a [`LogPosition`] has an `offset`, its segment's first offset (`base`), and a byte in that segment.
 //!
-//! Each update of the `state` file goes through [`LocalPartition::update_state_locked`], and also moves the checkpoint
-//! to the *synced end*: the position up to which the segment files are synced.
+//! A [`LocalPartition`] is the *handle* of an open partition. Its `view` has the segments that readers see, and `stored`
+//! remembers what was last written to the files. A *failed* handle refuses all changes.
 //!
-//! A [`LogPosition`] has an `offset`, the first offset (`base`) of its segment, and the byte (`position`) in that
-//! segment. Of the handle's fields, `synced` has the synced end, `view` has the segments that readers see, and `stored`
-//! remembers what was last written to the `state` and `active-index` files.
+//! Everything here blocks, and holds the `structure` lock, which the old and new handles of a partition share.
 
 use std::io;
 use std::path::Path;
@@ -45,6 +42,7 @@ pub(super) fn read_state(fs: &dyn FileSystem, folder: &Path) -> Result<Partition
         Ok(Some(bytes)) => PartitionState::decode(&bytes).ok_or_else(|| damaged("unknown layout".into())),
         Ok(None) => Err(damaged("the file is missing".into())),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(damaged(error.to_string())),
+        // Too many files are open, so the file itself may be fine.
         Err(error) if are_exhausted(&error) => Err(rejected(format_args!("{}: {error}", path.display()))),
         Err(error) => Err(unknown(format_args!("{}: {error}", path.display()))),
     }

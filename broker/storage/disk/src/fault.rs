@@ -5,8 +5,8 @@
 //! content too. A power failure keeps a random part of the pending changes, and loses the others.
 //!
 //! [`FaultFs::cut_power_after`] only makes changes fail. Pending ones may be lost at a [`FaultFs::crash`], whereas
-//! [`FaultFs::kill`] keeps them. A crash or a kill begins a new *generation*: files and file systems that were opened
-//! in an earlier one no longer work.
+//! [`FaultFs::kill`] keeps them. A crash or a kill begins a new *generation*: the *handles* (open files and file
+//! systems) of an earlier one no longer work.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -101,6 +101,7 @@ struct FileContent {
 
 #[derive(Clone)]
 enum FileChange {
+    /// These bytes are written at this position.
     Write(u64, Vec<u8>),
     Len(u64),
 }

@@ -4,19 +4,19 @@
 //! all queued partitions, and appends that arrive meanwhile wait for the next round. A round has these steps:
 //!
 //! 1. Take each partition's [`FlushWork`], which includes the current end of its log.
-//! 2. Copy small appends to the write-ahead log, with one write for all partitions.
+//! 2. Copy small appends to the write-ahead log, a file that all partitions share, with one write.
 //! 3. Sync the files of the other partitions: in parallel if they are few, or else with one sync of the whole volume.
 //!
-//! As soon as a partition's bytes are durable, its *durable end* advances to the end that step 1 took, and producers
-//! are answered. That end has to be taken before the flush starts, because the flush may miss later appends.
+//! A partition's *durable end*, up to which producers are answered, then advances to the end that was taken before the
+//! flush. The flush may have missed later appends. After an error, the partition *fails*: it refuses further changes.
 //!
 //! # Threads
 //!
 //! - The *flusher thread* runs rounds when they are due.
 //! - If rounds are brief, a producer's async worker runs the round itself (*inline*), because the hand-over to the
-//!   flusher thread and back would take as long. [`super::worker_calls`] keeps other requests going if that worker
-//!   stalls.
-//! - The *checkpoint thread* writes index files and a checkpoint for partitions that have closed a segment.
+//!   flusher thread and back would take as long.
+//! - The *checkpoint thread* writes index files for closed segments, and a *checkpoint*: the position from which
+//!   recovery scans the log.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -64,8 +64,8 @@ pub(super) enum FlushUrgency {
     Background,
     /// Within [`SOON_DELAY`].
     Soon,
-    /// At once, and by a sync of the partition's own files instead of the write-ahead log. A trim or a checkpoint waits
-    /// for this.
+    /// At once, and by a sync of the partition's own files instead of the write-ahead log. Checkpoints and the deletion of
+    /// old records wait for this.
     Files,
 }
 
@@ -241,6 +241,7 @@ impl Flusher {
         let partitions = std::mem::take(&mut queue.dirty);
         queue.begin_round();
         drop(queue);
+        // `worker_calls` keeps other requests going if the disk stalls this async worker.
         shared.worker_calls.call(|| self.run_round(shared, &partitions));
         self.end_round();
     }
@@ -344,7 +345,7 @@ impl Flusher {
         None
     }
 
-    /// Runs the three steps of a round.
+    /// Makes the appends of these partitions durable, through the write-ahead log or by syncing their files.
     fn flush(&self, shared: &StoreContext, partitions: &[Arc<LocalPartition>]) {
         let flushes = partitions
             .iter()

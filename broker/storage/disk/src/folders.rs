@@ -6,6 +6,9 @@
 //!
 //! In this file, `data` is the path of the data folder, and a *handle* is the [`LocalPartition`] of one opening.
 //! Whoever changes a partition's files, other than by appending, holds the lock [`PartitionEntry::structure`].
+//!
+//! The *write-ahead log* (`wal`) has durable copies of appends that are not yet synced in the partitions' files. To
+//! *replay* it is to write them to those files.
 
 use std::io;
 use std::path::Path;
@@ -197,6 +200,7 @@ fn remove_temporary_folders(fs: &dyn FileSystem, data: &Path) -> io::Result<()> 
 }
 
 pub(super) fn remove_folder(fs: &dyn FileSystem, folder: &Path) -> io::Result<()> {
+    // The listing is retried for a moment if too many files are open.
     for name in retry_while_exhausted(|| fs.read_dir(folder))? {
         fs.remove_file(&folder.join(name))?;
     }
@@ -283,7 +287,7 @@ impl StoreContext {
     }
 }
 
-/// Opens a partition: fences its previous handle, assigns a new leader epoch, and recovers its files.
+/// Opens a partition: stops writes through its previous handle, assigns a new leader epoch, and recovers its files.
 pub(super) fn open_partition(
     id: PartitionId,
     shared: Arc<StoreContext>,
@@ -321,6 +325,7 @@ pub(super) fn open_partition(
         state: state.entries,
         state_end: state.state_end,
     };
+    // `segment.ms` counts from this time.
     let first_append = first_append_ms(&recovered_log.active, shared.clock.now_ms());
     let handle = LocalPartition::new(id, shared, entry.clone(), folder, options, recovered_log, first_append);
     entry.opened.lock().handle = Some(handle.clone());

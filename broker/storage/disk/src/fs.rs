@@ -206,6 +206,7 @@ impl Volume for RealVolume {
 
     fn space(&self) -> io::Result<StorageSpace> {
         let stat = rustix::fs::fstatvfs(&self.folder)?;
+        // `f_bavail` counts the blocks that are free for users other than root, and `f_frsize` is their size.
         Ok(StorageSpace { free: stat.f_bavail * stat.f_frsize, total: stat.f_blocks * stat.f_frsize })
     }
 
@@ -214,6 +215,7 @@ impl Volume for RealVolume {
     }
 }
 
+/// `StoredFile` is a `File` that is included in the broker's count of open file descriptors.
 struct RealFile(Arc<StoredFile>);
 
 impl RealFile {

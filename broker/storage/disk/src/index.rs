@@ -55,6 +55,7 @@ pub(super) struct EncodedIndex {
 /// The indexes of a segment in memory.
 #[derive(Clone, Debug)]
 pub(super) struct SegmentIndex {
+    /// The segment's base offset.
     base: Offset,
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
@@ -166,6 +167,7 @@ impl SegmentIndex {
 }
 
 fn offset_entry(bytes: &[u8]) -> OffsetEntry {
+    // An entry has two numbers of four bytes each.
     let word = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes of an entry"));
     OffsetEntry { relative: word(0), position: word(4) }
 }

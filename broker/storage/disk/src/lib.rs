@@ -11,13 +11,15 @@
 //!     <base offset>.index      sparse offset index of a closed segment; can be rebuilt
 //!     <base offset>.timeindex  sparse time index of a closed segment; can be rebuilt
 //!     <base offset>.<end>.cut  the bytes that recovery cut from the end
-//!     state                    log start, checkpoint, and the caller's state
-//! <data>/strays/               partitions that the catalog does not know
+//!     state                    log start, checkpoint (where recovery starts), and the caller's state
+//! <data>/strays/               partitions that were "set aside": the cluster's metadata does not know them
 //! <data>/scrub                 progress of the check of closed segments; can be deleted
 //! ```
 //!
 //! [`LocalStore`] creates, opens and deletes partitions. Each opening recovers the partition's files, and returns a new
 //! *handle* for appends and reads. The previous handle of that partition stops working.
+//!
+//! Of the errors, `rejected` means that nothing was written, and `unknown` that something may have been.
 
 mod ballast;
 mod batch;
@@ -149,6 +151,7 @@ struct StoreContext {
 struct PartitionEntry {
     /// This lock is held while the partition's files are changed, except by appends.
     structure: Mutex<()>,
+    /// `AppendLock` is a mutex whose waiters do not hold up other async tasks for long.
     opened: AppendLock<LastOpening>,
 }
 
@@ -175,6 +178,7 @@ pub struct LocalStore {
     shared: Arc<StoreContext>,
     table: Arc<PartitionTable>,
     threads: Mutex<Vec<thread::JoinHandle<()>>>,
+    /// Checks closed segments for damage in the background.
     scrubber: OnceLock<Arc<Scrubber>>,
 }
 
@@ -232,7 +236,7 @@ impl LocalStore {
             _ => failed(error),
         })?;
 
-        // Preparing the folder writes files. On a full volume, the ballast lends the space for them.
+        // Preparing the folder writes files. On a full volume, the ballast file is shortened to make room for them.
         let ballast = Ballast::new(fs.clone(), volume.clone(), &path, reserve_bytes);
         ballast.make_room();
         let PreparedFolder { started_clean, leader_epoch } =
@@ -335,6 +339,7 @@ fn start_thread(
     run: fn(&StoreContext),
 ) -> io::Result<thread::JoinHandle<()>> {
     let shared = shared.clone();
+    // `run_essential` reports a panic of the thread, which ends the process.
     thread::Builder::new().name(name.into()).spawn(move || run_essential(name, || run(&shared)))
 }
 

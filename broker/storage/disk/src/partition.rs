@@ -7,9 +7,10 @@
 //! An appended batch passes three ends, each of which is the offset after a last record:
 //!
 //! 1. The *log end*: the batch is in the page cache of the active segment's file.
-//! 2. The *durable end*: the batch may be acknowledged. A round of [`super::flush`] has synced the file, or has copied
-//!    the batch to the write-ahead log. With [`Durability::PageCache`], the append itself advances this end.
-//! 3. The *synced end*: the segment's own file is synced. Trims, checkpoints and compaction wait for this end.
+//! 2. The *durable end*: the batch may be acknowledged. A flush has synced the file, or has copied the batch to the
+//!    write-ahead log that all partitions share. With [`Durability::PageCache`], the append itself advances this end.
+//! 3. The *synced end*: the segment's own file is synced. Compaction waits for this end. So do a *trim*, which advances
+//!    the log start offset, and a *checkpoint*, which stores the position from which recovery scans.
 //!
 //! A handle *fails* when the outcome of a write is unknown, and also when the partition is closed, deleted or reopened.
 //! It then refuses all further changes.
@@ -61,7 +62,7 @@ pub(super) struct LocalPartition {
     /// Where both are needed, this lock is taken before `view`.
     pub(super) writer: AppendLock<LogWriter>,
     pub(super) view: RwLock<LogView>,
-    /// Held exclusively while a replacement changes files, until `view` matches them again. A read that may open the
+    /// Held exclusively while compaction replaces files, until `view` matches them again. A read that may open the
     /// files of a closed segment holds it shared. It is taken before `view`.
     pub(super) segment_files: RwLock<()>,
     /// The synced end.
@@ -118,12 +119,12 @@ impl PendingRequest {
     }
 }
 
-/// A summary of the `state` and `active-index` files.
+/// A summary of two files: `state`, which has the checkpoint, and `active-index`, the index of the active segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CheckpointStatus {
     /// The position from which recovery scans the log.
     pub(super) checkpoint: LogPosition,
-    /// The stored [`StateEntry`] values reflect the records below this offset.
+    /// The caller's stored state entries, such as its producers' state, reflect the records below this offset.
     pub(super) state_end: Offset,
     /// Whether the last write of the `state` file is durable.
     pub(super) durable: bool,
@@ -335,6 +336,7 @@ impl LocalPartition {
     }
 
     pub(super) fn sync_folder(&self) -> io::Result<()> {
+        // Syncing opens the folder, which is retried for a moment if too many files are open.
         retry_while_exhausted(|| self.shared.fs.sync_dir(&self.folder))
     }
 
@@ -466,8 +468,8 @@ impl LocalPartition {
         Ok(())
     }
 
-    /// Writes a batch to the page cache. On a full volume, only the catalog may use the emergency space of
-    /// [`super::ballast`], which it needs to record the deletion of a topic. Other partitions would use that space up.
+    /// Writes a batch to the page cache. On a full volume, only the catalog (the cluster's metadata) may use the emergency
+    /// space of [`super::ballast`], to record the deletion of a topic. Other partitions would use that space up.
     fn write_batch(&self, batch: &NewBatch<'_>) -> Result<(), StoreError> {
         if self.id == CATALOG_PARTITION {
             self.shared.ballast.with_room(|| self.append_locked(&mut self.writer.lock(), batch))

@@ -6,6 +6,8 @@
 //!
 //! An index entry has a batch's byte position, and its offset `relative` to the segment's base offset. An index's
 //! `floor` finds the last entry that meets a condition.
+//!
+//! A partition's `view` has its segments: the *active* one, which takes appends, and the *closed* ones before it.
 
 use std::io;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use super::segment::{LocalSegment, SearchResult, SearchSpan, damage_error, locat
 use super::{rejected, unknown};
 
 pub(super) fn read_error(error: io::Error) -> StoreError {
+    // Too many files are open. `rejected` tells the caller that the partition stays usable.
     if are_exhausted(&error) {
         return rejected(format_args!("reading failed: {error}"));
     }
@@ -78,7 +81,7 @@ fn search_active(
 }
 
 impl LocalPartition {
-    /// Finds the batches for a read that may wait for the disk, and for a replacement of segments.
+    /// Finds the batches for a read. It may wait for the disk, and for a compaction that is replacing segment files.
     pub(super) fn read_blocking(&self, read: &ReadRange) -> io::Result<BatchSlice> {
         // Compaction must not replace the files that this read opens.
         let _files = self.segment_files.read();
@@ -152,6 +155,7 @@ impl LocalPartition {
         let _files = self.segment_files.read();
         let view = self.view.read();
         let index = &view.active.index;
+        // `time_floor` looks up in the time index where the search starts.
         let offset_in_active =
             if index.max_timestamp() >= timestamp { Some(index.time_floor(timestamp)) } else { None };
         let log_start = view.log_start;

@@ -1,5 +1,5 @@
-//! Recovery of a partition when it is opened: completes an interrupted replacement, checks the log after the
-//! checkpoint, and cuts incomplete batches at its end.
+//! Recovery of a partition when it is opened: completes a compaction that was replacing segments, checks the log after
+//! the checkpoint, and cuts incomplete batches at its end.
 //!
 //! The *checkpoint* is a stored position up to which the log is known to be durable. A segment is named by its *base*,
 //! the offset at which it starts. Bytes that are cut off the log are kept in `.cut` files for investigation.
@@ -38,7 +38,7 @@ use super::unknown;
 const VERIFIED_BYTES_BELOW_CHECKPOINT: u64 = 1 << 20;
 /// The number of `.cut` files that are kept per partition.
 const MAX_CUT_FILES: usize = 8;
-/// Largest valid `active-index` file (bytes).
+/// Largest valid `active-index` file (bytes), in which a clean stop stores the index of the last segment.
 const MAX_ACTIVE_INDEX: usize = 128 << 20;
 /// Bytes are copied to a `.cut` file in pieces of this size.
 const COPY_BYTES: u64 = 1 << 20;
@@ -50,7 +50,7 @@ pub(super) enum FileTrust {
     Clean,
     /// The stop was not clean, but the whole volume was synced since.
     Synced,
-    /// An earlier handle of this process may have left unsynced bytes.
+    /// This process had the partition open before, and may have left unsynced bytes.
     Unsynced,
     /// A flush failed, so the page cache may contain bytes that never reach the disk.
     Nothing,
@@ -123,7 +123,8 @@ pub(super) fn recover(
     Ok((recovered_log, recovery.state))
 }
 
-/// Completes an interrupted replacement of segments if its `swap` file has committed it, and discards it otherwise.
+/// Compaction writes new segments beside the old ones, and commits them with a `swap` file. This puts them in place if
+/// that file exists, and removes them otherwise.
 fn complete_swap(fs: &dyn FileSystem, folder: &Path) -> Result<(), StoreError> {
     let path = folder.join(SWAP_FILE);
     let io_error = |error: io::Error| unknown(format_args!("{}: {error}", path.display()));
@@ -177,7 +178,7 @@ impl PartitionRecovery<'_> {
         self.finish(log, indexed)
     }
 
-    /// Adds segments to `log` for as long as each begins where the log ends, and sets the others aside.
+    /// Adds segments to `log` for as long as each begins where the log ends. The others are *set aside* as `.cut` files.
     ///
     /// For example, with the later bases 100 and 200: if a crash has left segment 100 only its offsets below 180, it is
     /// the last one, and segment 200 is set aside.
@@ -203,7 +204,7 @@ impl PartitionRecovery<'_> {
         bases
     }
 
-    /// Deletes the segments that an interrupted trim has left below the log start, and removes them from `bases`.
+    /// Deletes the segments that an interrupted deletion has left below the log start, and removes them from `bases`.
     fn remove_trimmed_segments(&self, bases: &mut Vec<Offset>) {
         // A segment ends at the base of the next one. The segment with the checkpoint always stays.
         let ends = bases.iter().skip(1);
@@ -282,6 +283,7 @@ impl PartitionRecovery<'_> {
     /// Verifies the last batches before the checkpoint, starting at an index entry.
     fn check_below(&self, checkpoint: LogPosition, file: &dyn DataFile, index: &SegmentIndex) -> io::Result<()> {
         let wanted_start = checkpoint.position.saturating_sub(VERIFIED_BYTES_BELOW_CHECKPOINT);
+        // `floor` finds the last index entry that meets the condition.
         let start_entry = index.floor(|entry| u64::from(entry.position) <= wanted_start);
 
         let mut scanner = BatchScanner::new(file, checkpoint.position);

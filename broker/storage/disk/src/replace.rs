@@ -2,6 +2,8 @@
 //!
 //! The new segments are written beside the old ones. Then the `swap` file commits the replacement: after a crash,
 //! recovery completes it if that file exists, and removes the new segments otherwise.
+//!
+//! A *closed* segment takes no more appends. Its files are named by its *base*, the offset at which it starts.
 
 use std::io;
 use std::ops::Range;
@@ -36,7 +38,7 @@ impl LocalPartition {
         self.check_usable()?;
         let old_segments = self.segments_spanning(&offsets)?;
 
-        // The checkpoint is a byte position, so it must not stay in a segment that is replaced.
+        // The checkpoint, where recovery starts, is a byte position. So it must not stay in a segment that is replaced.
         self.advance_checkpoint_locked()?;
         let new_segments = match self.write_replacement(&offsets, batches) {
             Ok(segments) => segments,
@@ -53,7 +55,7 @@ impl LocalPartition {
         // Reads must not open segment files until `view`, their list of segments, matches the files again.
         let _files = self.segment_files.write();
         if let Err(error) = self.commit_swap(&swap) {
-            // The `swap` file may or may not be durable. The next opening finds out.
+            // The `swap` file may or may not be durable. So the partition refuses changes until it is reopened and recovered.
             let text = format!("replacing segments in {}: {error}", self.folder().display());
             self.fail(&text);
             return Err(unknown(text));

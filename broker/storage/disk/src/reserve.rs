@@ -1,5 +1,5 @@
-//! The free-space reserve. Client records are refused before the disk is full, so that retention, the catalog and the
-//! coordinators still work.
+//! The free-space reserve. Client records are refused before the disk is full, so that retention, changes of metadata
+//! and the coordinators still work.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -19,8 +19,7 @@ use super::index::{IndexFiles, OffsetEntry, SegmentIndex, newest_timestamp};
 /// Closed segments that are kept open for reads, in the whole store. Each needs three file descriptors, so there are
 /// fewer if the process may open few files.
 const MAX_OPEN_SEGMENTS: u64 = 128;
-/// One segment is kept open for every this many file descriptors that the process may have. So they use under 5% of
-/// them.
+/// The process's limit of file descriptors is divided by this, so that open segments use under 5% of them (3 in 64).
 const DESCRIPTOR_LIMIT_PER_OPEN_SEGMENT: u64 = 64;
 
 /// Maximum size of a segment: index files have signed positions of 32 bits, like Kafka's.
@@ -184,6 +183,7 @@ impl OpenSegment {
         }
     }
 
+    /// The offset at which a search for the first batch at or after `timestamp` starts.
     pub(super) fn time_floor(&self, timestamp: i64) -> io::Result<Offset> {
         match &self.index {
             IndexSource::Memory(index) => Ok(index.time_floor(timestamp)),

@@ -1,5 +1,8 @@
-//! Small files with a checksum, which are always replaced as a whole: `state` and `swap` of a partition, `leader-epoch`
-//! and `scrub` of the store.
+//! Small files with a checksum, which are always replaced as a whole. This module also encodes three of them:
+//!
+//! - `state`: where a partition's log starts, and how far it is durable.
+//! - `swap`: which of a partition's segments compaction is replacing.
+//! - `scrub`: the progress of a *round*, one check of all closed segments for damage.
 
 use std::io;
 use std::path::Path;

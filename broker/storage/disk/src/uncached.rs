@@ -22,6 +22,7 @@ const BLOCK_BYTES: usize = 4096;
 /// A file that is read directly. If the file system does not support that, it is read through the page cache, and new
 /// pages are dropped.
 pub(super) struct UncachedFile {
+    /// A `File` that is included in the broker's count of open file descriptors.
     file: StoredFile,
     /// Whether reads still bypass the page cache (`O_DIRECT`).
     direct: AtomicBool,
@@ -61,8 +62,7 @@ impl UncachedFile {
         let offset_in_block = (position % BLOCK_BYTES as u64) as usize;
         let aligned_len = (offset_in_block + buffer.len()).next_multiple_of(BLOCK_BYTES);
 
-        // `blocks` may start at any address. With one block to spare, it has `aligned_len` bytes from an aligned one
-        // on.
+        // Direct reads need an aligned address. The buffer has one block to spare, so that the read can start at one.
         let mut blocks = self.blocks.lock();
         let needed_len = aligned_len + BLOCK_BYTES;
         if blocks.len() < needed_len {

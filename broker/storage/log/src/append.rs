@@ -126,7 +126,7 @@ impl Partition {
         Ok(info)
     }
 
-    /// Appends the broker's own records (offsets, catalog) as one uncompressed batch.
+    /// Appends the broker's own records (committed offsets, the cluster's metadata) as one uncompressed batch.
     pub fn append_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (header, body) = validate::build_broker_batch(records, &self.config.load())?;
@@ -170,8 +170,8 @@ impl Partition {
         Ok(Some(append_info(&handle, &header, FlushTiming::Now)))
     }
 
-    /// Waits until the bucket has the records below the high watermark. Until then, some may be only in the journal,
-    /// which other brokers keep.
+    /// Waits until object storage has the records below the high watermark. Until then, some may be durable only as
+    /// copies on other brokers.
     pub async fn persist(&self) -> Result<(), LogError> {
         Ok(self.handle()?.bytes.persist().await?)
     }
@@ -188,6 +188,7 @@ impl Partition {
         header.producer_id = producer_id;
         header.producer_epoch = producer_epoch;
         header.attributes = header.attributes.with_transactional();
+        // This updates the header's CRC.
         header.seal(&body);
 
         let context = ProducerContext { guard, earlier: EarlierBatches::Completed };
@@ -221,7 +222,7 @@ impl Partition {
                 header.base_offset = handle.bounds().high_watermark - 1;
                 return Ok(append_info(&handle, &header, FlushTiming::Soon));
             }
-            // The coordinator tries again: the partition may become writable.
+            // `Sealed` means that not even the mirror may append. The coordinator retries: the partition may become writable.
             WriteMode::Mirrored { .. } | WriteMode::Sealed { .. } => return Err(LogError::NotLeader),
         }
 
@@ -253,6 +254,7 @@ impl Partition {
             None => None,
         };
 
+        // `entry` encodes a change as a key and a value of the partition's stored state.
         let state_changes = || match aborted_transaction {
             Some(transaction) => vec![update.entry(), transaction.entry()],
             None => vec![update.entry()],
@@ -359,7 +361,7 @@ impl Partition {
         state_changes: &dyn Fn() -> Vec<StateEntry>,
     ) -> Result<(), LogError> {
         debug_assert!(handle.durable.borrow().end <= tail.next_offset, "the high watermark is not above the log end");
-        // Only an empty batch that fills a very wide gap in the offsets skips any.
+        // `skipped_offsets` is 0, except for an empty batch that fills a gap too wide for its 32-bit offset delta.
         header.base_offset = tail.next_offset + header.skipped_offsets();
         header.leader_epoch = handle.leader_epoch;
         let header_bytes = header.encode();
@@ -379,6 +381,7 @@ impl Partition {
             parts: [&header_bytes, records],
             delta: &all_state_changes,
         };
+        // `store_error` also marks the handle as failed, unless the store has merely refused the batch.
         handle.bytes.append(batch, flush).map_err(|error| self.store_error(handle, error))?;
 
         self.traffic.count_write(header_bytes.len() + records.len());

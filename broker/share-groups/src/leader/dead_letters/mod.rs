@@ -88,10 +88,10 @@ async fn wait_until_stored(live: Arc<LivePartition>, attempt: Attempt) -> Result
     if is_confirmed { Ok(()) } else { Err(StateClosed) }
 }
 
-/// Waits for `pause`, or until the catalog changes, since that may have corrected the config.
+/// Waits for `pause`, or until the catalog (the cluster's metadata) changes, since that may have corrected the config.
 async fn pause_before_retry(pause: Duration, catalog_changes: &mut watch::Receiver<u64>) {
     let catalog_change = async {
-        // The backoff's first pause comes before it, so that a busy catalog does not cause a stream of attempts.
+        // A minimum pause keeps a busy catalog from causing a stream of attempts.
         tokio::time::sleep(DeadLetterBackoff::FIRST).await;
         let _ = catalog_changes.changed().await;
     };

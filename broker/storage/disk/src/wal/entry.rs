@@ -1,5 +1,5 @@
-//! The format of the write-ahead log's entries. An *entry* has the appends of one group commit. It is padded to whole
-//! blocks, so that it can be written without the page cache.
+//! The format of the write-ahead log's entries. An *entry* has the appends that one write makes durable together. It is
+//! padded to whole blocks, so that it can be written without the page cache.
 //!
 //! An entry has one *extent* for each of its partitions: the newly appended bytes, and their place in a segment file.
 //!

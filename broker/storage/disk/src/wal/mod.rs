@@ -1,12 +1,12 @@
 //! The write-ahead log: makes small appends to many partitions durable with one write.
 //!
-//! A flush of a partition's file makes the file system write its own journal, too. So a round of small appends goes to
-//! one preallocated file instead, without the page cache. The partitions' files have the same bytes in the page cache,
-//! where consumers read them, and are flushed in the background before their part of the log is used again. After a
-//! crash, [`replay()`] writes the log's bytes to them.
+//! Flushing a partition's file is slow, because the file system has to write its metadata too. So small appends are
+//! copied to one preallocated file instead, and the partitions' files are flushed later. After a crash, [`replay()`]
+//! writes the copies back to them.
 //!
-//! In this file, *the log* is the write-ahead log, and a *segment* is one of its own files. A *round* is one group
-//! commit of [`super::flush`]. An *entry* has the appends of one round, and a sequence number.
+//! In this file, *the log* is the write-ahead log, and a *segment* is one of its own files. A *round* makes the waiting
+//! appends of all partitions durable. It writes one *entry*, which has a sequence number, and one *extent* (the new
+//! bytes) for each partition. Then each partition's *durable end*, up to which producers are answered, advances.
 //!
 //! A round never waits for space in the log: if there is none, the round flushes the partitions' files instead. A
 //! background thread provides the space. It allocates segments, and flushes partitions so that their entries can be
@@ -492,7 +492,7 @@ impl WriteAheadLog {
         }
     }
 
-    /// Stops keeping entries for a partition that was deleted, set aside or recovered.
+    /// Stops keeping entries for a partition that was deleted, moved out of the store, or recovered.
     pub(super) fn forget(&self, id: PartitionId) {
         self.state.lock().logged.remove(&id);
     }
@@ -590,6 +590,7 @@ impl WriteAheadLog {
                 }
             }
         }
+        // Nothing reads the zeros, so they need not stay in the page cache.
         file.drop_cache(0)
     }
 }

@@ -1,7 +1,8 @@
 //! Applies the write-ahead log to partition files: of all partitions after an unclean stop, or of one that is opened
 //! again after a failure.
 //!
-//! An *entry* of the log has one *extent* for each of its partitions: bytes, and their place in a segment file.
+//! The log has durable copies of appends that the partitions' files may have lost. Each of its *entries* has one *extent*
+//! for each partition in it: bytes, and their place in a segment file. A segment is named by its first offset, its *base*.
 //!
 //! Applying an entry twice does no harm. A place in a segment gets different bytes only after the partition has failed
 //! and was reopened, and reopening applies all earlier entries first.
@@ -102,7 +103,7 @@ fn list_entries(fs: &dyn FileSystem, folder: &Path) -> io::Result<Vec<FoundEntry
 
     let mut entries = Vec::new();
     for name in &names {
-        // Free files have no log id in their name, and no entries.
+        // The random log id tells a file's current entries from those of earlier starts. Unused files have none in their name.
         let Some(log_id) = log_id_of(name) else { continue };
         let file = fs.open(&folder.join(name))?;
         entries.extend(find_entries(&file, log_id)?);
@@ -153,7 +154,7 @@ fn read_intact_entry(
 }
 
 impl ReplayTarget {
-    /// Reads the checkpoint of a partition. Returns `None` if the partition was deleted.
+    /// Reads a partition's checkpoint from its `state` file. Returns `None` if the partition was deleted.
     fn find(fs: &dyn FileSystem, data: &Path, id: PartitionId) -> Option<Self> {
         let folder = data.join(PARTITIONS_FOLDER).join(folder_name(id));
         let names = fs.read_dir(&folder).ok()?;
