@@ -1,7 +1,9 @@
 //! One partition of a coordinator's topic, with the state that its records add up to.
 //!
-//! A partition can be loaded, lost to another broker and loaded again. Its entries belong to one load and are never
-//! reused after it. The *load epoch* numbers the loads, so that work which began in an earlier one can be recognized and ignored.
+//! An *entry* is the state of one group or transactional id. A *load* reads the partition's log and builds new entries.
+//!
+//! A partition can be loaded, lost to another broker and loaded again. The *load epoch* numbers the loads, so that work
+//! which began in an earlier one can be recognized and ignored.
 
 use std::collections::HashMap;
 use std::ops::Deref;

@@ -1,4 +1,6 @@
 //! All partitions of a coordinator's topic, and which of them this broker coordinates.
+//!
+//! An *entry* is the state (`T`) of one group or transactional id. To *load* a partition builds its entries from its log.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -51,7 +53,7 @@ impl<T> CoordinatorPartitions<T> {
         self.partitions
             .get_or_init(|| (0..count).map(|index| Arc::new(CoordinatorPartition::new(index, state))).collect());
 
-        // Catch up on the assignments that were made before the partitions existed.
+        // Catch up on the assignments that were made before the partitions existed. `acquire` marks them as loading.
         let assigned_indexes = self.assigned.lock().clone();
         for partition in self.iter() {
             if assigned_indexes.contains(&partition.index) {

@@ -11,7 +11,7 @@
 //! 2. The producer writes to `payments`, which has opted out, so its records are in the bucket.
 //! 3. The journal is lost. The records have *outlived* the state, and no coordinator knows of their transaction.
 //!
-//! To prevent it, a coordinator asks [`StateLog::is_outlived_by`] in step 1, and if so waits for [`StateLog::persist`].
+//! So before it answers the producer, a coordinator asks [`StateLog::is_outlived_by`], and if so waits for [`StateLog::persist`].
 //!
 //! # Leases
 //!
@@ -119,7 +119,7 @@ pub(crate) fn log_skipped_record(log: &dyn StateLog, partition: i32, offset: i64
 /// Returns whether this broker's lease on a shard allows it to answer from data that it has read there.
 pub type LeaseCheck = Arc<dyn Fn(u32) -> bool + Send + Sync>;
 
-/// The partitions of a topic in the catalog.
+/// A state log in a real topic. The *catalog* is the cluster's metadata, and its *image* is the current snapshot.
 pub struct StateTopicLog {
     topic: StateTopic,
     catalog: Arc<Catalog>,

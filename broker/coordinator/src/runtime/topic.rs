@@ -1,4 +1,7 @@
 //! The internal topics of the coordinators: compacted, written only by brokers, and created when a coordinator starts.
+//!
+//! Topics are listed in the *catalog*, the cluster's metadata, of which an *image* is a snapshot. In a cluster, each partition
+//! is stored in a *shard*: a database in the object store that one broker owns.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -70,6 +73,7 @@ impl StateTopic {
         let id = Uuid::new_v4();
         // The shards are assigned below, as part of the catalog change.
         let shards = Vec::new();
+        // Without a `holder`, the partitions count towards no principal's limit.
         let topic = Topic { id, name, partitions, replication_factor: 1, configs, shards, holder: None, mirror: None };
         if !in_cluster {
             self.create_partitions(logs, &topic).await?;
@@ -81,6 +85,7 @@ impl StateTopic {
             if let Some(existing) = image.topic(self.name) {
                 return Ok::<_, Infallible>((Vec::new(), Arc::clone(existing)));
             }
+            // The empty list says that the topic has no partitions in any shard yet.
             let topic = Topic { shards: image.assign_shards(&[], partitions), ..topic.clone() };
             Ok((vec![CatalogRecord::Topic(topic.clone())], Arc::new(topic)))
         });

@@ -1,5 +1,8 @@
 //! The background work of the transaction coordinator. It loads the transactional ids of a partition, aborts transactions that
 //! have timed out or *lost a topic* (one of their topics was deleted), and removes ids that are no longer used.
+//!
+//! An *entry* is one transactional id in memory, and `entry.latest` is its last appended state. Its *holder* is the principal
+//! that created it, towards whose limit it counts. Holders are stored in records of their own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,6 +33,7 @@ impl Coordinator for TransactionCoordinator {
 
             let mut handles = Vec::with_capacity(transactions.len());
             for (id, mut transaction) in transactions {
+                // After a restore from a backup, an old producer could commit a transaction that was only partly restored.
                 if self.producer_ids.is_from_before_restore(transaction.producer_id) {
                     transaction = transaction.fenced_by_restore(now_ms);
                 }
@@ -45,8 +49,8 @@ impl Coordinator for TransactionCoordinator {
 
     fn on_loaded(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
         self.id_added.notify_one();
-        // Resume a transaction that was decided, but not completed, before the load. One that a request has decided since then is
-        // completed by that request.
+        // Write the markers of a transaction that was loaded as PrepareCommit or PrepareAbort. One that a request has prepared
+        // since the load is completed by that request.
         if entry.was_prepared {
             self.spawn_completion(entry, DecisionSource::Load);
         }
@@ -108,6 +112,7 @@ impl TransactionCoordinator {
             transactional_id = %entry.id, producer_id = decision.producer_id, timeout_ms = decision.timeout_ms,
             "transaction timed out"
         );
+        // `decide` stores the abort, and starts to write its markers.
         let result = self.decide(entry, latest, decision).await;
         if result.is_ok() {
             self.timed_out.fetch_add(1, Ordering::Relaxed);
@@ -129,7 +134,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Transactional ids without an open transaction that match the request.
+    /// The transactional ids without an open transaction that match the request's holder, prefix and idle time.
     pub fn find_unused(&self, request: &FreeRequest) -> Vec<Arc<str>> {
         self.runtime
             .partitions
@@ -168,7 +173,7 @@ impl TransactionCoordinator {
         self.run_detached(async move { coordinator.remove_now_if_idle(&entry, idle_ms).await }).await
     }
 
-    /// The detached part of [`Self::remove_if_idle`].
+    /// The part of [`Self::remove_if_idle`] that runs in its own task, so that it finishes even if the caller is cancelled.
     async fn remove_now_if_idle(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,

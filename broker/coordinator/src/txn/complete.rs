@@ -83,8 +83,8 @@ impl TransactionCoordinator {
             return None;
         }
         if source == DecisionSource::Load {
-            // The loaded decision may so far be only in a journal on other brokers. It has to reach the bucket first, or the
-            // loss of that journal would leave markers without their decision.
+            // The loaded decision may so far exist only in temporary copies on other brokers. Wait until the object store has
+            // it too, or the loss of those copies would leave markers without their decision.
             latest.durable = self.persist_after(entry, latest.durable.clone());
         }
         let transaction = latest.transaction.clone();
@@ -144,6 +144,7 @@ impl TransactionCoordinator {
             producer_epoch: transaction.epoch,
             coordinator_epoch: entry.coordinator_epoch,
             commit: transaction.status == TransactionStatus::PrepareCommit,
+            // Attempts are numbered only when a marker is sent to another broker.
             attempt: 0,
             decided_ms: Some(transaction.updated_ms),
         };

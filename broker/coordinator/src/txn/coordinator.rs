@@ -4,9 +4,11 @@
 //! A transaction is *decided* (in Kafka's terms, *prepared*) once its commit or abort is stored, and *complete* once all its
 //! markers are written too.
 //!
-//! The lock guards the *latest* state, which is appended but may not be durable yet. A request releases the lock before it waits,
-//! so that the next state can share the flush. In a cluster, durable can mean that a *journal* on other brokers has the state.
-//! States that must survive the loss of a journal wait until the *bucket* has them.
+//! Each id has an *entry* in memory. Its lock guards the *latest* state, which is appended but may not be durable yet. A request
+//! releases the lock before it waits, so that the next state can share the flush.
+//!
+//! In a cluster, durable can mean that the state is only in a *journal*: a temporary copy on other brokers. States that must
+//! survive the loss of a journal wait until the *bucket* (the object store) has them.
 //!
 //! The part of a request that changes the state is *detached*: it runs in its own task, and finishes even if the client disconnects.
 //!
@@ -51,7 +53,7 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1);
 pub trait ProducerIdGenerator: Send + Sync + 'static {
     fn next(&self) -> BoxFuture<'_, Result<i64, ResponseError>>;
 
-    /// Whether the id was allocated before the restore point from which this cluster was restored.
+    /// Whether this cluster was restored from a backup, and the id was allocated before that backup.
     fn is_from_before_restore(&self, _id: i64) -> bool {
         false
     }
@@ -367,6 +369,8 @@ impl TransactionCoordinator {
         if !is_open_or_decided {
             return false;
         }
+
+        // `is_outlived_by` is true if the topic's writes wait for the bucket, while the coordinator's wait only for a journal.
         previous_state_needed_it || state.partitions.keys().any(|topic| self.runtime.log.is_outlived_by(topic))
     }
 
@@ -458,6 +462,7 @@ impl TransactionCoordinator {
             let transaction = Transaction::new(producer_id, timeout_ms, now_ms);
             Ok(TransactionHandle::new(transaction, coordinator_epoch, Some(holder), now_ms))
         })?;
+        // Store which principal the id counts for, so that the next load knows it too.
         self.runtime.store_holder(&entry, entry.holder.as_ref(), now_ms);
         Ok(entry)
     }

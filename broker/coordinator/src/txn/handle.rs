@@ -24,10 +24,10 @@ pub(super) type TransactionEntry = CoordinatorEntry<TransactionHandle>;
 pub struct TransactionHandle {
     /// Leader epoch of the partition at its load. Markers carry it, so that partitions can fence earlier coordinators.
     pub(super) coordinator_epoch: i32,
-    /// The load found a decided transaction whose markers may be missing.
+    /// Whether the transaction was loaded as PrepareCommit or PrepareAbort, so that its markers may be missing.
     pub(super) was_prepared: bool,
     pub(super) latest: Mutex<LatestTransaction>,
-    /// Notified when a decided transaction is complete, and when the partition is unloaded.
+    /// Notified when the markers of a transaction are all written, and when the partition is unloaded.
     pub(super) completed: Notify,
     /// Counts the transactional id towards the limit of the principal that has created it.
     pub(super) holder: Option<EntryHolder>,
@@ -41,7 +41,8 @@ pub(super) struct LatestTransaction {
     pub(super) times_out_at: Instant,
     /// Resolves when `transaction` is durable.
     pub(super) durable: DurableFuture,
-    /// Whether the transaction includes a topic whose writes wait for the bucket. Its own states then wait for the bucket too.
+    /// Whether the transaction includes a topic whose writes wait for the *bucket* (the object store), and not just for copies
+    /// on other brokers. Its own states then wait for the bucket too.
     pub(super) needs_bucket: bool,
 }
 
@@ -76,7 +77,7 @@ impl TransactionHandle {
     }
 }
 
-/// Reads a partition. Returns the latest state of each transactional id, and the stored principals that have created the ids.
+/// Reads a partition. Returns the latest state of each transactional id, and the *holders*: the principals that created the ids.
 pub(super) async fn read_transactions(
     log: &dyn StateLog,
     partition: i32,

@@ -76,6 +76,7 @@ fn tagged_fields(transaction: &Transaction) -> Vec<(u32, Bytes)> {
 }
 
 pub fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
+    // `VALUE_VERSION` is both the latest version and the first flexible one.
     let (mut value, _) = RecordReader::with_version(value, VALUE_VERSION, VALUE_VERSION)?;
     let producer_id = value.read_i64()?;
     let epoch = value.read_i16()?;
@@ -92,6 +93,7 @@ pub fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
         partitions,
         updated_ms: value.read_i64()?,
         started_ms: value.read_i64()?,
+        // The other fields get their defaults. Those that are tagged are read below.
         ..Transaction::new(producer_id, timeout_ms, 0)
     };
 

@@ -1,6 +1,10 @@
 //! Requests about mirrors, and the work of the controller that carries them out.
 //!
-//! A request only changes the catalog. The controller then takes each topic through these states, so a crash loses no step:
+//! A *mirror* copies topics from another cluster, its *source*. A *promotion* makes the copies writable once they have caught up.
+//! A *failover* does so without waiting for the source.
+//!
+//! A request only changes the *catalog* (the cluster's metadata). The controller then takes each topic through these states,
+//! so a crash loses no step:
 //!
 //! ```text
 //! Mirroring ──promote──▶ Promoting ◀──▶ Sealed ──▶ Ended (promoted)       `promote`, with the source
@@ -60,7 +64,7 @@ pub struct Mirrors {
 struct Control {
     services: Arc<Services>,
     fetchers: Arc<Fetchers>,
-    /// The last report about each mirror, by its id. Only the controller has any.
+    /// The warnings and errors from the last comparison of each mirror with its source, by its id. Only the controller has any.
     reports: Mutex<HashMap<Uuid, MirrorReport>>,
 }
 
@@ -135,7 +139,7 @@ pub(crate) async fn stop_topic(services: &Services, topic: Uuid, reason: String)
     Ok(())
 }
 
-/// Stores the records that `decide` returns for the newest catalog. Returns whether there were any.
+/// Stores the records that `decide` returns for the newest snapshot (*image*) of the catalog. Returns whether there were any.
 async fn store(
     services: &Services,
     decide: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync,

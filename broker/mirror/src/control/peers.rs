@@ -1,5 +1,5 @@
-//! Queries between brokers. Only the leader of a partition knows its progress and its *end* (end offset), and only the coordinator
-//! of a group has its offsets.
+//! Queries between brokers about *mirrors*, which copy topics and group offsets from another cluster. Only the leader of a
+//! partition knows its progress and its *end* (end offset), and only the coordinator of a group has its offsets.
 //!
 //! Most queries go to all other brokers, and a function with `own` in its name computes this broker's part of the answer.
 //! A *sealed* topic takes no more records, so its ends are final.
@@ -51,8 +51,8 @@ enum Query {
         id: Uuid,
         name: String,
     },
-    /// Asks for the ends of these topics' partitions. Only a broker whose catalog has at least `version` gives any, because an
-    /// older catalog may have sealed the topics for another purpose.
+    /// Asks for the ends of these topics' partitions. A broker gives none if its *catalog* (the cluster's metadata) is older than
+    /// `version`, because it may have sealed the topics for another purpose.
     Ends {
         topics: Vec<Uuid>,
         /// Whether only the final ends of sealed partitions are wanted, instead of the high watermarks.
@@ -63,6 +63,7 @@ enum Query {
     /// Asks which groups have offsets that a mirror has copied.
     CopiedGroups,
     RemoveCopiedOffsets {
+        /// A group that has been used in this cluster since this time keeps its offsets.
         mirror_created_ms: i64,
         groups: Vec<GroupTopics>,
     },
@@ -79,7 +80,7 @@ type GroupTopics = (String, BTreeSet<Uuid>);
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct MirrorProgress {
     pub(super) partitions: Vec<PartitionProgress>,
-    /// Only the controller has a report.
+    /// The warnings and errors from the last comparison with the source. Only the controller has them.
     pub(super) report: Option<MirrorReport>,
 }
 
@@ -134,7 +135,7 @@ pub(crate) async fn copied_groups(services: &Services) -> Vec<GroupTopics> {
     others.into_iter().flatten().chain(services.groups.copied_groups()).collect()
 }
 
-/// Removes these copied offsets at all coordinators. Failures are ignored, because a later round finds the remaining offsets.
+/// Removes these copied offsets at all coordinators. Failures are ignored, because the periodic cleanup finds the offsets again.
 pub(crate) async fn remove_copied_offsets(services: &Services, mirror_created_ms: i64, groups: Vec<GroupTopics>) {
     let query = Query::RemoveCopiedOffsets { mirror_created_ms, groups: groups.clone() };
     tokio::join!(
@@ -225,6 +226,7 @@ async fn own_end(cluster: &ClusterServices, topic: &Topic, index: i32, kind: End
         }
     };
 
+    // The lease is checked last, because another broker may have taken over during the read.
     cluster.confirm_lease(topic, index).await.ok()?;
     Some((topic.id, index, end))
 }

@@ -1,10 +1,10 @@
-//! Why the copies of a mirror may differ from their source. A promotion is refused while there is such a problem.
+//! The *problems* of a mirror: reasons why its *copies* (local topics) may differ from the *source* cluster that it copies from.
+//! They block a *promotion*, the planned switch that makes the copies writable.
 //!
-//! All problems are in the catalog, so they survive restarts, the loss of the source and the end of the mirror. Problems of a
-//! copy are stored with its topic. The controller's latest findings about the source are stored with the mirror.
+//! Problems are stored in the *catalog* (the cluster's metadata), so they survive restarts and the loss of the source:
 //!
-//! A *copy* is a local topic that a mirror fills, and its *origin* is its catalog entry with the mirror and the mirroring state.
-//! *Findings* are problems and warnings. If a local topic of the same name has *diverged* from the source, the copy has another name.
+//! - Those of one copy are in its *origin*, the topic's entry with its mirror and its mirroring state.
+//! - The others are in the mirror's *findings*, the problems and warnings from the last comparison with the source.
 
 use std::collections::BTreeSet;
 
@@ -78,6 +78,7 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
         add(MirrorProblem::STOPPED_TOPIC, format!("{name} was stopped before its failover: {reason}"));
     }
 
+    // A local topic with other records already had the name, so the copy was created beside it under another one.
     if let Some(old_topic) = &origin.diverged {
         // Copying again deletes the old topic, so it is advised only if that has no records which the source lacks.
         let advice = if old_topic.only_here.is_empty() { recopy_advice.as_str() } else { "" };
@@ -120,6 +121,7 @@ fn has_loss_expired(topic: &Topic, lost_at_ms: i64, now_ms: i64) -> bool {
     let retention_ms = topic.configs.get("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
     let has_time_limit = retention_ms.is_none_or(|ms| ms >= 0);
     let has_delete_policy = topic.configs.get("cleanup.policy").is_none_or(|policy| policy == "delete");
+    // Even with a short retention, a loss is shown for at least `LOSS_MEMORY`.
     let expires_after_ms = retention_ms.unwrap_or(0).max(limits::LOSS_MEMORY.as_millis() as i64);
     has_time_limit && has_delete_policy && now_ms.saturating_sub(lost_at_ms) >= expires_after_ms
 }

@@ -1,10 +1,11 @@
 //! Carries out a [`MirrorRequest`], and writes its audit entry.
 //!
-//! A request is first checked, against the source if necessary. It then stores records in the catalog, and the controller's tasks
-//! do the rest. The catalog may change during the checks, so the records are computed in a closure that gets the newest image.
+//! A *mirror* fills local topics (*copies*) from another cluster, its *source*. A *promotion* makes the copies writable once they
+//! have caught up, and a *failover* does so without the source. For both, an empty list of topics means the whole mirror.
 //!
-//! A *copy* is a local topic that a mirror fills, and its *origin* is its catalog entry with the mirror and the mirroring state.
-//! In a promotion or failover, an empty list of topics stands for the whole mirror.
+//! A request is checked, and then stores records in the *catalog* (the cluster's metadata). The controller does the rest.
+//! The catalog may change during the checks, so the records are computed in a closure that gets its newest snapshot (*image*).
+//! A copy's *origin* is its catalog entry with the mirror and the mirroring state.
 //!
 //! The functions of `transitions` and `contact` only compute records, and store nothing. `validate::source` makes a client for a
 //! mirror's source, and `status::visible` removes what the caller may not see.
@@ -93,7 +94,7 @@ fn find<'a>(image: &'a CatalogImage, name: &str) -> Result<&'a Arc<Mirror>, Cont
         .ok_or_else(|| refusal(ResponseError::ResourceNotFound, format!("mirror '{}' does not exist", printable(name))))
 }
 
-/// Refuses a promotion if there are any problems, and names the first ones.
+/// Refuses a promotion if there are *problems*, reasons why a copy may differ from its source. Names the first ones.
 fn refuse_problems(mirror: &str, problems: &[MirrorProblem]) -> Result<(), ControlError> {
     if problems.is_empty() {
         return Ok(());
@@ -162,7 +163,7 @@ fn check_stop_offsets(spec: &MirrorSpec, status: &MirrorStatus) -> Result<(), Co
     Ok(())
 }
 
-/// Adds what a new mirror can expect to its status: the problems of its topics, warnings, and where its stop cuts each partition.
+/// Adds a forecast to a new mirror's status: problems, warnings, and the offset at which `stop_at_ms` will end each partition.
 async fn with_preview(mut status: MirrorStatus, mirror: &Mirror, source: &Source) -> MirrorStatus {
     let mut findings = follow::topic_findings(&status.topics);
     // This only adds details to the status, so errors are ignored. The running mirror will report a source that fails.
@@ -394,7 +395,8 @@ impl Caller<'_> {
         .await
     }
 
-    /// Checks that the caller may delete a copy, and also the diverged topic that the copy replaces, if there is one.
+    /// Checks that the caller may delete a copy, and also its *diverged* topic, if any: the local topic with other records
+    /// that already had the name.
     fn check_may_delete_copy(&self, topic: &str, origin: &TopicMirror) -> Result<(), ControlError> {
         let mut names = vec![topic];
         if let Some(old) = &origin.diverged {
@@ -456,6 +458,7 @@ impl Caller<'_> {
         }
     }
 
+    /// Activates the cluster-wide features that these settings need, or fails if that is refused.
     async fn require_features(&self, spec: &MirrorSpec) -> Result<(), ControlError> {
         let cluster = &self.control.services.cluster;
         cluster.require_feature(Feature::Mirrors).await?;
@@ -505,7 +508,7 @@ impl Caller<'_> {
         let old_mirror = find(&image, name)?;
         let new_mirror = validate::updated(&image, old_mirror, spec, secrets, now_ms)?;
 
-        // A mirror that is ending never reads its source again.
+        // A mirror that is failing over or has ended never reads its source again.
         if !is_ending(old_mirror.state) {
             self.check_update_at_source(old_mirror, &new_mirror).await?;
         }

@@ -1,11 +1,10 @@
-//! The status of mirrors, from the catalog and from the brokers' progress reports.
-//!
-//! A topic's *origin* is its catalog entry with its mirror and its mirroring state. *Ends* are the end offsets of partitions.
+//! The status of *mirrors*, which copy topics from another cluster (the *source*) until a promotion or failover makes them writable.
 //!
 //! A status has three inputs:
 //!
-//! - The catalog has the states, and the *problems*: reasons why a copy may differ from its source.
-//! - The leader of each partition knows its *progress*: its end and its lag.
+//! - The *catalog* (the cluster's metadata) has each topic's *origin*: its mirror and its mirroring state. It also has the
+//!   *problems*: reasons why a copy may differ from its source.
+//! - The leader of each partition knows its *progress*: its *end* (end offset) and its lag.
 //! - The controller has a [`MirrorReport`], with the warnings and the skipped topics.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -21,7 +20,7 @@ use super::problems::{self, TopicScope};
 use super::promote::Waiting;
 use crate::fetch::PartitionProgress;
 
-/// The results of the controller's last rounds of comparing a mirror with its source. They are only in memory.
+/// The results of the controller's periodic comparisons (*rounds*) of a mirror with its source. They are only in memory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct MirrorReport {
@@ -69,6 +68,7 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
             status.reason = report.waiting.topics.get(&topic.id).or(report.waiting.others.as_ref()).cloned();
         }
 
+        // A final state is promoted or failed over. Such a topic is not fetched, so it has no progress.
         if !status.state.is_final() {
             let partitions: Vec<_> =
                 (0..topic.partitions).map(|index| progress_by_partition.get(&(topic.id, index)).copied()).collect();

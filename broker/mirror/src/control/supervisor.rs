@@ -1,13 +1,13 @@
-//! The controller's task for each mirror that has not ended: it follows the source's topics and groups, and promotes.
+//! The controller's task for each *mirror*, which copies topics from another cluster (its *source*). The task copies everything
+//! but records, and carries out a *promotion*: the planned switch that makes the copies writable.
 //!
 //! The task works in *rounds*. Every round copies the groups' offsets. Some rounds also compare the topics with the source, and a
 //! *slow round* also copies ACLs, quotas and users. Between rounds, the task advances the mirror's promotion, if there is one.
 //!
-//! A round has two outputs: *findings* (problems and warnings), which are stored in the catalog, and a *report* for the mirror's
-//! status, which is only in memory.
+//! A round has two outputs: *findings* (problems and warnings), which are stored in the *catalog* (the cluster's metadata), and a
+//! *report* for the mirror's status, which is only in memory.
 //!
-//! [`store`] calls its closure with the newest catalog, and stores the records that it returns. There are none if the mirror has
-//! changed in a way that makes them outdated.
+//! [`store`] calls its closure with the newest snapshot (*image*) of the catalog, and stores the records that it returns.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -139,7 +139,7 @@ struct MirrorTask<'a> {
     next_round: Instant,
     /// When the topics are looked at next. Rounds before that time only copy the groups' offsets.
     topics_due: Instant,
-    /// When ACLs, quotas and users are copied next, and stale offsets are removed.
+    /// When ACLs, quotas and users are copied next, and *stale* offsets are removed: copied ones that the source no longer has.
     slow_round_due: Instant,
     /// Copies ACLs, quotas and users.
     access: AccessFollower,
@@ -207,7 +207,8 @@ impl<'a> MirrorTask<'a> {
 
         let are_topics_due = self.topics_due <= Instant::now();
         if are_topics_due {
-            // No progress of partitions is passed, so only the time since the source last answered counts.
+            // Stop compacted topics that may have missed tombstones. With the empty list of partitions, only the time since
+            // the source last answered counts.
             self.stop_overdue(&[]).await?;
         }
         if mirror.state == MirrorState::Paused {
@@ -294,6 +295,7 @@ impl<'a> MirrorTask<'a> {
         let services = &self.control.services;
         let topics = self.follower.follow_topics(services, &self.mirror, source, RoundKind::Periodic).await?;
         let topic_count = services.cluster.catalog.image().topics_of_mirror(self.mirror.id).count();
+        // The pause grows with the number of topics, so that many idle topics cost little.
         self.topics_due = Instant::now() + limits::ROUND_INTERVAL_PER_TOPIC * topic_count as u32;
 
         self.topic_findings = topics.findings;

@@ -1,11 +1,13 @@
-//! The records that change the states of mirrors and their topics. These are pure functions of an image.
+//! Computes the records that change the states of *mirrors*, which copy topics from another cluster (the *source*). The functions
+//! store nothing. They only read an *image*: a snapshot of the *catalog*, the cluster's metadata.
 //!
-//! A promotion or failover first *seals* a topic, so that nothing more is copied into it. When its *ends* (the end offsets of its
-//! partitions) are known, it becomes writable, in the state `Ended`. Until then the topic is *active*. A topic's *origin* is its
-//! catalog entry with its mirror and this state.
+//! A *promotion* makes topics writable once they have caught up, and a *failover* does so without the source.
+//! A topic's *origin* is its catalog entry with its mirror and its state. A topic can be:
 //!
-//! When single topics become writable while their mirror goes on, the mirror lists them as *released*, and does not copy them again.
-//! A topic that existed before its mirror is being *adopted* while the mirror checks whether it can continue in it.
+//! - *active*: not writable yet.
+//! - *adopting*: it existed before the mirror, which checks whether it can continue in it.
+//! - *sealed*: nothing more is copied into it. Once its *ends* (end offsets) are known, it becomes `Ended`, and writable.
+//! - *released*: promoted or failed over on its own. The mirror goes on, and does not copy it again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Checks new and changed mirrors, without contacting their source.
+//!
+//! A *mirror* copies topics from another cluster, its *source*, until a promotion or failover makes them writable. Its *spec* is
+//! its settings. An *image* is a snapshot of the cluster's metadata, in which a topic's *origin* holds its mirroring state.
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
@@ -57,7 +60,7 @@ pub(super) fn spec(spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), Con
     follow::validate_spec(spec).map_err(invalid)
 }
 
-/// The source of a mirror. No connection is opened yet. A mirror that is being created accepts any cluster.
+/// A client for a mirror's source. No connection is opened yet. A mirror that is being created accepts any cluster id.
 pub(super) fn source(config: &Config, mirror: &Mirror) -> Result<Source, ControlError> {
     let cluster_id = if mirror.source_cluster_id.is_empty() { None } else { Some(mirror.source_cluster_id.as_str()) };
     Source::new(&mirror.spec.source, &mirror.secrets, &config.mirror_credentials, cluster_id).map_err(invalid)
@@ -72,6 +75,7 @@ pub(super) fn updated(
     now_ms: i64,
 ) -> Result<Mirror, ControlError> {
     let mut new_mirror = Mirror { spec: spec.clone(), ..mirror.clone() };
+    // A mirror that is failing over or has ended never reads its source again, so there is nothing to check.
     if is_ending(mirror.state) {
         return Ok(new_mirror);
     }
@@ -140,6 +144,8 @@ fn check_stop_change(
 /// Refuses a spec that no longer selects a topic which the mirror is still copying or promoting.
 fn check_no_topic_dropped(image: &CatalogImage, mirror: &Mirror, spec: &MirrorSpec) -> Result<(), ControlError> {
     for (topic, origin) in active_topics(image, mirror) {
+        // Two states count although nothing is fetched in them: an existing topic that the mirror is taking over (adopting),
+        // and one that is closed to appends for the end of its promotion (sealed).
         let is_adopting = matches!(origin.state, TopicMirrorState::Adopting { .. });
         let is_followed = origin.state.is_mirrored() || is_adopting || origin.state == PROMOTION_SEALED;
         if is_followed && !follow::selects(spec, &origin.source_name) {

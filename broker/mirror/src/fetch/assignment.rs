@@ -1,11 +1,13 @@
-//! The partitions of one mirror that this broker leads, and the tasks that fetch them.
+//! An *assignment* has the partitions of one mirror that this broker leads, and the tasks that fetch them from the source cluster.
 //!
-//! A partition is handed to the mirror's [`Router`] as a [`Replica`], which shares its [`PartitionStatus`] with the assignment. To
-//! take the partition back, the assignment *releases* it: it sets a flag in the status, and the task that has the replica drops it.
-//! To *resume* a released partition, it hands out a new replica with a new status. New partitions begin as released.
+//! The [`Router`] is the task that starts the fetches. It gets each partition as a [`Replica`], which shares a [`PartitionStatus`]
+//! with the assignment.
+//!
+//! - To *release* a partition sets a flag in that status, and the task that has the replica drops it. New ones begin as released.
+//! - To *resume* it hands out a new replica with a new status.
 //!
 //! In a cluster, partitions are grouped into *shards*, and a broker leads those of the shards that it owns. A topic's *origin* is
-//! its catalog entry about its mirror.
+//! its entry about its mirror in the *catalog*, the cluster's metadata.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,6 +29,7 @@ use super::status::PartitionStatus;
 
 pub(super) struct Assignment {
     pub(super) mirror: Arc<Mirror>,
+    /// The mirror's bandwidth limit and counters.
     pub(super) usage: Arc<MirrorUsage>,
     /// The partitions that this broker leads. Those that are not being fetched stay here until their topics are writable.
     pub(super) partitions: HashMap<PartitionId, LedPartition>,
@@ -40,7 +43,7 @@ struct RunningRouter {
     task: AbortOnDropHandle<()>,
 }
 
-/// The shard that holds a partition. When its id or view changes, the partition's fetch starts over.
+/// The shard that holds a partition. When its id or its `view` (owner and leader epoch) changes, the fetch starts over.
 #[derive(Clone, Copy, PartialEq)]
 struct OwnShard {
     id: ShardId,
@@ -66,7 +69,7 @@ pub(super) struct LedPartition {
 /// Why a partition is no longer fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReleaseReason {
-    /// The topic is sealed for a promotion or failover. It takes no more records, so its comparison with the source stays valid.
+    /// The topic is about to become writable. Until then it takes no records, so its comparison with the source stays valid.
     Sealed,
     Other,
 }
@@ -102,6 +105,7 @@ impl LedPartition {
         status.released = true;
         status.error = None;
         if reason != ReleaseReason::Sealed {
+            // The next fetch has to compare the log with the source again, and to find where `stop_at_ms` ends it.
             status.verified = false;
             status.stop_offset = None;
         }

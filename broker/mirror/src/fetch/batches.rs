@@ -1,4 +1,5 @@
 //! Splits the records of a fetch response into batches, and finds those that a consumer with `read_committed` sees.
+//! The response comes from the *source*, the cluster that a mirror copies from.
 //!
 //! A response lists the producer and the first offset of each aborted transaction. From that offset up to the producer's abort
 //! marker, the producer's transactional batches are aborted.
@@ -187,8 +188,8 @@ struct FirstBatch<'a> {
     rest: &'a [u8],
 }
 
-/// Splits off the first batch, and converts it if it has an old format. Returns `None` if it is incomplete, which is normal:
-/// Kafka cuts a response at the size limit, even within a batch.
+/// Splits off the first batch, and converts it if it has a format of Kafka before 0.11. Returns `None` if it is incomplete,
+/// which is normal: Kafka cuts a response at the size limit, even within a batch.
 fn split_first_batch(bytes: &[u8]) -> Result<Option<FirstBatch<'_>>, BatchError> {
     if is_old_format(bytes) {
         let Some((message, rest)) = split_message(bytes) else { return Ok(None) };

@@ -1,5 +1,9 @@
-//! The state that the fetch tasks of a mirror share: the broker's services, the mirror's settings and counters, and the queue through
-//! which failed partitions return to the router for another attempt.
+//! The state that the fetch tasks of a mirror share. A *mirror* copies topics from another cluster, its *source*.
+//!
+//! A *replica* is one mirrored partition. The *router* task finds its leader at the source, and hands it to the *fetcher* task for
+//! that leader. After a failure, it returns to the router.
+//!
+//! The *catalog* is the cluster's metadata, and an *image* is a snapshot of it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -67,7 +71,7 @@ pub(super) struct BrokerContext {
     pub(super) stop_topic: StopTopic,
 }
 
-/// The budget and the counters of a mirror, which outlive its tasks.
+/// The bandwidth limit (`budget`) and the counters of a mirror, which outlive its tasks.
 pub(super) struct MirrorUsage {
     pub(super) budget: FetchBudget,
     pub(super) fetched_bytes: AtomicU64,
@@ -96,7 +100,7 @@ pub(super) struct MirrorContext {
     /// The mirror as it was when its tasks started. The tasks end when a setting that they use changes.
     pub(super) mirror: Arc<Mirror>,
     pub(super) usage: Arc<MirrorUsage>,
-    /// Sends partitions to the task that finds their leaders. The queue is bounded by the number of partitions.
+    /// Sends partitions to the router. The queue is bounded by the number of partitions.
     pub(super) waiting: UnboundedSender<Replica>,
 }
 
@@ -116,7 +120,7 @@ impl MirrorContext {
 
         self.usage.errors.fetch_add(1, Ordering::Relaxed);
         if matches!(failure, Failure::Diverged(_)) {
-            // The router stops the topic of such a replica instead of fetching it again.
+            // The local log contradicts the source's, so the router stops the topic instead of fetching it again.
             replica.divergence = Some(error);
         } else {
             self.warn_if_lasting(&mut replica, &error, now);
@@ -219,6 +223,7 @@ impl MirrorContext {
 /// The catalog record that applies `change` to a topic's history. `None` if it has no effect, or the topic is writable or deleted.
 fn history_record(image: &CatalogImage, topic_id: Uuid, change: &impl Fn(&mut CopyHistory)) -> Option<CatalogRecord> {
     let topic = image.topic_by_id(topic_id)?;
+    // `origin` is the topic's entry about its mirror.
     let mut origin = topic.active_mirror()?.clone();
     change(&mut origin.history);
 

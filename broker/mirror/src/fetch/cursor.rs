@@ -1,5 +1,5 @@
-//! A cursor tracks how far one partition has read its source's log, and copies fetched batches into the local log.
-//! Records have the same offsets in both logs.
+//! A cursor tracks how far a mirror has read one partition of another cluster (the *source*), and copies fetched batches into the
+//! local log. Records have the same offsets in both logs.
 //!
 //! A cursor goes through these phases:
 //!
@@ -23,10 +23,9 @@
 //! after the records, so the cursor may have to *look ahead*. It then keeps its position, fetches on until it has seen the marker,
 //! and fetches from its position again.
 //!
-//! A *hole* is in the source's log, whereas a gap is in the local one: it is a range of offsets whose records the source no
-//! longer has, usually because of compaction.
+//! A *hole* is a range of offsets whose records the source no longer has, usually because of compaction.
 //!
-//! A topic's *history* in the catalog lists the ways in which the copy may differ from its source. `mirror.record` adds to it.
+//! `mirror.record` stores in a topic's metadata (its *history*) how the copy may differ from its source.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -409,6 +408,7 @@ impl Cursor {
     /// Since when a copy that has never caught up may have missed tombstones. They are newer than its last record (`newest_ms`).
     fn behind_since_ms(&self, mirror: &MirrorContext, newest_ms: i64) -> i64 {
         let Some(origin) = &self.replica.topic.mirror else { return newest_ms.max(0) };
+        // `adopted_ends` are the end offsets that an existing topic had when the mirror took it over.
         let topic_existed_before_mirror = !origin.adopted_ends.is_empty();
         if topic_existed_before_mirror {
             return newest_ms.max(0);
@@ -464,7 +464,7 @@ impl Cursor {
             return Ok(());
         }
 
-        // A batch that was damaged in transit must not be taken for a divergence, which would stop the topic.
+        // A batch that was damaged in transit must not look like a contradiction, which would end the topic's mirroring.
         if crc_of(&batch.bytes) != batch.header.crc {
             return Err(Failure::Batch(self.position, BatchError::Crc));
         }

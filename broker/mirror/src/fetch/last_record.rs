@@ -1,5 +1,5 @@
-//! The last record of a local partition, and its comparison with the source. After a restart of this broker, only this comparison
-//! can show that the source was truncated or recreated and has grown again.
+//! Finds the last record of a mirrored partition, and compares it with the *source*, the cluster that it was copied from. After a
+//! restart of this broker, only this can show that the source's log was truncated or recreated and has grown again.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
@@ -180,6 +180,7 @@ fn last_batch_with_records(bytes: &Bytes) -> Result<Option<LocalBatch>, RecordEr
 /// Calls `visit` with the offset, timestamp and hash of each record of a batch.
 fn hash_records(header: &BatchHeader, batch: &[u8], mut visit: impl FnMut(LastRecord)) -> Result<(), RecordError> {
     let mut buffer = Vec::new();
+    // `plain` decompresses the records into `buffer` if necessary, and `views` iterates over them.
     for record in records::views(records::plain(header, batch, &mut buffer)?, header.count) {
         let record = record?;
         let mut hasher = DefaultHasher::new();

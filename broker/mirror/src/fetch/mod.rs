@@ -1,4 +1,4 @@
-//! Copies records: each broker fetches the mirrored partitions that it leads.
+//! Copies records from another cluster, the *source*: each broker fetches the mirrored partitions that it leads.
 //!
 //! ```text
 //! assignment ──▶ router ──▶ start ──▶ fetcher ──▶ cursor ──▶ local log
@@ -8,7 +8,8 @@
 //!                   └────────── any failure ─────────┘
 //! ```
 //!
-//! A mirror's *assignment* is the set of its partitions that this broker leads, with the tasks that fetch them.
+//! A mirror's *assignment* is the set of its partitions that this broker leads, with the tasks that fetch them. It follows from
+//! the *catalog* (the cluster's metadata) and from the *shards*: groups of partitions that are all led by one broker, their owner.
 //!
 //! Two rules keep a copy equal to its source:
 //!
@@ -63,11 +64,11 @@ const OWNER_INTERVAL: Duration = Duration::from_millis(250);
 /// The fetches of all mirrors on this broker.
 pub struct Fetchers {
     broker: Arc<BrokerContext>,
-    /// The assignment of each mirror that is not final, by the mirror's name.
+    /// The assignment of each mirror that is not yet promoted or failed over, by the mirror's name.
     assignments: Mutex<BTreeMap<String, Assignment>>,
 }
 
-/// The catalog image and the shards from which the assignments were last computed.
+/// The snapshot of the catalog and the shards from which the assignments were last computed.
 struct AssignmentInputs {
     image: Arc<CatalogImage>,
     shards: OwnShards,
@@ -166,7 +167,8 @@ impl Fetchers {
         }
     }
 
-    /// The partitions of a mirror that are not writable yet, as far as this broker leads them under a lease.
+    /// The progress of a mirror's read-only partitions on this broker. A partition is left out unless the broker has its
+    /// *lease*, the time-limited right to answer as its leader.
     pub fn progress(&self, mirror: &str, leases: &ConfirmedLeases) -> Vec<PartitionProgress> {
         let assignments = self.assignments.lock();
         match assignments.get(mirror) {

@@ -1,4 +1,4 @@
-//! Previews a mirror's stop, the point in time up to which it copies.
+//! Previews a mirror's *stop*, the point in time up to which it copies from another cluster (the *source*).
 //!
 //! A partition's *cut* is the offset at which its copy will end. Timestamps need not ascend, so records from before the stop can
 //! have offsets after the cut. They are not copied, and the preview warns of them. It reads only the batches near the cut.

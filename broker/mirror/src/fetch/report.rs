@@ -1,4 +1,7 @@
 //! The progress of a mirror's partitions on this broker, for its status and for the metrics.
+//!
+//! A *mirror* copies topics from another cluster, its *source*, without end or up to the time `stop_at_ms`. Its *assignment* has
+//! the partitions that this broker leads. A *lease* is the broker's time-limited right to answer as their leader.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -108,6 +111,7 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
             .entry(&topic.name)
             .or_insert_with(|| ObservedMirrorTopic { name: topic.name.to_string(), ..ObservedMirrorTopic::default() });
         topic_metrics.lag_seconds = topic_metrics.lag_seconds.max(status.lag(now).as_secs());
+        // Metrics do not wait for a late lease. With `NONE`, only the leases that are valid now count.
         if let Some(end) = durable_end(cluster, &image, *id, &ConfirmedLeases::NONE)
             && let Some(source_end) = status.source_end
         {
@@ -116,7 +120,8 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
         }
     }
 
-    // Only the controller reports the problems, so that they are counted once.
+    // Problems are reasons why a copy may differ from its source. Only the controller (`catalog.leads()`) reports them, so that
+    // they are counted once.
     let mut problem_counts = Vec::new();
     if cluster.catalog.leads() {
         let problems = stored_problems(&image, &assignment.mirror, TopicScope::NotWritable, broker.clock.now_ms());

@@ -1,9 +1,11 @@
-//! The task of one mirror: finds the source's leaders of the partitions that are not being fetched, and hands them to the
-//! fetcher of each leader.
+//! The task that routes a mirror's partitions (*replicas*). It finds their leaders in the *source*, the cluster that the mirror
+//! copies from, and hands them to the *fetcher* task for each leader.
 //!
-//! Partitions arrive in the router's inbox when this broker begins to mirror them, and again after each failure. After a back-off,
-//! the router drops those that are *released* (no longer to be fetched here), stops the topics of those whose logs have *diverged*
-//! from the source's, and routes the others.
+//! Partitions arrive in the router's inbox when this broker begins to mirror them, and again after each failure. They are routed
+//! after a back-off, with two exceptions:
+//!
+//! - A *released* partition is no longer to be fetched here, and is dropped.
+//! - A *diverged* partition has a log that contradicts the source's, so the mirroring of its topic is stopped.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -31,7 +33,7 @@ pub(super) struct Router {
     source: Option<Source>,
     /// The inbox of each fetcher, by the address of its source broker.
     fetchers: HashMap<String, UnboundedSender<FetcherMessage>>,
-    /// The fetchers, and the tasks that open cursors for them.
+    /// The fetchers, and the tasks that find the offsets at which their partitions continue.
     tasks: JoinSet<()>,
 }
 
@@ -143,7 +145,7 @@ impl Router {
     }
 
     /// Stops the topics of diverged partitions.
-    /// The partitions are retried until the catalog shows their topic as stopped, so a failed attempt is repeated.
+    /// The partitions are retried until this cluster's metadata shows their topic as stopped, so a failed attempt is repeated.
     async fn stop_topics(&self, replicas: Vec<Replica>) {
         let reasons: HashMap<_, _> =
             replicas.iter().filter_map(|replica| Some((replica.topic.id, replica.divergence.clone()?))).collect();
@@ -160,6 +162,7 @@ impl Router {
 
     /// Sends new metadata to all fetchers, so that they notice changed leaders.
     async fn refresh(&mut self) {
+        // `image` is this cluster's metadata, in which a topic's `origin` says where it is copied from.
         let image = self.context.broker.cluster.catalog.image();
         let mirrored = image.topics_of_mirror(self.context.mirror.id).filter(|(_, origin)| origin.state.is_mirrored());
         let topics = mirrored.map(|(_, origin)| origin.source_name.as_str()).collect();
@@ -207,7 +210,7 @@ impl Router {
         let (sender, inbox) = unbounded_channel();
         self.tasks.spawn(Fetcher::new(Arc::clone(&self.context), source.clone(), server).run(inbox));
         self.fetchers.insert(server.to_owned(), sender.clone());
-        // The fetchers share the mirror's budget of bytes equally.
+        // The fetchers share the mirror's bandwidth limit equally.
         self.context.usage.budget.set_source_brokers(self.fetchers.len());
         Some(sender)
     }

@@ -1,4 +1,4 @@
-//! The client's side of a fetch session (KIP-227).
+//! The client's side of a fetch session (KIP-227) with a broker of the *source*, the cluster that a mirror copies from.
 //!
 //! The first request names all partitions. Each later one names only the partitions that were added or have a new fetch offset, and
 //! those that the source should forget. The session's *epoch* numbers these requests.

@@ -1,5 +1,5 @@
-//! Starts fetching partitions: compares the offsets and leader epochs of the source's leader with the local log, and decides
-//! at which offset to continue. This runs again after each failure.
+//! Decides at which offset a mirror continues to copy a partition from another cluster, the *source*. It compares the offsets
+//! and leader epochs of the source's leader with the local log. This runs again after each failure.
 //!
 //! Records have the same offsets in both logs. Offsets that the source has deleted before they were copied become a *gap* in the
 //! local log: offsets without records. The result is a [`Cursor`], with which a fetcher reads the partition.
@@ -41,7 +41,7 @@ struct LeaderLog {
     epoch_end: Result<Option<Offset>, SourceError>,
 }
 
-/// Opens a cursor for each partition. Partitions that fail are handed back to the mirror.
+/// Opens a cursor for each partition. Partitions that fail are queued for another attempt.
 pub(super) async fn open_cursors(
     mirror: &Arc<MirrorContext>,
     source: &Source,
@@ -111,7 +111,7 @@ fn epoch_query(metadata: &SourceMetadata, replica: &Replica) -> Option<EpochQuer
     })
 }
 
-/// Opens the cursor of one partition. After a failure, hands the partition back to the mirror and returns `None`.
+/// Opens the cursor of one partition. After a failure, queues the partition for another attempt and returns `None`.
 async fn open(mirror: Arc<MirrorContext>, mut replica: Replica, leader: LeaderLog) -> Option<Cursor> {
     let leader_epoch = leader.leader_epoch;
     let AlignedLog { log, end, last_record, source } = match align(&mirror, &mut replica, leader).await {

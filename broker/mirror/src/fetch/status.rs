@@ -1,4 +1,4 @@
-//! The status of a mirrored partition: its source's end offset, its last error, and its lag.
+//! The status of a partition that is mirrored from another cluster, the *source*: its end offset there, its last error, and its lag.
 //!
 //! A partition has *caught up* when it has all records that the source had at some time. Its *lag* is how long ago that time is:
 //!

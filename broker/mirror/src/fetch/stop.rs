@@ -157,7 +157,7 @@ impl Markers {
             }
         }
 
-        // Some services do not show their markers. A transaction without one up to the high watermark counts as in time.
+        // Some Kafka-compatible services hide their markers. A transaction without one up to the high watermark counts as in time.
         let has_seen_whole_log = self.known_until >= high_watermark;
         if has_seen_whole_log { InTime::Yes } else { InTime::MarkerNotFetched }
     }

@@ -1,5 +1,7 @@
-//! Copies the source's ACLs, quotas and users, which this file calls *items*. The catalog records which items a mirror has
-//! created, and the mirror changes no others.
+//! Copies ACLs, quotas and users, which this file calls *items*, from the *source*: the cluster that a mirror copies from.
+//!
+//! Items are stored in the *catalog*, the cluster's metadata, of which an *image* is a snapshot. Its `copied_access` lists the
+//! copied items with the ids of their source clusters. A mirror changes no existing item that is not from its source.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +68,8 @@ impl AccessChange<'_> {
 }
 
 impl AccessFollower {
-    /// Reads the source's items, and reports problems. With [`Mode::Apply`], it also makes the local copies equal to them.
+    /// Reads the source's items, and returns the problems and warnings (*findings*). With [`Mode::Apply`], it also makes the
+    /// local copies equal to the items.
     pub(crate) async fn follow(
         &mut self,
         services: &Services,
@@ -117,7 +120,7 @@ impl AccessFollower {
         source: &Source,
         access: &mut SourceAccess,
     ) -> Result<(), SourceError> {
-        // The fingerprint is 0 until the users have been read once.
+        // By the fingerprint, the source tells whether its users have changed since the last read. It is 0 before the first.
         let (fingerprint, _) = self.users;
         let last_fingerprint = if fingerprint == 0 { None } else { Some(fingerprint) };
         if let Some(changed_users) = source.users(last_fingerprint).await? {
@@ -138,7 +141,7 @@ impl AccessFollower {
     }
 }
 
-/// Adds the problem that a kind of items could not be read. A failed connection is returned instead, and ends the round.
+/// Adds the problem that a kind of items could not be read. A failed connection is returned instead, and ends this attempt.
 fn report_read_error(kind: &str, error: SourceError, findings: &mut Findings) -> Result<(), SourceError> {
     if matches!(error, SourceError::Connection(_)) {
         return Err(error);
@@ -269,6 +272,7 @@ impl SourceAccess {
 
     /// Makes the copies equal to the source, in as many changes of the catalog as that takes.
     async fn apply(&self, services: &Services, mirror: &Mirror) -> Result<ApplyOutcome, FollowError> {
+        // The audit log shows the mirror as the author of the changes.
         let session = mirror_session(&mirror.name);
         while !self.changes(&services.cluster.catalog.image(), mirror).is_empty() {
             // The catalog stores `records`, and passes `changes` on as the result.

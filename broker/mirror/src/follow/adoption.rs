@@ -1,7 +1,9 @@
-//! Adoption: a mirror continues in an existing topic.
+//! Adoption: a mirror copies from another cluster (its *source*) into an existing topic, instead of creating one.
 //!
 //! The topic is first *sealed*, so that it refuses producers. It is adopted if its *ends* (the end offsets of its partitions) are
 //! then still those that were compared with the source.
+//!
+//! `topic.mirror`, the topic's *origin*, holds this state in the *catalog* (the cluster's metadata).
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -53,7 +55,7 @@ pub(super) fn sealed(topic: &Topic, origin: TopicMirror) -> Topic {
 }
 
 /// Completes the pending adoptions of a mirror, also those that an earlier controller began. A topic that has grown becomes
-/// writable again, and the next round finds that it has diverged.
+/// writable again, and the next comparison with the source finds that the two differ.
 pub(super) async fn finish(services: &Services, mirror: &Mirror) -> Result<(), CatalogError> {
     let image = services.cluster.catalog.image();
     let topics: Vec<_> = image
@@ -91,6 +93,7 @@ fn decide(mirror: &Mirror, topic: &Topic, ends: &[i64]) -> Option<Topic> {
     }
 
     let mut adopted = topic.with_mirror_state(TopicMirrorState::Mirroring);
+    // The overrides are the configs that the mirror sets regardless of the source's.
     adopted.configs.extend(overrides(&mirror.spec, topic.name.as_str()));
     Some(adopted)
 }

@@ -1,4 +1,5 @@
-//! Computes the configs of a mirrored topic from those of the source's topic and from the mirror's settings (its *spec*).
+//! Computes the configs of a mirrored topic from the mirror's settings (its *spec*), and from the topic's configs in the *source*,
+//! the cluster that it is copied from. To *follow* a config means to copy its later changes too.
 
 use std::collections::BTreeMap;
 
@@ -149,6 +150,7 @@ fn value_to_set(
 
 /// The configs of the local topic `name` that do not depend on the source.
 pub(super) fn overrides(spec: &MirrorSpec, name: &str) -> Configs {
+    // The schema registry's topic is always compacted, so that retention deletes no schemas.
     if name == SCHEMAS_TOPIC {
         return [(CLEANUP_POLICY.to_owned(), COMPACT.to_owned())].into();
     }

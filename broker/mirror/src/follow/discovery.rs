@@ -1,4 +1,4 @@
-//! Finds the source's topics that have no local topic yet, and gives them one.
+//! Finds the topics of a mirror's *source* (the cluster that it copies from) that have no local topic yet, and gives them one.
 //!
 //! Usually the local topic is created. If its name is taken, [`way_back`] decides whether the mirror *adopts* the existing topic
 //! and continues it, creates a second topic because the two have *diverged*, or skips it.
@@ -16,7 +16,9 @@
 //! | It has failed over, and lacks the last local records.       | `orders-back` is created beside it.    |
 //!
 //! In a topic's *status*, `name` is its name in the cluster that mirrors it, and `source_name` the one that it is copied from.
-//! For a copy at the source, `source_name` is thus a name in this cluster. A topic's *origin* is its catalog entry about its mirror.
+//! For a copy at the source, `source_name` is thus a name in this cluster.
+//!
+//! An *image* is a snapshot of the *catalog*, this cluster's metadata. In it, a topic's *origin* says where it is copied from.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -71,7 +73,7 @@ pub(crate) async fn inspect_topics(
     Ok(findings)
 }
 
-/// The problems and warnings that follow from the statuses of topics that the mirror does not have.
+/// The *findings* (problems and warnings) that follow from the statuses of topics that the mirror does not have.
 pub(crate) fn topic_findings(topics: &[MirrorTopicStatus]) -> Findings {
     let mut findings = Findings::default();
     for MirrorTopicStatus { name, state, reason, diverged, .. } in topics {
@@ -114,7 +116,7 @@ pub(super) fn missing_topics(catalog: &Catalog, mirror: &Mirror, metadata: &Sour
     Findings { problems, warnings: Vec::new() }
 }
 
-/// Reads the source's metadata for the mirror's topics. It asks for all topics of the source only if the spec has a wildcard.
+/// Reads the source's metadata for the mirror's topics. It asks for all topics only if the settings (`spec`) have a wildcard.
 pub(super) async fn read_metadata(
     catalog: &Catalog,
     mirror: &Mirror,
@@ -160,7 +162,7 @@ pub(super) struct Discovery<'a> {
     source: &'a Source,
     is_dry_run: bool,
     pub(super) warnings: Vec<String>,
-    /// Why the first postponed topic was postponed. A promotion waits while there is one.
+    /// Why the first postponed topic was postponed. A *promotion*, which makes the copies writable, waits while there is one.
     pub(super) postponed: Option<String>,
 }
 
@@ -224,7 +226,7 @@ impl<'a> Discovery<'a> {
                 ExistingTopic { topic: local_topic, config, ends: end_offsets.remove(&local_topic.id) };
             match way_back::place(self.mirror, source_topic, copy, existing_topic) {
                 Placement::InPlace(adopted_ends) => {
-                    // Sealing makes the topic refuse producers. `adoption::finish` later checks that its ends have not moved.
+                    // A sealed topic refuses producers. `adoption::finish` later checks that it still ends at `adopted_ends`.
                     let origin = TopicMirror::new(self.mirror, &status.source_name, source_topic.id);
                     let sealed_topic = adoption::sealed(local_topic, TopicMirror { adopted_ends, ..origin });
                     adoptions.push(TopicChange { before: Arc::clone(local_topic), after: sealed_topic });
@@ -266,7 +268,7 @@ impl<'a> Discovery<'a> {
     }
 
     /// Whether `rename` gives a free name to a copy at the source. Such a copy may be mirrored back even while the source still
-    /// fills it, for example to recover records from a standby. A prefix does not count: it would copy the copies without end.
+    /// fills it, for example to recover records from a standby. `topic_prefix` does not count: it would copy copies without end.
     fn is_renamed(&self, image: &CatalogImage, status: &MirrorTopicStatus, copy: &MirrorTopicStatus) -> bool {
         self.mirror.spec.rename.contains_key(&status.source_name)
             && status.name != copy.source_name

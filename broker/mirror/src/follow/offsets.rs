@@ -1,4 +1,4 @@
-//! Copies the offsets of the source's groups. One *round* takes these steps:
+//! Copies group offsets from a mirror's *source*, the cluster whose topics it copies. One *round* takes these steps:
 //!
 //! 1. Find the groups that the mirror selects.
 //! 2. Read their offsets, a few groups at a time, and collect those of mirrored partitions in a batch.
@@ -34,7 +34,7 @@ use super::{FollowError, limit_warnings};
 use crate::control::{EndKind, local_ends};
 use crate::source::{GroupOffset, Source, SourceError, printable};
 
-/// Protocol types of groups that have no offsets.
+/// Protocol types of groups that have no offsets: those of Kafka Connect and of the schema registry.
 const WITHOUT_OFFSETS: [&str; 2] = ["connect", "sr"];
 /// The protocol type of share groups.
 const SHARE: &str = "share";
@@ -205,6 +205,7 @@ pub(super) fn topics_by_source_name(
     }
 
     let only_ids: Option<BTreeSet<_>> = only_topics.map(|ids| ids.iter().collect());
+    // `image` is this cluster's metadata, in which a topic's `origin` has its name at the source and its mirroring state.
     let image = catalog.image();
     image
         .topics_of_mirror(mirror.id)
@@ -379,7 +380,7 @@ impl<'a> OffsetCopy<'a> {
         for (group, was_stored) in store_offsets(self.services, self.mirror.created_ms, only_compares, batch).await {
             match was_stored {
                 Ok(true) => self.round.groups += 1,
-                // The group has committed on this cluster, so its offsets are no longer copied.
+                // The group has been used in this cluster since the mirror was created, so its offsets are no longer copied.
                 Ok(false) => {}
                 Err(error) => {
                     let persistence = if error.is_lasting() { Persistence::Lasting } else { Persistence::Transient };

@@ -1,4 +1,5 @@
 //! Which topics and groups a mirror's settings (its *spec*) select, and the local names of the topics.
+//! The *source* is the cluster that the mirror copies from.
 
 use lockgate_catalog::{TopicName, topic_config};
 use lockgate_common::extensions::{MirrorSpec, matches_pattern};
@@ -101,6 +102,7 @@ fn validate_patterns(spec: &MirrorSpec) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks `stop_at_offsets`, which has the offsets at which the copies of single partitions end.
 fn validate_stop_offsets(spec: &MirrorSpec) -> Result<(), String> {
     for (key, offset) in &spec.stop_at_offsets {
         let is_valid_key =

@@ -1,4 +1,4 @@
-//! Promotion: makes topics writable when they have all records of their source, and the source has stopped changing.
+//! Promotion makes the topics that a *mirror* copies from another cluster (its *source*) writable, once they have caught up.
 //!
 //! The steps are:
 //!
@@ -10,15 +10,15 @@
 //! 4. `end_or_cancel`: make the topics writable. A problem that is found now cancels the promotion, unless it is forced.
 //!
 //! A promotion is for some topics, or for the whole mirror. All its topics take these steps together, because a transaction can
-//! span them. A topic's state is in its *origin*, the catalog entry that ties it to its mirror.
+//! span them. A topic's state is in its *origin*: its entry in the *catalog* (the cluster's metadata) that ties it to its mirror.
 //!
 //! A mirror may have a *stop*, a point in time up to which it copies. A partition that has reached it is complete, even if the
 //! source grows afterwards.
 //!
 //! A step that cannot finish yet returns [`Waiting`] as its error. The mirror's status shows the reason, and the step is tried again.
 //!
-//! The catalog may change during a step. So [`store`] calls its closure with the newest catalog, and the closure returns no
-//! records if the step is outdated. `store` then returns false.
+//! [`store`] calls its closure with the newest snapshot (*image*) of the catalog. The closure returns no records if the step is
+//! outdated, and `store` then returns false.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -125,7 +125,7 @@ impl Promotion {
 
         let has_sealed_topics = !step.topics_in(&PROMOTION_SEALED).is_empty();
         if has_sealed_topics {
-            // An earlier attempt has got past step 2.
+            // An earlier attempt has already compared the ends and sealed the topics.
             return step.finish().await;
         }
 
@@ -190,7 +190,7 @@ impl Step<'_> {
         }
 
         if !have_reached_stop(&topics, &self.progress().await) {
-            // Once the stop has passed, waiting makes the caller try again soon, instead of in its next round.
+            // Once the stop has passed, waiting makes the caller try again soon, instead of after its usual pause.
             let is_stop_in_past = stop_at_ms <= services.clock.now_ms();
             return if is_stop_in_past { Err(Waiting::without_reason()) } else { Ok(()) };
         }
@@ -281,15 +281,17 @@ impl Step<'_> {
     /// Copies the source's topics, configs, offsets and access rights once more, and then seals the topics.
     /// Waits instead if that has added topics or partitions, which have not been compared yet.
     async fn seal(&self, topics: &[Arc<Topic>], follower: &mut Follower) -> Result<(), Waiting> {
-        // The follower copies everything but records. A thorough round looks for new topics, and compares all configs.
+        // The follower copies topics and configs. `Thorough` makes it look for new topics, and compare all configs.
         let services = &self.control.services;
         follower.follow_topics(services, self.mirror, self.source, RoundKind::Thorough).await.map_err(Waiting::on)?;
 
         // This is an ordinary copy for all topics. `finish` makes the last one, for the promoted topics.
         let last_copy_for = None;
         let offsets = copy_offsets(services, self.mirror, self.source, last_copy_for).await.map_err(Waiting::on)?;
+        // Stale offsets were copied earlier, and are gone at the source. `seen` has each group's topics there.
         remove_stale_offsets(services, self.mirror, self.source, &offsets.seen).await.map_err(Waiting::on)?;
 
+        // Copy ACLs, quotas and users.
         AccessFollower::default().follow(services, self.mirror, self.source, Mode::Apply).await.map_err(Waiting::on)?;
 
         let is_stored = store(services, |image| self.seal_records(image, topics)).await.map_err(Waiting::on)?;

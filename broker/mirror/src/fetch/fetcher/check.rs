@@ -1,4 +1,5 @@
-//! The fetcher's periodic check. It finds changes that fetch responses do not show:
+//! The periodic check of a *fetcher*, the task that mirrors partitions from one broker of another cluster (the *source*).
+//! It finds changes that fetch responses do not show:
 //!
 //! - partitions that are *released*, which means that this broker is no longer to fetch them,
 //! - local logs that have lost records,
@@ -49,6 +50,7 @@ struct StalledPartition {
 
 /// The partitions that need attention after a check.
 struct CursorSurvey {
+    /// The partitions that are released, or whose local logs have lost records.
     obsolete_keys: Vec<FetchKey>,
     keys_at_stop: Vec<FetchKey>,
     stalled_partitions: Vec<StalledPartition>,
@@ -159,7 +161,7 @@ impl Fetcher {
 
         let mut jobs = Vec::new();
         for cursor in self.cursors.values() {
-            // Before verification, the source's topic may be a different one with the same name.
+            // Until the last local record is verified against the source, its topic may be another one with the same name.
             let is_due = cursor.is_verified()
                 && cursor.source.log_start > cursor.log.bounds().log_start
                 && self.mirror.follows_log_start(&cursor.replica);
@@ -207,7 +209,7 @@ impl Fetcher {
         let Some(cursor) = self.cursors.get_mut(key) else { return };
         // The skipped offsets have no batch from which their leader epoch could be known.
         cursor.replica.last_epoch = None;
-        // This notes in the catalog if the offsets may have had a tombstone that the copy has missed.
+        // This notes in the topic's metadata if the offsets may have had a tombstone that the copy has missed.
         if let Err(failure) = cursor.pass_hole(&self.mirror).await {
             self.fail(key, &failure);
             return;
@@ -224,7 +226,7 @@ impl Fetcher {
     /// Returns `None` if it has one, or if that cannot be found out now.
     ///
     /// An empty response alone is no proof: a source also answers so after waiting [`STORED_RECORDS_WAIT`] for records from its
-    /// bucket. So the response has to come sooner than that, and the source's time index has to agree.
+    /// object store. So the response has to come sooner than that, and the source's time index has to agree.
     async fn empty_until(&self, key: &FetchKey) -> Option<Offset> {
         let cursor = self.cursors.get(key)?;
         // A probe counts towards the mirror's bandwidth limit, like any fetch.

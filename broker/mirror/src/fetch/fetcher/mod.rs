@@ -1,8 +1,9 @@
-//! The task that fetches a mirror's partitions from one broker of the source. A fetch visits only the partitions in its
-//! response; all others are visited by the periodic check.
+//! The task that fetches a mirror's partitions from one broker of the *source*, the cluster that the mirror copies from.
+//! A fetch visits only the partitions in its response; all others are visited by the periodic check.
 //!
-//! The router sends the fetcher a [`Cursor`] for each partition. The fetcher then repeats these steps: wait for the bandwidth
-//! budget, fetch, let each cursor copy its records, publish the progress, and flush in the background.
+//! The *router* is the task that finds the source's leaders. It sends the fetcher a [`Cursor`] for each partition, with its read
+//! position and its `replica`: the name and status that outlive a failure. The fetcher then repeats these steps: wait for the
+//! bandwidth limit (*budget*), fetch, let each cursor copy its records, publish the progress, and flush in the background.
 //!
 //! A partition is no longer fetched when it fails (it goes back to the router), when it reaches the time at which the mirror stops,
 //! or when it is *released*, which means that this broker is no longer to fetch it.
@@ -144,6 +145,7 @@ impl Fetcher {
         }
 
         for cursor in self.cursors.into_values().chain(self.finished) {
+            // From now on, the partition's lag grows.
             cursor.replica.status.lock().lose_contact();
             self.mirror.retry(cursor.replica);
         }
@@ -348,6 +350,7 @@ fn update_status(cursor: &mut Cursor, contact: &Contact) -> PartitionState {
         return PartitionState::Released;
     }
 
+    // `observe` updates the lag. Records beyond the mirror's stop do not count for it.
     let source_end = cursor.stop_offset.unwrap_or(cursor.source.high_watermark);
     status.observe(cursor.position, source_end, contact, Instant::now());
     status.verified = cursor.is_verified();
