@@ -2,6 +2,9 @@
 //!
 //! Nothing here knows the version of a request. Kafka's handlers, the cluster, mirrors, the schema registry and the console
 //! all build on [`Services`]. To call one of those layers, this crate defines a trait, and the server supplies the implementation.
+//!
+//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *mirror* copies topics from another Kafka
+//! cluster, its *source*. A *single broker* has no cluster, and stores records on its disk.
 
 pub mod access;
 pub mod acknowledgement;
@@ -62,6 +65,7 @@ pub struct Services {
     pub stopping: CancellationToken,
     pub cluster: ClusterServices,
     pub groups: Arc<group::GroupCoordinator>,
+    /// Delivers this broker's partitions to share groups.
     pub share: Arc<ShareLeader>,
     pub transactions: Arc<txn::TransactionCoordinator>,
     pub producer_ids: Arc<ProducerIdAllocator>,
@@ -80,6 +84,7 @@ pub struct ClientServices {
     pub registry: clients::registry::ClientRegistry,
     pub fetch_sessions: FetchSessions,
     pub missing_topics: MissingTopicLog,
+    /// Keeps an idempotent producer's later batches from overtaking the retry of a refused one.
     pub refused_batches: RefusedBatches,
     pub produce_load: Arc<ProduceLoad>,
     /// The number of connections of each principal.
@@ -94,11 +99,12 @@ pub struct AdminServices {
     pub control: Arc<dyn ClusterControl>,
     /// Held by a single broker while it creates, grows or deletes topics, so that its partitions and its catalog stay consistent.
     pub topic_lock: tokio::sync::Mutex<()>,
+    /// Where the partitions of recently deleted topics were stored. A recreated topic gets the same places.
     pub former_shards: FormerShards,
     pub health: health::Health,
     /// Changes that are finished even if their client disconnects.
     pub running_changes: TaskTracker,
-    /// The logs in the bucket; `None` for a single broker.
+    /// The brokers' log messages in object storage; `None` for a single broker.
     pub stored_logs: Option<lockgate_monitoring::logs::LogReader>,
 }
 

@@ -1,8 +1,9 @@
 //! Tells operators about [remembered] defaults of topics.
 //!
-//! The catalog *remembers* those defaults from the brokers' config files that decide how long records live, so that a file that
-//! loses a line does not cause deletions. A remembered default is *in force* while it stands in for such a missing line. This
-//! module reports those defaults, and warns when a default is shortened. A *file* here is a config file's section of topic defaults.
+//! Some topic defaults in a broker's config file decide how long records live. The cluster's metadata (the *catalog*, of which an
+//! *image* is one version) *remembers* them, so that a file that loses a line does not cause deletions.
+//!
+//! A remembered default is *in force* while it stands in for such a missing line. A *file* here is a config file's topic defaults.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,6 +23,7 @@ const TOPICS_PER_LOG_LINE: usize = 50;
 pub fn in_force(image: &CatalogImage, files: &[DefaultsSection]) -> Vec<RememberedDefault> {
     let mut defaults = Vec::new();
     for config in LifetimeConfig::ALL {
+        // There is a replacement only if the built-in default would delete more records than the remembered value.
         if let Some(value) = config.replacement(&image.broker_configs)
             && !is_overridden(image, config)
             && files.iter().any(|file| !file.contains_key(config.name()))

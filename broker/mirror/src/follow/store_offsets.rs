@@ -1,4 +1,4 @@
-//! Brings copied offsets to the coordinators of their groups, on any broker.
+//! Stores the group offsets that a mirror has copied from another cluster (its *source*) at their coordinators in this cluster.
 //!
 //! [`store_offsets`] sorts the groups by coordinator and sends requests of limited size. The coordinator's broker handles each
 //! request in [`answer_store_offsets`].
@@ -31,6 +31,7 @@ const BEHIND_SOURCE: &str = "it has committed here, and is further at the source
 pub(crate) enum StoreOffsetsError {
     #[error("{LIMIT_REACHED}")]
     LimitReached,
+    /// The group has committed in this cluster, but has a higher offset at the source.
     #[error("{BEHIND_SOURCE}")]
     BehindSource,
     #[error("{0}")]
@@ -38,7 +39,7 @@ pub(crate) enum StoreOffsetsError {
 }
 
 impl StoreOffsetsError {
-    /// Whether later rounds will fail in the same way until an operator acts.
+    /// Whether later attempts will fail in the same way until an operator acts.
     pub(super) fn is_lasting(&self) -> bool {
         matches!(self, Self::LimitReached | Self::BehindSource)
     }

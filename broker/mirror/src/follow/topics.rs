@@ -1,10 +1,10 @@
-//! One round of following a mirror's topics: adds new topics and partitions, copies configs, and stops the topics that were
-//! recreated at the source.
+//! Keeps a mirror's topics in line with the cluster that it copies, its *source*. Each pass (a *round*) adds new topics and
+//! partitions, copies configs, and stops the topics that were recreated at the source.
 //!
-//! A round also finishes *adoptions*, in which the mirror continues in an existing local topic. Such a topic is *sealed* (it takes
-//! no records) until its adoption is finished.
-//!
-//! A *promotion* is the planned switch that makes the copies writable. A mirror's *spec* is its settings.
+//! - In an *adoption*, the mirror continues in an existing local topic, which is *sealed* (takes no records) until that is done.
+//! - A *promotion* is the planned switch that makes the copies writable.
+//! - A mirror's *spec* is its settings. A topic's *origin*, `topic.mirror`, says where it is copied from.
+//! - The *catalog* is the cluster's metadata, and an *image* is one version of it.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -115,6 +115,7 @@ impl Follower {
         let mut round = TopicsRound::default();
         let may_add_topics = kind == RoundKind::Thorough || mirror.state == MirrorState::Mirroring;
         if may_add_topics {
+            // The discovery starts to mirror the source's new topics.
             let mut discovery = Discovery::new(services, mirror, source, Mode::Apply);
             let new_topics = discovery.run(&metadata).await?;
             if kind == RoundKind::Thorough
@@ -286,6 +287,7 @@ impl Follower {
     }
 }
 
+/// Warns if the schema registry's topic has *diverged*: it could not be continued, so the source's is copied under another name.
 fn diverged_registry_warning(catalog: &Catalog, mirror: &Mirror) -> Option<String> {
     let image = catalog.image();
     let (copy, _) = image

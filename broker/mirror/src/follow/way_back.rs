@@ -1,4 +1,5 @@
-//! The *way back* (failback): after a promotion or failover to another cluster, this cluster mirrors its former topics from there.
+//! The *way back* (failback): after clients have switched to another cluster, this cluster copies (*mirrors*) its former topics
+//! from there. That other cluster is now the *source*.
 //!
 //! The local topics then still exist. One is continued only if it has exactly the records that the other cluster had copied.
 //! Otherwise it has *diverged*, and the mirror copies into a new topic. *Ends* are the end offsets of a topic's partitions.
@@ -14,7 +15,7 @@ use lockgate_services::schemas::SCHEMAS_TOPIC;
 
 use crate::source::SourceTopic;
 
-/// The source's topics that are copies of this cluster's, by their names there.
+/// The source's topics that are copies of this cluster's, by their names there. `origins` lists the source's own mirrors.
 pub(super) fn copies_of(cluster_id: &str, origins: Vec<MirrorStatus>) -> HashMap<String, MirrorTopicStatus> {
     let mirrors_from_here =
         origins.into_iter().filter(|mirror| mirror.source_cluster_id.as_deref() == Some(cluster_id));

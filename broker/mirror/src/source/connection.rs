@@ -1,4 +1,5 @@
-//! A connection to a broker of the source that is opened again when it has failed, and before its login expires.
+//! A connection to a broker of the *source*, the cluster that a mirror copies. It is reopened after a failure, and before its
+//! login expires.
 //!
 //! A [`SourceConnection`] carries one request at a time. All connections of a source share a [`Dialer`], which logs in and checks
 //! that the broker belongs to the right cluster.
@@ -170,6 +171,7 @@ impl SourceConnection {
         let connection = self.connected(&mut state).await?;
         let version = api.version_for::<FetchRequest>(connection)?;
 
+        // Bytes of the response beyond `max_bytes` count against a limit that all connections share.
         let expected = usize::try_from(request.max_bytes).unwrap_or(0);
         connection.set_budget(ResponseBudget { expected, excess: self.dialer.excess.clone() });
         send(&mut state, api, version, request).await

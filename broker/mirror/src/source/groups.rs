@@ -1,4 +1,4 @@
-//! The source's groups and their committed offsets.
+//! Reads the groups and their committed offsets from the *source*, the cluster that a mirror copies.
 
 use std::collections::BTreeMap;
 
@@ -130,6 +130,7 @@ impl Source {
         };
 
         let mut coordinators = self.shared.coordinators.lock();
+        // Emptying a full cache bounds its memory.
         if coordinators.len() >= SOURCE_GROUPS {
             coordinators.clear();
         }

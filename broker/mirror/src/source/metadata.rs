@@ -1,4 +1,4 @@
-//! The source's brokers, topics and leaders.
+//! Reads the brokers, topics and leaders of the *source*, the cluster that a mirror copies.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -138,6 +138,7 @@ impl Source {
         let response = connection.call(METADATA, &metadata_request(topics)).await?;
         let metadata = SourceMetadata::from_response(connection.server(), response, topics)?;
 
+        // The dialer opens all connections to the source, and knows which cluster id to expect.
         dialer.check_cluster_id("A bootstrap server", &metadata.cluster_id)?;
         *dialer.known_brokers.lock() = metadata.brokers.values().cloned().collect();
         Ok(metadata)
@@ -155,7 +156,7 @@ pub(super) fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {
     MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false)
 }
 
-/// The cluster id of a response. It is checked because the catalog stores it, and the status shows it.
+/// The cluster id of a response. It is checked because this cluster stores it, and shows it in the mirror's status.
 pub(super) fn cluster_id_of(server: &str, response: &MetadataResponse) -> Result<String> {
     let id = response.cluster_id.as_deref().unwrap_or_default();
     if id.len() > MAX_CLUSTER_ID || !id.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') {

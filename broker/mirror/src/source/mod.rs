@@ -1,7 +1,7 @@
-//! The cluster that a mirror reads: its settings, connections to its brokers, and the requests that mirrors send.
+//! A client for the *source*: the other Kafka cluster, from which a *mirror* copies topics into this one.
 //!
 //! A source is not trusted. Each connection is checked against the cluster id, responses are bounded in size and time, and
-//! no text of the source reaches an error without [`printable`].
+//! its texts reach errors only through [`printable`], which shortens them and removes control characters.
 
 mod access;
 mod address;
@@ -53,6 +53,7 @@ pub struct Source {
 }
 
 struct SourceShared {
+    /// Opens connections: logs in, and checks the cluster id.
     dialer: Arc<Dialer>,
     /// The connection for requests that every broker can answer, such as Metadata.
     any_broker: SourceConnection,

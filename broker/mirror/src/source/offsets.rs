@@ -1,4 +1,4 @@
-//! Offsets of the source's partitions, from their leaders.
+//! Asks partition leaders for offsets in the *source*, the cluster that a mirror copies.
 //!
 //! A caller passes a list of partitions. [`LeaderQuestions`] groups them by leader, so that each leader gets one request, and puts
 //! the answers back into the caller's order. A partition's *place* is its index in the caller's list.

@@ -1,4 +1,6 @@
-//! Checks ACL bindings before they are stored, for clients and for mirrors.
+//! Checks ACL bindings before they are stored, whether a client sends them or they are copied from another cluster.
+//!
+//! A *feature* is a capability that becomes active only when all brokers support it.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -49,7 +51,7 @@ fn storable(services: &Services, binding: AclBinding) -> Result<AclBinding, AclE
     Ok(binding)
 }
 
-/// Counts the ACLs inside each namespace. The keys are the namespaces' prefixes.
+/// Counts the ACLs inside each *namespace*, a name prefix with its own owners. The keys are those prefixes.
 pub fn acls_by_namespace<'a>(image: &CatalogImage, acls: impl Iterator<Item = &'a AclBinding>) -> HashMap<&str, u64> {
     let mut counts = HashMap::new();
     for namespace in acls.filter_map(|acl| image.namespaces.of_acl(acl)) {

@@ -1,4 +1,5 @@
-//! Checks quotas before they are stored, for clients and for mirrors. The messages are Kafka's.
+//! Checks quotas before they are stored, whether a client sends them or they are copied from another cluster.
+//! The messages are Kafka's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -52,7 +53,7 @@ pub fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
     Ok(QuotaEntity(entity))
 }
 
-/// The catalog records for those operations that change a quota of the entity.
+/// The metadata records for those operations that change a quota of the entity. `image` is the cluster's current metadata.
 pub fn records(image: &CatalogImage, entity: &QuotaEntity, ops: &[OpData]) -> Result<Vec<CatalogRecord>, String> {
     let mut seen_keys = BTreeSet::new();
     let mut records = Vec::new();

@@ -1,7 +1,9 @@
 //! Decides when a topic's records are acknowledged, by its config `acknowledge` or else the setting `cluster.acknowledge`.
 //!
-//! With `bucket`, a producer gets its response when the bucket has the records. With `journal`, it gets the response as soon as
+//! With `bucket`, a producer gets its response when object storage has the records. With `journal`, it gets the response as soon as
 //! other brokers (the journal's members) have a copy. With `auto`, the leader switches between the two depending on the load.
+//!
+//! A *feature* is a capability that becomes active only when all brokers support it.
 
 pub mod advice;
 
@@ -31,7 +33,7 @@ pub fn is_journal_default(config: &Config) -> bool {
 }
 
 /// Whether topics may have a journal. If the default is the bucket, the operator has to set `journal_wait_ms` first. Without that
-/// limit, a shard could wait forever for lost journal members, and keep the topics that use the bucket offline too.
+/// limit, partitions could wait forever for lost journal members, and keep the topics that use the bucket offline too.
 pub fn allows_journals(config: &Config) -> bool {
     is_journal_default(config) || (is_cluster(config) && config.cluster.journal_wait_ms.is_some())
 }
@@ -129,6 +131,7 @@ pub(crate) fn check_change(
              restart them one by one",
         ));
     }
+    // `DataObjects` stands for storage format 5, which brokers need to honour this config.
     if !image.has_format(Feature::DataObjects) {
         return Err(invalid_value(
             value,

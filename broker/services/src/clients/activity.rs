@@ -1,4 +1,6 @@
 //! The counters and the latest error of one client. Its connections share them, and count a successful request without a lock.
+//!
+//! A *viewer* is a user who lists the clients.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -76,6 +78,7 @@ impl ClientActivity {
     /// Like [`Self::count_error`], for any kind of resource.
     pub fn count_error_on(&self, summary: String, resource: ResourceType, name: &str, detail: &str) {
         self.add(Count::Errors, 1);
+        // `printable` cuts a text, and replaces its control characters.
         let name = printable(name, ERROR_CHARACTERS);
         let detail = printable(detail, ERROR_CHARACTERS);
         *self.latest_error.lock() = Some(LatestError { at: Instant::now(), summary, resource, name, detail });

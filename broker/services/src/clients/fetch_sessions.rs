@@ -3,8 +3,8 @@
 //! A *subscription* is a future that completes when its partition changes. A session keeps its subscriptions between requests,
 //! so a fetch reads only the partitions that it names, that had more to read, or that have changed.
 //!
-//! Subscriptions do not report everything, for example a new log start offset or a lost lease. So from time to time a fetch
-//! makes a *full read* of all partitions of its session.
+//! Subscriptions do not report everything, for example a new log start offset. So a fetch makes a *full read* of all partitions of
+//! its session from time to time, and whenever the cluster's metadata (the *catalog*) has a new version.
 //!
 //! A fetch goes through these steps:
 //!
@@ -16,9 +16,6 @@
 //! For example, a session has the partitions A, B and C, and the last response had records of A. The next request names only A,
 //! with its new offset, so the plan has only A. If B gets records while that fetch waits, B's subscription completes, and B joins
 //! the plan. C is not read before it changes or a full read is due.
-//!
-//! The number and the memory of sessions each have a [`SharedLimit`]: when it is reached, only principals that hold little get more.
-//! Its method `admits` takes the current total, the increase, and a function that counts what the principal holds.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -51,6 +48,7 @@ const MAX_FULL_READ_INTERVAL: Duration = Duration::from_secs(5);
 /// Once all sessions together exceed this size, subscriptions are no longer kept between requests: they need three times
 /// as much memory as their sessions.
 const MAX_SUBSCRIBED_BYTES: usize = limits::FETCH_SESSION_BYTES / 4;
+/// Once a `SharedLimit` is reached, only principals that use little of it get more.
 const COUNT_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSIONS as u64);
 const MEMORY_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSION_BYTES as u64);
 /// Epoch of requests that start a session.
@@ -464,6 +462,7 @@ impl SessionTable {
     fn has_room(&self, principal: &Principal, session_bytes: usize) -> bool {
         let session_count = self.by_id.len() as u64;
         let count_own_sessions = || Some(self.sessions_of(principal).count() as u64);
+        // `admits` takes the current total, the increase, and a function that counts what the principal already has.
         COUNT_LIMIT.admits(session_count, 1, count_own_sessions) && self.has_memory(principal, session_bytes)
     }
 

@@ -3,9 +3,8 @@
 //! A *client* is all connections with the same [`ClientName`]. It has *departed* when its last connection has ended, and is still
 //! listed for a while after that.
 //!
-//! Departed clients are forgotten in two ways. A listing forgets those that departed more than [`DEPARTED_TIME`] ago. A *sweep*
-//! bounds the memory: for example, a client that departs after 2,500 clients were added survives the sweep at 4,000, and is
-//! forgotten by the one at 6,000.
+//! A listing forgets the clients that departed more than [`DEPARTED_TIME`] ago. To bound the memory, departed clients are also
+//! removed whenever many new ones have come, in a *sweep*.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -174,6 +173,7 @@ impl Services {
             all.rebalances.extend(response.rebalances);
         }
 
+        // A client may be connected to several brokers, and gets one entry for all of them.
         ClientStatus::merge(&mut all.clients);
         all.rebalances.sort_by_key(|event| event.seconds_ago);
         all.rebalances.truncate(SHOWN_REBALANCES);

@@ -1,4 +1,5 @@
-//! Activates features at their first use, so that a cluster that does not use them can still be downgraded.
+//! Activates *features*, the capabilities that earlier releases lack. That happens at their first use, so that a cluster that does
+//! not use them can still be downgraded.
 //!
 //! Activation has three steps:
 //!
@@ -8,6 +9,9 @@
 //!    change switches the cluster to that format.
 //!
 //! With the setting `hold_features`, new features are *held*: they cannot be activated until the operator finalizes the upgrade.
+//!
+//! The *catalog* is the cluster's metadata, and an *image* is one version of it. `catalog.change` stores the records that its
+//! closure returns, and passes on the second value.
 
 use std::convert::Infallible;
 
@@ -66,6 +70,7 @@ impl ClusterServices {
         let change = self.catalog.change(|image| {
             // Each broker reports how many features its release knows. All have to know as many as this broker.
             for (id, broker) in &view.brokers {
+                // An incarnation is one run of a broker's process, so a report from before a restart does not count.
                 let report = image.broker_settings.report_of(&broker.address, broker.incarnation.0);
                 if report.is_none_or(|report| report.features < Feature::ALL.len()) {
                     return Err(invalid(format!(

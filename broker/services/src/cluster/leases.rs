@@ -1,9 +1,10 @@
 //! Checks that this broker may still answer as the leader of a partition, or as a coordinator.
 //!
+//! A *shard* is a database in object storage with many partitions, which one broker owns and leads.
 //! A *lease* on a shard is the time in which no other broker can take the shard over. Without a lease, this broker might return
 //! stale state. So a handler reads first, and checks the lease before it responds.
 //!
-//! On a slow bucket, leases are *late*: they have expired by the time they arrive. A late lease still proves that this broker
+//! On slow object storage, leases are *late*: they have expired by the time they arrive. A late lease still proves that this broker
 //! owned the shard earlier. So a request waits once for the leases that cover the moment of its arrival, and passes that proof,
 //! its [`ConfirmedLeases`], to each check.
 
@@ -37,6 +38,7 @@ impl ClusterServices {
             return Ok(());
         }
         match topic.shard(index) {
+            // The lease is valid now, or it was late and this request has waited for it.
             Some(shard) if self.membership.may_read(shard) || self.membership.is_confirmed(shard, leases) => Ok(()),
             _ => Err(LogError::NotLeader),
         }

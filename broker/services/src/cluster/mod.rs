@@ -1,8 +1,13 @@
 //! Which broker leads a partition or coordinates a group or transaction: this one, another one, or none at the moment.
 //!
-//! Each partition is stored in a *shard*, and the broker that owns the shard leads the partition. A *move* takes a partition to
-//! another shard. The coordinator of a group or transaction is the leader of the internal partition that stores its state.
-//! A *lease* is a broker's right to serve a shard for a limited time.
+//! - A *shard* is a database in object storage with many partitions, which one broker owns and leads.
+//! - A *move* takes a partition to another shard.
+//! - A *lease* is a broker's right to serve a shard for a limited time.
+//! - The *catalog* is the cluster's metadata, and an *image* is one version of it.
+//! - A *feature* is a capability that becomes active only when all brokers support it.
+//! - A *single broker* has no cluster, and so no shards and no *peers* (other brokers).
+//!
+//! The coordinator of a group or transaction is the leader of the internal partition that stores its state.
 
 mod features;
 mod leases;
@@ -31,6 +36,7 @@ const UNKNOWN_LEADER_EPOCH: i32 = -1;
 pub struct ClusterServices {
     pub id: Arc<str>,
     pub catalog: Arc<Catalog>,
+    /// The cluster's brokers, and the owner of each shard.
     pub membership: Arc<Membership>,
     pub logs: Arc<LogManager>,
     /// A single broker has no peers.
@@ -104,6 +110,7 @@ impl ClusterServices {
     /// known as the shard's owner. The higher epoch wins.
     pub fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
         let id = topic.partition_id(index);
+        // Only a partition that was ever moved, or pinned to a shard, has a placement.
         let Some(placement) = self.catalog.image().moves.placed(id) else {
             return self.leader_of_unmoved(topic, index);
         };

@@ -1,5 +1,8 @@
 //! Starts moves of partitions. Any broker can store a planned move in the catalog, and the controller then carries it out.
 //!
+//! A *shard* is a database in object storage with many partitions, which one broker owns and leads.
+//! Shard 0 has the *catalog*, the cluster's metadata, of which an *image* is one version. The others are *data shards*.
+//!
 //! A *move* takes a partition from one shard to another, and thereby to the broker that owns the new shard. A broker without a
 //! shard has to get one first: see [`ClusterServices::provide_shards`]. The *view* lists the brokers and the owner of each shard.
 
@@ -180,7 +183,7 @@ fn raised_shard_count(view: &View, shard_count: u32, brokers: &[BrokerId], is_ov
 fn shards_to_add(view: &View, broker: BrokerId, is_overdue: bool) -> u32 {
     let queue = queue_for_new_shards(view);
     let Some(brokers_ahead) = queue.iter().position(|&id| id == broker) else {
-        // The broker has left or is draining.
+        // The broker has left, or is giving up its shards ("draining").
         return 0;
     };
 

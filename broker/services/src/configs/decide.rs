@@ -2,6 +2,9 @@
 //!
 //! Topics, groups and the brokers' defaults go through the same steps: apply the edits to a copy of the stored configs, validate
 //! the result as a whole, and return records for the differences. With `replace`, the edits start from an empty set of configs.
+//!
+//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *namespace* is a name prefix with its own
+//! owners, limits and rules.
 
 use std::collections::BTreeMap;
 
@@ -107,14 +110,14 @@ fn change_topic(
     let configs = apply_edits(base_configs, edits, known_topic_config, &old_values, ResponseError::InvalidConfig)?;
 
     topic_config::validate_together(&configs, &defaults).map_err(invalid)?;
-    // A new value of `acknowledge` has to work on all brokers, and the schema registry's topic has to stay compacted.
+    // A new value of the config `acknowledge` has to work on all brokers, and the schema registry's topic has to stay compacted.
     acknowledgement::check_change(config, image, &topic.configs, &configs)?;
     schemas::check_configs(config, image, topic, &configs)?;
     if configs == topic.configs {
         return Ok(Vec::new());
     }
 
-    // A mirrored topic takes its configs from its mirror, and no value may move further from a rule of the topic's namespace.
+    // Clients cannot configure a topic that is being copied from another cluster, or move a value further from a namespace's rule.
     mirrors::check_own_configs(topic)?;
     namespaces::Rules::check_change(image, topic, &configs, &defaults)?;
     Ok(vec![CatalogRecord::Topic(Topic { configs, ..topic.clone() })])

@@ -4,6 +4,9 @@
 //! exempt. [`admit`] runs inside the change and enforces the hard limit.
 //!
 //! A group's *holder* is the principal that gave it its first config. The group counts against that principal's share of the limit.
+//!
+//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *lease* is this broker's time-limited right
+//! to answer as a leader or coordinator.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
@@ -62,6 +65,7 @@ pub(crate) async fn check(
         }
 
         let total_groups = image.group_configs.len() as u64 + added_groups;
+        // Beyond the limit, `admits` has a small reserve for principals with few groups. The closure counts this principal's.
         let is_within_limit = limit().admits(total_groups, 1, || Some(*held_groups + added_groups));
         if is_within_limit {
             added_groups += 1;

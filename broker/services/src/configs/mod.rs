@@ -2,6 +2,10 @@
 //!
 //! An *edit* changes one config, and an *alteration* is all edits of one resource. [`alter`] runs the asynchronous checks, stores
 //! the valid alterations in one catalog change, writes the audit log, and passes the new configs to the open partitions.
+//!
+//! The *catalog* is the cluster's metadata, and an *image* is one version of it. `catalog.change` stores the records that its
+//! closure returns, and passes on the second value. A *lease* is this broker's time-limited right to answer as a leader or
+//! coordinator.
 
 mod decide;
 pub(crate) mod group_limit;
@@ -183,7 +187,7 @@ async fn check_before_change(
         }
     }
 
-    // `acknowledge = "auto"` activates a cluster feature, which a mere validation must not do.
+    // `acknowledge = "auto"` switches on a capability for the whole cluster, which a mere validation must not do.
     if !validate_only {
         acknowledgement::admit_alterations(services, alterations).await;
     }
@@ -269,6 +273,7 @@ fn configure_logs(cluster: &ClusterServices, config: &Config, alteration: &Confi
             }
         }
         BROKER => {
+            // The stored topics include deleted ones that can still be restored.
             for topic in image.stored_topics() {
                 configure_stored_topic(cluster, config, topic.id);
             }
@@ -289,6 +294,7 @@ pub(crate) fn configure_stored_topic(cluster: &ClusterServices, config: &Config,
         }
 
         let defaults = image.config_defaults(&config.topic_defaults);
+        // A journaled topic acknowledges a write once other brokers have a copy, before object storage has it.
         let journaled = acknowledgement::is_journaled(config, topic);
         cluster.logs.configure(id, Arc::new(LogConfig { journaled, ..topic.log_config(&defaults) }));
         if cluster.catalog.image().version == image.version {

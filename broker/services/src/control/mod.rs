@@ -1,4 +1,7 @@
 //! Administration that Kafka has no requests for: the status of brokers and shards, draining a broker, rebalancing, and rotating secrets.
+//!
+//! The *bucket* is the cluster's object storage. A *shard* is a database in it with many partitions, which one broker owns and
+//! leads. The *catalog* is the cluster's metadata.
 
 pub mod damage;
 pub mod restore_points;
@@ -69,7 +72,7 @@ pub fn invalid(reason: String) -> ControlError {
     ControlError { code: ResponseError::InvalidRequest, reason }
 }
 
-/// Rotates a secret that all brokers share. Any of them can do it.
+/// Replaces a secret that all brokers share: the certificate authority, or a user's password. Any broker can do it.
 pub async fn rotate_secret(trust: &ClusterTrust, catalog: &Catalog, rotation: Rotation) -> Result<Bytes, ControlError> {
     let result = match rotation {
         Rotation::Authority(step) => trust.rotate_authority(step).await.map(|progress| to_json(&progress)),

@@ -1,6 +1,9 @@
 //! Purges deleted topics: at the end of their grace period, and before a single broker's disk is full.
 //!
 //! A deleted topic is *retained* with its records during its grace period, so that it can be restored. A *purge* removes it for good.
+//!
+//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *single broker* has no cluster, and stores
+//! records on its disk.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -104,6 +107,7 @@ fn missing_bytes(space: StorageSpace, reserve_bytes: u64) -> u64 {
         return 0;
     }
 
+    // The headroom is for writes until the next check: a fixed amount, but at most a fraction of the disk.
     let headroom = PURGE_HEADROOM_BYTES.min(space.total / PURGE_HEADROOM_DIVISOR);
     let wanted_free_bytes = reserve_bytes.saturating_add(headroom);
     wanted_free_bytes.saturating_sub(space.free)
@@ -129,7 +133,7 @@ fn oldest_with<'a>(
     chosen_topics
 }
 
-/// Removes a deleted topic from the catalog, and returns it. In a cluster, the owners of its shards then delete its partitions.
+/// Removes a deleted topic from the catalog, and returns it. In a cluster, the leaders of its partitions then delete them.
 /// `is_same_deletion` guards against a topic that was restored and deleted again since the caller looked at it.
 pub(super) async fn purge(
     cluster: &ClusterServices,

@@ -2,6 +2,9 @@
 //!
 //! During that period a topic is *retained* with its records. A *restore* brings it back, and a *purge* removes it for good.
 //! Both need Alter on the cluster, except that owners of a namespace have limited rights on its topics: see [`authorize`].
+//!
+//! A *namespace* is a name prefix with its own owners, limits and rules. The *catalog* is the cluster's metadata, and an
+//! *image* is one version of it. `catalog.change` stores the records that its closure returns, and passes on the second value.
 
 mod expiry;
 
@@ -90,6 +93,7 @@ async fn restore(
     if let Some(new_name) = &new_name
         && *new_name != deleted_topic.name
     {
+        // The topic has to meet the limits and rules of its new name's namespace.
         let renamed_topic = Topic { name: new_name.clone(), ..Topic::clone(deleted_topic) };
         let mut admission = topics::TopicAdmission::new(services, &image, CheckStage::Final);
         admission.admit_renamed(&renamed_topic, deleted_topic.name.as_str())?;
@@ -121,6 +125,7 @@ async fn restore_and_audit(
     });
     let (old_status, name) = change.await?;
 
+    // Give the open partitions the restored topic's configs.
     configs::configure_stored_topic(cluster, config, id);
     let resource = format!("Topic:{} with id {} as {name}", old_status.name, old_status.id);
     access.audit().log_change(access.session(), "RestoreTopic", &resource);

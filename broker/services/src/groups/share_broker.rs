@@ -1,5 +1,9 @@
 //! Implements [`Broker`], through which the [`ShareLeader`] reaches partitions, group coordinators and dead letter topics.
 //! A request for a coordinator or a dead letter topic is served here if this broker is responsible, and sent to a peer otherwise.
+//!
+//! The `ShareLeader` delivers this broker's partitions to share groups. A *dead letter* reports a record that such a group has
+//! given up on. A *peer* is another broker of the cluster. A *lease* is this broker's time-limited right to answer as a leader
+//! or coordinator. `as_coordinator` checks it before and after a call.
 
 use std::sync::Arc;
 
@@ -157,6 +161,7 @@ impl Services {
         self.dead_letter_topic(&image, topic.name.as_str()).map_err(|_| ResponseError::InvalidTopicException)?;
 
         let partition = self.cluster.partition(topic, id.index).map_err(|error| error.code())?;
+        // Wait if the storage applies back pressure.
         if let Some(delay) = partition.throttle(batch.len()) {
             delay.await;
         }

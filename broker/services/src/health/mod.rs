@@ -26,12 +26,14 @@ const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Health {
     /// This broker's problems, which the server keeps up to date.
     pub problems: Mutex<Vec<BrokerProblem>>,
+    /// The timestamp of the next record at each consumer offset that was asked for.
     timestamps: backlog::TimestampCache,
+    /// Samples of the high watermarks, which show roughly when records have arrived.
     arrivals: Mutex<backlog::Arrivals>,
 }
 
 impl Health {
-    /// Why this broker cannot use the bucket, if so. Any client may see the text, because `/readyz` shows it too.
+    /// Why this broker cannot use its object storage, if so. Any client may see the text, because `/readyz` shows it too.
     pub fn bucket_problem(&self) -> Option<String> {
         self.problems
             .lock()
@@ -45,6 +47,7 @@ impl Health {
 #[serde(rename_all = "snake_case")]
 enum Query {
     Problems,
+    /// Asks how long the next record at each of these consumer offsets has waited.
     Backlogs(Vec<ReadPosition>),
 }
 

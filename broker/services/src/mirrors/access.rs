@@ -2,6 +2,8 @@
 //!
 //! In the destination cluster, the `checked_*` functions validate each copied item like a client's request to create it.
 //! In the source cluster, [`credentials`] gives out the users' SCRAM credentials.
+//!
+//! The *catalog* is the cluster's metadata, and an *image* is one version of it. *Records* are changes to it.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -52,6 +54,7 @@ pub fn checked_user(
 
     let mut records = Vec::new();
     for (&mechanism, credential) in credentials {
+        // Both keys are hashes, and `octets` is the length of the mechanism's hash in bytes.
         let is_valid = (1..=MAX_NAME).contains(&name.len())
             && (MIN_ITERATIONS..=MAX_ITERATIONS).contains(&(credential.iterations as i32))
             && (1..=MAX_SALT).contains(&credential.salt.len())

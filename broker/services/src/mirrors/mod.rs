@@ -2,6 +2,10 @@
 //!
 //! The services call mirrors through [`MirrorService`], and mirrors create and change their topics with the functions here.
 //! The `check_*` functions at the end keep clients from changing a topic while a mirror fills it.
+//!
+//! A topic's *origin* (`TopicMirror`) names its mirror and its state. A *promotion* (planned) or a *failover* (unplanned) ends
+//! the copying, and makes the topic writable. The *catalog* is the cluster's metadata, and an *image* is one version of it. A
+//! *namespace* is a name prefix with its own owners, limits and rules.
 
 pub mod access;
 mod offsets;

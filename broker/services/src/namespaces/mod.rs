@@ -2,6 +2,8 @@
 //!
 //! A *namespace* is a name prefix with owners, limits, and rules for topics. The resources whose names have the prefix are *inside*
 //! it, and its owners manage them. A *violation* is an exceeded limit, or an existing topic that breaks a rule.
+//!
+//! A namespace's *spec* is its settings. The *catalog* is the cluster's metadata, and an *image* is one version of it.
 
 mod audit;
 mod rules;
@@ -151,7 +153,7 @@ async fn store_and_audit(services: &Services, access: &Access, change: &Change) 
 
 async fn store(services: &Services, change: &Change) -> Result<Changed, ControlError> {
     let catalog = &services.cluster.catalog;
-    // Validate first, so that an invalid change does not activate the feature: that would rule out a downgrade.
+    // `require_feature` switches namespaces on for the cluster, which rules out a downgrade. An invalid change must not do that.
     decide(&services.config, &catalog.image(), change)?;
     services.cluster.require_feature(Feature::Namespaces).await?;
     Ok(catalog.change(|image| decide(&services.config, image, change)).await?)
@@ -311,6 +313,7 @@ pub fn identity(access: &Access) -> Identity {
         groups: session.principal.groups().iter().map(|group| group.to_string()).collect(),
         is_super_user: access.is_super_user(),
         namespaces: access.own_prefixes(),
+        // The proof is the credential with which the client has logged in. Only tokens and certificates expire.
         expires_ms: session.principal.proof().and_then(Proof::ends_ms),
         host: session.host.to_string(),
         listener: session.listener.to_string(),

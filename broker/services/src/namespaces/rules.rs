@@ -1,4 +1,4 @@
-//! A namespace's rules for the names and configs of its topics.
+//! The rules for the names and configs of the topics in a *namespace*, which is a name prefix. Its `spec` has its settings.
 //!
 //! A *violation* is a sentence that describes a broken rule, and [`enforce`] turns violations into an error. A new topic has to
 //! meet all rules. An existing topic may be older than the rules, so it may keep a wrong value or bring it closer to its rule.
@@ -73,7 +73,7 @@ pub(crate) struct Rules<'a> {
 }
 
 impl<'a> Rules<'a> {
-    /// Compiles the namespace's patterns. Errors are ignored, because the patterns were checked before they were stored.
+    /// Compiles the namespace's patterns to match whole names. They were checked before they were stored, so errors are ignored.
     pub(crate) fn new(namespace: &'a StoredNamespace) -> Self {
         let topics = &namespace.spec.topics;
         let name = topics.name_pattern.as_ref().and_then(|pattern| compile_whole(pattern).ok());

@@ -1,4 +1,7 @@
 //! Checks a namespace before it is stored.
+//!
+//! A *namespace* is a name prefix with its own owners, limits and rules. Its *spec* is the settings that a request gives it.
+//! `image` is the cluster's current metadata.
 
 use kafka_protocol::ResponseError;
 use lockgate_auth::mapping::compile_whole;
@@ -38,7 +41,8 @@ pub(super) fn to_store(
         None => Some(format!("{cluster_prefix}{}", spec.prefix)),
     };
 
-    // An update that omits `owners_may_purge` keeps its value. It is stored beside the spec, not in it.
+    // `owners_may_purge` lets owners remove deleted topics for good. An update that omits it keeps its value, which is stored
+    // beside the spec.
     let owners_may_purge = spec.owners_may_purge.unwrap_or(before.is_some_and(|before| before.owners_may_purge));
     let namespace = StoredNamespace {
         spec: Namespace { owners_may_purge: None, ..spec.clone() },

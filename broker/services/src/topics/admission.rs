@@ -1,5 +1,8 @@
 //! Whether new topics and partitions are within the limit of the cluster, and the limits and rules of their namespaces.
 //!
+//! A *namespace* is a name prefix with its own owners, limits and rules. `image` is the cluster's current metadata.
+//! Deleted topics that can still be restored are *retained*. They count until they are *purged*, that is, removed for good.
+//!
 //! A topic's *holder* is the principal that created it. Beyond the cluster's limit there is a small *reserve* for holders with few
 //! partitions, so that one principal cannot lock out all others.
 //!

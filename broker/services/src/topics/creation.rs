@@ -2,6 +2,11 @@
 //!
 //! The steps pass on a list with one result for each requested topic. A step that refuses a topic replaces it with an error, and
 //! the later steps skip it.
+//!
+//! - The *catalog* is the cluster's metadata, and an *image* is one version of it.
+//! - A *single broker* has no cluster, and stores records on its disk.
+//! - A *shard* is a database in object storage with many partitions, which one broker owns and leads.
+//! - `TopicAdmission` checks the limits on partitions, and the operator's rules for names and configs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -44,7 +49,7 @@ pub async fn create_topics(
     create_with_origins(services, session, without_origins, validate_only).await
 }
 
-/// Like [`create_topics`]. A topic's origin names the mirror that fills it, if there is one.
+/// Like [`create_topics`]. A topic has an *origin* if a *mirror* fills it with the records of another cluster.
 pub(crate) async fn create_with_origins(
     services: &Services,
     session: &Session,
@@ -151,7 +156,7 @@ async fn record_topics(
         services.cluster.catalog.change(|image| Ok::<_, Infallible>(decide_records(services, image, &valid_topics)));
     let errors_by_id = match change.await {
         Ok(errors_by_id) => errors_by_id,
-        // The result of the change is unknown, so the partitions stay. The next start sets them aside if their topics do not exist.
+        // The topics may have been stored despite the error, so their partitions stay. If not, the next start deals with them.
         Err(ChangeError::Catalog(error)) => {
             for result in topics.iter_mut().filter(|result| result.is_ok()) {
                 *result = Err(TopicError::Catalog(error.clone()));

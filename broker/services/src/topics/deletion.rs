@@ -1,4 +1,8 @@
 //! Deletes topics, at once or with a *grace period*, during which the catalog retains a topic so that it can be restored.
+//!
+//! A *purge* removes the topic for good after that period. The *catalog* is the cluster's metadata, and an *image* is one
+//! version of it. A *shard* is a database in object storage with many partitions, which one broker owns and leads. A *single
+//! broker* has no cluster, and stores records on its disk. A *mirror* fills topics with the records of another cluster.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -64,12 +68,13 @@ async fn clean_up(services: &Services, topic: &Topic, grace_ms: u64) {
 async fn prepare_deletion(services: &Services, id: Uuid, grace_ms: u64) -> Result<(), TopicError> {
     let topic = services.cluster.catalog.image().topic_by_id(id).cloned();
     if let Some(topic) = &topic {
+        // Find out whether the schema registry uses the topic, which forbids its deletion.
         schemas::update_protection(services, topic.name.as_str()).await?;
     }
 
     if grace_ms > 0 {
-        // The feature `Mirrors` also covers retained topics. Activating it rules out a downgrade, so first check that the topic
-        // may be deleted.
+        // Retained topics need the same storage format as mirrors. Switching to it rules out a downgrade, so first check that
+        // the topic may be deleted.
         deletable_topic(services, &services.cluster.catalog.image(), id)?;
         services.cluster.require_feature(Feature::Mirrors).await.map_err(TopicError::NotRetained)?;
     }

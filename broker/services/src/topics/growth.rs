@@ -2,6 +2,9 @@
 //!
 //! The request is validated, a single broker creates the partitions on its disk, and then the catalog change validates again and
 //! stores the new count. `holder` is the principal against whose share of the partition limit a topic counts.
+//!
+//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *single broker* has no cluster, and stores
+//! records on its disk. A *shard* is a database in object storage with many partitions, which one broker owns and leads.
 
 use std::sync::Arc;
 
@@ -16,7 +19,7 @@ use super::{
 use crate::namespaces::CheckStage;
 use crate::{Services, configs, mirrors, schemas};
 
-/// Adds partitions for a client, until the topic has `count`. Mirrored topics are refused.
+/// Adds partitions for a client, until the topic has `count`. *Mirrored* topics, which are copied from another cluster, are refused.
 pub async fn add_partitions(
     services: &Services,
     session: &Session,
@@ -58,12 +61,14 @@ async fn grow(
     count: i32,
     validate_only: bool,
 ) -> Result<(), TopicError> {
+    // Find out whether the schema registry uses the topic, which forbids further partitions.
     schemas::update_protection(services, name).await?;
     let _lock = lock_topic_changes(services).await;
 
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
     let planned_topic = topic_with_partitions(services, &image, &topic, holder, count)?;
+    // The admission checks the limits on the number of partitions.
     let mut admission = TopicAdmission::new(services, &image, CheckStage::Preliminary);
     admission.admit_partitions(&planned_topic, count - topic.partitions)?;
     if validate_only {

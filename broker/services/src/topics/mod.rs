@@ -1,9 +1,12 @@
 //! Creates, grows and deletes topics.
 //!
-//! A single broker creates partitions before it adds the topic to the catalog, and deletes them after it has removed the topic. So
-//! a crash can only leave partitions without a topic, which the next start sets aside. A topic without its partitions is damage.
+//! The *catalog* is the cluster's metadata, and an *image* is one version of it.
 //!
-//! In a cluster only the catalog changes here. The owners of the shards then create or delete the partitions.
+//! A *single broker*, which has no cluster, creates partitions on its disk before it adds the topic to the catalog, and deletes them
+//! after it has removed the topic. So a crash can leave partitions without a topic, but never a topic without its partitions.
+//!
+//! In a cluster, partitions are in *shards*: databases in object storage, each owned by one broker. Only the catalog changes here,
+//! and the owners then create or delete the partitions.
 
 mod admission;
 mod creation;
@@ -75,7 +78,7 @@ pub enum TopicError {
     Unknown,
     #[error("{0}")]
     Reserved(String),
-    /// The schema registry or a mirror needs the topic as it is, or a rule of its namespace is violated.
+    /// The topic has to stay as it is for the schema registry or for copying from another cluster, or it violates an operator's rule.
     #[error("{0}")]
     Protected(String),
     #[error("the catalog could not be changed: {0}")]
@@ -185,6 +188,7 @@ fn assign_shards(
         return Err(TopicError::Catalog(CatalogError::NoController(reason)));
     }
 
+    // With balancing, spread the partitions over the brokers. Otherwise, or while shards change owners, spread them over all shards.
     let is_balancing = services.config.cluster.balance && services.cluster.can_move_partitions().is_ok();
     if is_balancing
         && let Some(view) = services.cluster.membership.view()

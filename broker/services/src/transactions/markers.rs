@@ -1,6 +1,7 @@
 //! Writes the markers that end transactions: to partitions of this broker, or through the peers that lead the others.
 //!
 //! A *marker* is the commit or abort record that a coordinator sends to each partition of a transaction.
+//! A *peer* is another broker of the cluster. The *catalog* is the cluster's metadata, and an *image* is one version of it.
 //!
 //! Transactions store topic names. A topic can be deleted and recreated while the deleted one can still be restored, so markers
 //! also go to these *former topics* of a name. They are addressed by an *alias*, which is the topic's id in place of a name.
@@ -56,7 +57,7 @@ impl LocalMarkerWriter {
         let partition = self.local_partition(topic, index)?;
 
         if is_former_topic && !self.may_need_marker(&partition, topic, index, marker.producer_id)? {
-            // That answer counts only if this broker still leads the partition, which its lease proves.
+            // That answer counts only if this broker still leads the partition, which `confirm_lease` checks.
             return self.cluster.confirm_lease(topic, index).await;
         }
 
@@ -72,7 +73,7 @@ impl LocalMarkerWriter {
         index: i32,
         producer_id: i64,
     ) -> Result<bool, LogError> {
-        // Unlike `local_partition`, this lookup fails if the partition has moved to another shard.
+        // Unlike `local_partition`, this lookup fails if the partition has been moved, so that the open log is the wrong one.
         let bounds = self.cluster.partition(topic, index)?.bounds();
         let has_pending_records = bounds.last_stable != bounds.log_end;
         Ok(has_pending_records || has_open_transaction(&partition.active_producers()?, producer_id))

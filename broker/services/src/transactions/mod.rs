@@ -5,6 +5,9 @@
 //!
 //! A *guard* prevents this. It is a value that changes when a transaction marker reaches the partition. It is read before the
 //! coordinator is asked, and the append fails if it has changed since.
+//!
+//! A *peer* is another broker of the cluster. A *lease* is this broker's time-limited right to answer as a leader or
+//! coordinator. `as_coordinator` checks it before and after a call. The *catalog* is the cluster's metadata.
 
 mod markers;
 mod producer_ids;
@@ -94,7 +97,7 @@ impl Services {
         let Some(topic) = topic else { return FoundTransactions::default() };
 
         // Each partition of the transaction topic needs its lease both before and during the search. If the partition moves in
-        // between, the search may read stale state from the old shard, while the later check sees the lease of the new shard.
+        // between, the search may read stale state from its old place, while the later check sees the lease for the new one.
         let leased_partitions: Vec<_> =
             (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index, leases)).collect();
         let producer_ids = producer_ids.into_iter().collect();

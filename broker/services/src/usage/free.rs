@@ -3,8 +3,8 @@
 //! This *frees* room under the cluster's limits. The request goes to every broker. Each one selects the unused entries that it
 //! coordinates, leaves out those that the caller may not delete, and deletes the rest up to a maximum for one request.
 //!
-//! An entry's *holder* is the principal against whose share of a limit it counts. Groups and transactional ids are deleted inside
-//! `as_coordinator`, which uses `leases` to check before and afterwards that this broker is their coordinator.
+//! An entry's *holder* is the principal against whose share of a limit it counts. The *catalog* is the cluster's metadata.
+//! A *lease* is this broker's time-limited right to act as a coordinator. `as_coordinator` checks it before and after a deletion.
 
 use std::convert::Infallible;
 use std::sync::Arc;

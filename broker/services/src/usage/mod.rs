@@ -2,6 +2,9 @@
 //!
 //! A limit applies to the whole cluster, to one broker, or to one namespace. Its *holders* are the principals or namespaces
 //! that use it, and a report lists the largest of them.
+//!
+//! A *namespace* is a name prefix with its own owners, limits and rules. The *catalog* is the cluster's metadata, and an
+//! *image* is one version of it.
 
 mod free;
 pub(crate) mod peers;
@@ -48,11 +51,12 @@ fn limit_without_holders(name: &str, used: u64, max: Option<u64>) -> LimitUsage 
     limit(name, used, max, Vec::new())
 }
 
+/// Reports a limit from its `Holdings`, which count its use in total and by principal.
 fn limit_from_holdings(name: &str, holdings: &Holdings, max: u64) -> LimitUsage {
     limit(name, holdings.total(), Some(max), holdings.largest())
 }
 
-/// Reports the limit on a coordinator's entries, which are groups or transactional ids.
+/// Reports the limit on a coordinator's entries, which are groups or transactional ids. `admission` has that limit and its holders.
 fn coordinator_limit(name: &str, entry_count: usize, admission: &Admission) -> LimitUsage {
     let SharedLimit(max) = admission.limit;
     limit(name, entry_count as u64, Some(max), admission.holdings.largest())
@@ -132,6 +136,7 @@ impl Services {
             limit_from_holdings("request_bytes", &self.clients.request_memory, config.limits.in_flight_bytes as u64),
             limit_without_holders(
                 "quota_clients",
+                // Each user, client id or address whose traffic is being counted has a token bucket.
                 self.clients.quotas.bucket_count() as u64,
                 Some(QUOTA_BUCKETS as u64),
             ),
@@ -156,6 +161,7 @@ impl Services {
 
     fn namespace_usage(&self, image: &CatalogImage) -> Vec<NamespaceUsage> {
         let mut partitions_by_prefix = HashMap::<&str, u64>::new();
+        // The stored topics include deleted ones that can still be restored.
         for topic in image.stored_topics() {
             if let Some(prefix) = namespace_prefix(image, topic.id) {
                 *partitions_by_prefix.entry(prefix).or_default() += u64::from(topic.partitions.unsigned_abs());

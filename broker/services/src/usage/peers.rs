@@ -5,6 +5,7 @@
 //!
 //! A *namespace* is a name prefix with cluster-wide limits on its groups and transactional ids. Each coordinator enforces its
 //! limit in its `admission`, from its own count plus the peers' counts. The task [`count_namespaces`] keeps both up to date.
+//! Namespaces are stored in the *catalog*, the cluster's metadata, of which an *image* is one version.
 
 use std::sync::Arc;
 use std::time::Duration;

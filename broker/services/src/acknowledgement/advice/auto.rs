@@ -1,5 +1,8 @@
 //! Chooses between journal and bucket for each topic with `acknowledge = "auto"`, separately in each shard.
 //!
+//! A write is acknowledged once it is in the *bucket* (object storage), or in the *journal* (a copy on other brokers).
+//! A *shard* is a set of partitions with one leader, whose writes go to the bucket together, in *flushes*.
+//!
 //! The journal answers quickly and costs money for each byte. The bucket answers slowly and costs money for each flush, so it
 //! suits producers that send larger batches when they have to wait. That cannot be seen in advance, so the bucket is tried.
 //!
@@ -15,8 +18,7 @@
 //! the strain brings the topic back a window later. It tries again after 40 s in the journal, then after 80 s, and so on.
 //!
 //! A producer is *limited* by the bucket if it can neither have more requests in flight nor make them larger. Idempotent producers
-//! allow one request in flight (librdkafka) or five (Java). [`ONE_IN_FLIGHT`] and [`FIVE_IN_FLIGHT`] are the ranges of measured
-//! averages that count as these limits, and [`SMALL_FULL_BATCH`] is the range of batch sizes around Java's default.
+//! allow one request in flight (librdkafka) or five (Java).
 //!
 //! During a window, [`AutoChoices::add`] counts the requests. At its end, [`AutoChoices::advance`] examines each producer,
 //! updates the averages of each topic, and decides. All state is in memory only.
@@ -439,6 +441,7 @@ fn has_small_full_batches(load: &ConnectionLoad) -> bool {
     // batches, and they could still grow.
     let has_ceiling =
         load.largest_batch <= JAVA_BATCH || load.batch_bytes() as f64 >= load.largest_batch as f64 * FULL_SHARE;
+    // `SMALL_FULL_BATCH` is a range around Java's default size, and `batch_bytes` is the producer's average.
     has_ceiling && SMALL_FULL_BATCH.contains(&load.batch_bytes())
 }
 
@@ -460,6 +463,7 @@ impl Producer {
     fn pipeline(&self, elapsed: Duration) -> Pipeline {
         // For example, waits that add up to 5 s in a window of 1 s are five requests in flight on average.
         let in_flight = self.load.waited.div_duration_f64(elapsed);
+        // Measured averages are inexact, so `FIVE_IN_FLIGHT` and `ONE_IN_FLIGHT` are ranges around 5 and 1.
         if FIVE_IN_FLIGHT.contains(&in_flight) {
             return Pipeline::FullWithFive;
         }
@@ -488,6 +492,7 @@ impl Producer {
             return DECISIVE_STRAIN;
         }
 
+        // Weak evidence: the traffic has fallen, or the average request can hardly grow.
         if is_slowed || load.bytes / load.requests >= FULL_REQUEST { WEAK_STRAIN } else { NO_STRAIN }
     }
 }

@@ -1,4 +1,7 @@
-//! Measures the produce requests of a broker in a cluster.
+//! Measures a broker's produce requests, to advise on how each topic should acknowledge writes.
+//!
+//! A write is acknowledged once it is in the *bucket* (object storage), or in the *journal* (a copy on other brokers).
+//! A *shard* is a set of partitions that have one leader, and are written to the bucket together.
 //!
 //! Each request has a [`ProduceSample`], which collects the sizes of its batches. When the sample is dropped, it adds them and the
 //! request's wait time to the current *interval*. Advice is based on the last complete interval. Batches of topics with
@@ -157,7 +160,7 @@ impl ProduceSample {
     pub fn route(&mut self, services: &Services, topic: &Topic, partition: &Partition, bytes: u64) {
         let config = &services.config;
         let cluster = &services.cluster;
-        // Topics can differ in their acknowledgement only since the storage format that has data objects.
+        // Topics can differ in their acknowledgement only once the cluster has the storage format of `DataObjects`.
         let may_choose = is_auto(config, topic) && cluster.catalog.image().has_format(Feature::DataObjects);
 
         if may_choose

@@ -1,8 +1,10 @@
 //! Finds the topics that would be faster or cheaper with another value of `acknowledge`, judging by this broker's partitions.
 //!
-//! A record is acknowledged either when it is flushed to the *bucket*, or when it is copied to the *journal* on other brokers. The
-//! bucket is slower and costs money for each flush; the journal costs money for each byte that crosses zones. Both monthly costs
-//! are estimated from the load of the last measured interval, and compared.
+//! A write is acknowledged once it is in the *bucket* (object storage), or in the *journal* (a copy on other brokers).
+//! The bucket is slower and costs money for each flush; the journal costs money for each byte that crosses zones. Both monthly
+//! costs are estimated from the last measured minute, and compared. With `auto`, the leader switches between the two by itself.
+//!
+//! A *shard* is a set of partitions that have one leader, and are flushed together. The `View` lists the cluster's brokers.
 
 mod auto;
 mod load;
