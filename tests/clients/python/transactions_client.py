@@ -18,6 +18,7 @@ INPUTS = 1500 * LONGER
 WORKERS = 3
 # How long transactions that spread over all partitions follow each other.
 SPREAD_SECONDS = 25 * LONGER
+MIN_SPREAD_TRANSACTIONS = 20
 
 
 def settings(**extra):
@@ -307,7 +308,8 @@ def spread():
     partitions = made.list_topics(topic, 20).topics[topic].partitions
     end = time.monotonic() + SPREAD_SECONDS
     number = 0
-    while time.monotonic() < end:
+    # A busy machine needs longer for enough transactions.
+    while time.monotonic() < end or number < MIN_SPREAD_TRANSACTIONS:
         number += 1
         values = {f"{number}-{index}".encode() for index in partitions}
         commits = number % 2 == 0
