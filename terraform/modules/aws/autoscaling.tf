@@ -1,29 +1,35 @@
 # Optional scaling by CPU use. Brokers are added as the load needs them, and removed one at a time.
 
 locals {
-  min_brokers = var.autoscaling == null ? var.broker_count : var.autoscaling.min
-  max_brokers = var.autoscaling == null ? var.broker_count : var.autoscaling.max
+  has_autoscaling = var.autoscaling != null
 
-  # Without balancing, the controller adds no shards for new brokers.
-  max_busy_brokers = try(tobool(var.settings["cluster.balance"]), true) ? 100 : try(var.settings["cluster.shards"], 4)
+  min_brokers = local.has_autoscaling ? var.autoscaling.min : var.broker_count
+  max_brokers = local.has_autoscaling ? var.autoscaling.max : var.broker_count
 
-  # CPU use below which a broker is removed (%). Even the smallest cluster then stays a tenth below the target, so that the broker is
-  # not added again.
-  scale_in_cpu_percent = var.autoscaling == null ? null : floor(0.9 * var.autoscaling.cpu_percent * local.min_brokers / (local.min_brokers + 1))
+  # These two settings of the brokers, or their defaults if `settings` does not have them.
+  has_balancing = try(tobool(var.settings["cluster.balance"]), true)
+  shard_count   = try(var.settings["cluster.shards"], 4)
+
+  # How many brokers can have work. Without balancing, the controller adds no shards for new brokers.
+  max_busy_brokers = local.has_balancing ? 100 : local.shard_count
+
+  # CPU use below which a broker is removed (%). After the removal, even the smallest cluster stays a tenth below the target, so that
+  # the broker is not added again.
+  scale_in_cpu_percent = local.has_autoscaling ? floor(0.9 * var.autoscaling.cpu_percent * local.min_brokers / (local.min_brokers + 1)) : null
 }
 
 resource "aws_autoscaling_policy" "scale_out" {
-  count = var.autoscaling == null ? 0 : 1
+  count = local.has_autoscaling ? 1 : 0
 
   name                   = "scale-out"
   autoscaling_group_name = aws_autoscaling_group.this.name
   policy_type            = "TargetTrackingScaling"
-  # A new broker gets its partitions within two minutes, and EC2 reports CPU use every five (seconds).
+  # In seconds. A new broker gets its partitions within two minutes, and EC2 reports CPU use every five minutes.
   estimated_instance_warmup = 300
 
   target_tracking_configuration {
     target_value = var.autoscaling.cpu_percent
-    # This policy would remove several brokers at once, and also while the bucket is unavailable.
+    # Target tracking would remove several brokers at once, even while the bucket is unavailable. The policy `scale_in` is used instead.
     disable_scale_in = true
 
     predefined_metric_specification {
@@ -33,20 +39,21 @@ resource "aws_autoscaling_policy" "scale_out" {
 }
 
 resource "aws_autoscaling_policy" "scale_in" {
-  count = var.autoscaling == null ? 0 : 1
+  count = local.has_autoscaling ? 1 : 0
 
   name                   = "scale-in"
   autoscaling_group_name = aws_autoscaling_group.this.name
   policy_type            = "SimpleScaling"
   adjustment_type        = "ChangeInCapacity"
   scaling_adjustment     = -1
-  # Longer than the hook `drained` waits, so that only one broker hands over at a time (seconds).
+  # In seconds. This is longer than the hook `drained` waits, so that only one broker hands over its shards at a time.
   cooldown = 600
 }
 
-# Without the bucket, brokers are idle and not ready, and a journal may have the only copies of the last records. None is removed then.
+# Removes a broker when CPU use is low, but only while all brokers are ready. During an outage of the bucket, brokers are idle and not
+# ready, and a journal may have the only copies of the last records.
 resource "aws_cloudwatch_metric_alarm" "scale_in" {
-  count = var.autoscaling == null ? 0 : 1
+  count = local.has_autoscaling ? 1 : 0
 
   alarm_name          = "${var.name}-scale-in"
   alarm_description   = "Not a failure: all brokers are ready and have little load, so one is removed unless the group has its minimum size"

@@ -1,16 +1,18 @@
 # An optional second bucket, and a machine with its own identity that copies restore points there.
 
 locals {
-  backups        = var.backup == null ? 0 : 1
-  backup_buckets = length([for backup in var.backup[*] : true if backup.bucket == null])
-  backup_bucket  = var.backup == null ? null : var.backup.bucket == null ? module.backup_bucket[0].bucket : var.backup.bucket
-  backup_region  = var.backup == null ? null : coalesce(var.backup.region, local.region)
-  backup_url     = var.backup == null ? null : "s3://${local.backup_bucket.name}/${var.name}.backup?region=${local.backup_region}"
-  backup_metric  = { namespace = "Lockgate/${var.name}", metric = "BackupAgeSeconds" }
+  has_backup            = var.backup != null
+  creates_backup_bucket = local.has_backup ? var.backup.bucket == null : false
+  backup_bucket_count   = local.creates_backup_bucket ? 1 : 0
 
-  backup_policies = var.backup == null ? {} : {
-    source = local.bucket_policies.copy_source
-    target = local.bucket_policies.copy_target
+  backup_bucket = local.has_backup ? (local.creates_backup_bucket ? module.backup_bucket[0].bucket : var.backup.bucket) : null
+  backup_region = local.has_backup ? coalesce(var.backup.region, local.region) : null
+  backup_url    = local.has_backup ? "s3://${local.backup_bucket.name}/${var.name}.backup?region=${local.backup_region}" : null
+  backup_metric = { namespace = "Lockgate/${var.name}", metric = "BackupAgeSeconds" }
+
+  backup_policies = local.has_backup ? {
+    source = local.bucket_policy_by_role.copy_source
+    target = local.bucket_policy_by_role.copy_target
     metric = jsonencode({
       Version = "2012-10-17"
       Statement = [{
@@ -20,8 +22,15 @@ locals {
         Condition = { StringEquals = { "cloudwatch:namespace" = local.backup_metric.namespace } }
       }]
     })
-  }
+  } : {}
 
+  # Networks to which the machine may connect, by port. If the proxy uses port 443, the rule for all addresses replaces its rule.
+  backup_proxy_out = local.has_proxy ? { (local.proxy_port) = var.http_proxy.cidr } : {}
+  backup_out       = local.has_backup ? merge(local.backup_proxy_out, { 443 = "0.0.0.0/0" }) : {}
+
+  backup_proxy_commands = local.has_proxy ? ["export HTTPS_PROXY=${var.http_proxy.url} NO_PROXY='${join(",", local.no_proxy_hosts)}'"] : []
+
+  # One alarm with a backup, otherwise none: the module in the loop has one instance or none.
   backup_alarm = { for seconds in module.backup_user_data[*].max_age_seconds : "backup" => merge(local.backup_metric, {
     description = "The newest verified backup is too old"
     statistic   = "Minimum"
@@ -34,7 +43,7 @@ locals {
 
 module "backup_bucket" {
   source = "./bucket"
-  count  = local.backup_buckets
+  count  = local.backup_bucket_count
 
   name                   = "${local.bucket_name}-backup"
   deletion_protection    = var.deletion_protection
@@ -44,14 +53,14 @@ module "backup_bucket" {
 
 module "backup_user_data" {
   source = "../user-data/backup"
-  count  = local.backups
+  count  = local.has_backup ? 1 : 0
 
   cluster_url = local.cluster_url
   backup_url  = local.backup_url
   backup      = var.backup
   settings    = var.settings
   package     = local.package
-  before      = [for proxy in var.http_proxy[*] : "export HTTPS_PROXY=${proxy.url} NO_PROXY='${join(",", concat([local.s3_service], proxy.no_proxy))}'"]
+  before      = local.backup_proxy_commands
 
   report = templatefile("${path.module}/templates/report-backup-age.sh.tftpl", {
     credentials       = local.credentials
@@ -64,7 +73,7 @@ module "backup_user_data" {
 }
 
 resource "aws_iam_role" "backup" {
-  count = var.identities == null ? local.backups : 0
+  count = local.has_backup && local.creates_identities ? 1 : 0
 
   name                 = "${local.identity_name}-backup"
   assume_role_policy   = aws_iam_role.broker[0].assume_role_policy
@@ -73,7 +82,7 @@ resource "aws_iam_role" "backup" {
 }
 
 resource "aws_iam_role_policy" "backup" {
-  for_each = var.identities == null ? local.backup_policies : {}
+  for_each = local.creates_identities ? local.backup_policies : {}
 
   name   = each.key
   role   = aws_iam_role.backup[0].id
@@ -81,7 +90,7 @@ resource "aws_iam_role_policy" "backup" {
 }
 
 resource "aws_iam_instance_profile" "backup" {
-  count = var.identities == null ? local.backups : 0
+  count = local.has_backup && local.creates_identities ? 1 : 0
 
   name = aws_iam_role.backup[0].name
   role = aws_iam_role.backup[0].name
@@ -89,23 +98,23 @@ resource "aws_iam_instance_profile" "backup" {
 }
 
 resource "aws_security_group" "backup" {
-  count = var.security_groups == null ? local.backups : 0
+  count = local.has_backup && local.creates_security_groups ? 1 : 0
 
   name        = "${var.name}-backup"
   description = "Backup machine of ${var.name}"
   vpc_id      = local.fixed.network_id
   tags        = var.tags
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` replaces this group, Terraform moves everything to the new group before it deletes this one.
   lifecycle {
     create_before_destroy = true
   }
 }
 
 resource "aws_vpc_security_group_egress_rule" "backup" {
-  for_each = var.backup == null ? {} : merge({ for proxy in var.http_proxy[*] : local.proxy_port => proxy.cidr }, { 443 = "0.0.0.0/0" })
+  for_each = local.backup_out
 
-  security_group_id = local.groups.backup
+  security_group_id = local.security_group_ids.backup
   description       = "the buckets and CloudWatch"
   ip_protocol       = "tcp"
   from_port         = each.key
@@ -115,7 +124,7 @@ resource "aws_vpc_security_group_egress_rule" "backup" {
 }
 
 data "aws_ec2_instance_type" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   instance_type = coalesce(var.backup.machine_type, var.machine_type)
 
@@ -129,13 +138,13 @@ data "aws_ec2_instance_type" "backup" {
 
 resource "aws_instance" "backup" {
   #checkov:skip=CKV_AWS_126:The age of the backup has its own metric.
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   ami                         = local.image.id
   instance_type               = coalesce(var.backup.machine_type, local.is_arm ? "t4g.small" : "t3.small")
   subnet_id                   = var.subnet_ids[0]
-  vpc_security_group_ids      = [local.groups.backup]
-  iam_instance_profile        = var.identities == null ? aws_iam_instance_profile.backup[0].name : var.identities.backup
+  vpc_security_group_ids      = [local.security_group_ids.backup]
+  iam_instance_profile        = local.creates_identities ? aws_iam_instance_profile.backup[0].name : var.identities.backup
   user_data_base64            = base64encode(module.backup_user_data[0].user_data)
   user_data_replace_on_change = true
   ebs_optimized               = true

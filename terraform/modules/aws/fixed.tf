@@ -1,18 +1,20 @@
-# Values that the state keeps, so that no plan replaces a running cluster. The other files read them from here.
+# Values that the state keeps, so that no plan replaces a running cluster. The other files read these values from here.
 #
-# Terraform replaces a resource whose name or place is unknown during the plan. All data sources are unknown while something in the
+# Terraform replaces a resource whose name or location is unknown during the plan. All data sources are unknown while something in the
 # module's `depends_on` changes. The `input` of these resources is known even then, because its changes are ignored.
 
 locals {
-  # A change of these deletes the bucket, the bootstrap address, all brokers, or their rights. The keys are part of the error message.
+  # Changing one of these values deletes the bucket, the bootstrap address, all brokers, or their permissions.
+  # The keys appear in the error message below.
   wanted = {
     name            = var.name
     network_id      = var.network_id
-    identities      = var.identities == null ? "unset" : "set"
-    security_groups = var.security_groups == null ? "unset" : var.security_groups.brokers
+    identities      = local.creates_identities ? "unset" : "set"
+    security_groups = local.creates_security_groups ? "unset" : var.security_groups.brokers
   }
 
-  # An import or a refresh finds no instances in the state of an earlier release.
+  # The values that the state keeps. `try` falls back to the wanted value during an import or a refresh of an earlier release's
+  # state, which does not have these instances.
   fixed = { for name, value in local.wanted : name => try(terraform_data.fixed[name].input, value) }
 }
 
@@ -27,7 +29,8 @@ resource "terraform_data" "fixed" {
   }
 }
 
-# A postcondition above would fail the refresh of a state that has no instances yet.
+# Refuses a change of the kept values. As a postcondition of `fixed`, the check would fail the refresh of a state that has no
+# instances of `fixed` yet.
 resource "terraform_data" "unchanged" {
   for_each = local.wanted
 
@@ -39,6 +42,7 @@ resource "terraform_data" "unchanged" {
   }
 }
 
+# Refuses the removal of a subnet while the cluster is protected. Subnets may be added.
 resource "terraform_data" "subnets" {
   input            = var.subnet_ids
   triggers_replace = var.deletion_protection ? null : var.subnet_ids
@@ -60,11 +64,13 @@ locals {
     partition  = data.aws_partition.this.partition
     dns_suffix = data.aws_partition.this.dns_suffix
   }
+
+  # The account in which the cluster was created, or the provider's if the state does not have it yet.
   kept_account = try(terraform_data.account[0].input, local.provider_account)
 }
 
 resource "terraform_data" "account" {
-  # Without a count, a missing instance would be unknown, and with it the URL of the cluster.
+  # The count makes a missing instance an error, which `try` above catches. Otherwise it would be unknown, and so would the cluster's URL.
   count = 1
   input = local.provider_account
 
@@ -82,6 +88,7 @@ resource "terraform_data" "same_account" {
   }
 }
 
+# Keeps the architecture known during the plan. It is looked up again when `machine_type` changes.
 resource "terraform_data" "is_arm" {
   input            = contains(data.aws_ec2_instance_type.this.supported_architectures, "arm64")
   triggers_replace = var.machine_type
@@ -91,12 +98,12 @@ resource "terraform_data" "is_arm" {
   }
 }
 
-# Another bucket or prefix takes the running brokers' rights on their data. A restore may change both, because it removes the brokers.
+# With another bucket or prefix, running brokers lose access to their data. A restore may change both, because it removes the brokers.
 locals {
   may_move = var.restoring || !var.deletion_protection
 
-  # The first words tell the cases apart while the name of a new bucket is unknown.
-  wanted_bucket = var.bucket == null ? "the module's own" : "the existing ${var.bucket.name}"
+  # The two texts begin differently, so the plan can tell them apart even while the name of a new bucket is unknown.
+  wanted_bucket = local.creates_bucket ? "the module's own" : "the existing ${var.bucket.name}"
 }
 
 resource "terraform_data" "bucket" {
@@ -131,10 +138,10 @@ resource "terraform_data" "restore_number" {
   }
 }
 
-# The backup's bucket refuses its deletion only in the apply, which still deletes the machine and the alarm. So the state keeps when the
-# protection began, and when that bucket was last added or removed.
+# Records two times for the check below: when the protection began, and when the backup's bucket was last added or removed. That
+# bucket refuses its deletion only during the apply, which still deletes the backup's machine and alarm.
 resource "terraform_data" "backup_bucket" {
-  for_each = { protected = null, changed = local.backup_buckets }
+  for_each = { protected = null, changed = local.backup_bucket_count }
 
   input            = plantimestamp()
   triggers_replace = [var.deletion_protection, each.value]
@@ -147,7 +154,8 @@ resource "terraform_data" "backup_bucket" {
 # A plan cannot see whether the bucket was taken out of the state, so it only warns.
 check "backup_kept" {
   assert {
-    condition     = !var.deletion_protection || local.backup_buckets > 0 || length(distinct([for time in terraform_data.backup_bucket : time.input])) <= 1
+    # The two recorded times are equal unless the bucket was added or removed after the protection began.
+    condition     = !var.deletion_protection || local.creates_backup_bucket || length(distinct([for time in terraform_data.backup_bucket : time.input])) <= 1
     error_message = "While the backup's bucket is in the state, removing backup or setting backup.bucket fails in mid-apply. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md, which also ends this warning."
   }
 }

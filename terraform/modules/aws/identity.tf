@@ -2,69 +2,117 @@
 # clients have separate policies. None of them allows reading old versions of objects.
 
 locals {
-  bucket_arn = "arn:${local.partition}:s3:::${local.bucket.name}"
-  # A bucket that the module creates always has a key.
-  keys = var.bucket == null ? [local.bucket.key] : var.bucket.key[*]
+  creates_identities = var.identities == null
 
-  access = {
+  bucket_arn = "arn:${local.partition}:s3:::${local.bucket.name}"
+  s3_host    = "s3.${local.region}.${local.dns_suffix}"
+
+  # The ARN of the bucket's KMS key, or an empty list. The module's own bucket always has a key, so the plan knows the length.
+  bucket_key_arns = local.creates_bucket ? [local.bucket.key] : var.bucket.key[*]
+}
+
+# What each role may do, and in which bucket.
+locals {
+  permissions = {
     broker = {
-      folders = ["*"]
-      objects = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
-      key     = ["kms:Decrypt", "kms:GenerateDataKey"]
+      folders        = ["*"]
+      object_actions = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
+      kms_actions    = ["kms:Decrypt", "kms:GenerateDataKey"]
     }
-    operator = { folders = ["public/*", "admin/*"], objects = ["s3:GetObject"], key = ["kms:Decrypt"] }
-    client   = { folders = ["public/*"], objects = ["s3:GetObject"], key = ["kms:Decrypt"] }
+    operator = {
+      folders        = ["public/*", "admin/*"]
+      object_actions = ["s3:GetObject"]
+      kms_actions    = ["kms:Decrypt"]
+    }
+    client = {
+      folders        = ["public/*"]
+      object_actions = ["s3:GetObject"]
+      kms_actions    = ["kms:Decrypt"]
+    }
   }
 
-  in_cluster = { arn = local.bucket_arn, prefix = local.prefix, keys = local.keys, service = local.s3_service }
-  bucket_access = merge({ for role, access in local.access : role => merge(access, local.in_cluster) }, [for backup in var.backup[*] : {
-    copy_source = merge(local.access.client, local.in_cluster, { folders = ["shards/*", "private/points/*", "private/backup/*", "public/ca.pem"] })
-    copy_target = merge(local.access.broker, {
-      arn     = "arn:${local.partition}:s3:::${local.backup_bucket.name}"
-      prefix  = "${var.name}.backup"
-      keys    = local.backup_bucket.key[*]
-      service = "s3.${local.backup_region}.${local.dns_suffix}"
+  cluster_location = {
+    bucket_arn = local.bucket_arn
+    prefix     = local.prefix
+    key_arns   = local.bucket_key_arns
+    s3_host    = local.s3_host
+  }
+  cluster_access = { for role, permissions in local.permissions : role => merge(permissions, local.cluster_location) }
+
+  # The backup machine reads the cluster's bucket and writes the backup's bucket. Without a backup, this is empty.
+  # The loop runs once or not at all. It stands in for `? :`, which would force both entries into one type.
+  backup_access = merge([for backup in var.backup[*] : {
+    copy_source = merge(local.permissions.client, local.cluster_location, {
+      folders = ["shards/*", "private/points/*", "private/backup/*", "public/ca.pem"]
+    })
+    copy_target = merge(local.permissions.broker, {
+      bucket_arn = "arn:${local.partition}:s3:::${local.backup_bucket.name}"
+      prefix     = "${var.name}.backup"
+      key_arns   = local.backup_bucket.key[*]
+      s3_host    = "s3.${local.backup_region}.${local.dns_suffix}"
     })
   }]...)
 
-  policies = { for role in keys(local.access) : role => local.bucket_policies[role] }
-  bucket_policies = {
-    for role, access in local.bucket_access : role => jsonencode({
-      Version = "2012-10-17"
-      Statement = concat(
-        [
-          {
-            Sid      = "Objects"
-            Effect   = "Allow"
-            Action   = access.objects
-            Resource = [for folder in access.folders : "${access.arn}/${access.prefix}/${folder}"]
-          },
-          {
-            Sid       = "List"
-            Effect    = "Allow"
-            Action    = ["s3:ListBucket"]
-            Resource  = [access.arn]
-            Condition = { StringLike = { "s3:prefix" = [for folder in access.folders : "${access.prefix}/${folder}"] } }
-          },
-        ],
-        [for key in access.keys : {
-          Sid      = "Key"
-          Effect   = "Allow"
-          Action   = access.key
-          Resource = [key]
-          # Not for other data that the key may encrypt.
-          Condition = { StringEquals = { "kms:ViaService" = access.service } }
-        }],
-        [for statement in local.package_statements : statement if contains(["broker", "copy_source"], role) && var.package != null],
-      )
+  access_by_role = merge(local.cluster_access, local.backup_access)
+}
+
+# The policy documents.
+locals {
+  s3_statements_by_role = {
+    for role, access in local.access_by_role : role => [
+      {
+        Sid      = "Objects"
+        Effect   = "Allow"
+        Action   = access.object_actions
+        Resource = [for folder in access.folders : "${access.bucket_arn}/${access.prefix}/${folder}"]
+      },
+      {
+        Sid       = "List"
+        Effect    = "Allow"
+        Action    = ["s3:ListBucket"]
+        Resource  = [access.bucket_arn]
+        Condition = { StringLike = { "s3:prefix" = [for folder in access.folders : "${access.prefix}/${folder}"] } }
+      },
+    ]
+  }
+
+  kms_statements_by_role = {
+    for role, access in local.access_by_role : role => [
+      for key_arn in access.key_arns : {
+        Sid      = "Key"
+        Effect   = "Allow"
+        Action   = access.kms_actions
+        Resource = [key_arn]
+        # The key may also encrypt other data, so it can be used only through S3.
+        Condition = { StringEquals = { "kms:ViaService" = access.s3_host } }
+      }
+    ]
+  }
+
+  # Roles that install the package get all of `package_statements`, and the others get none.
+  # The filter stands in for `? :`, which cannot choose between an empty list and statements with different attributes.
+  package_reader_roles = ["broker", "copy_source"]
+  package_statements_by_role = {
+    for role in keys(local.access_by_role) : role => [
+      for statement in local.package_statements : statement if local.has_package && contains(local.package_reader_roles, role)
+    ]
+  }
+
+  bucket_policy_by_role = {
+    for role in keys(local.access_by_role) : role => jsonencode({
+      Version   = "2012-10-17"
+      Statement = concat(local.s3_statements_by_role[role], local.kms_statements_by_role[role], local.package_statements_by_role[role])
     })
   }
 
-  broker_policies = merge({ lifecycle = local.lifecycle_policy }, local.secrets_policy, var.shell_access ? { shell = local.shell_policy } : {})
+  # The managed policies for brokers, operators and clients. The backup machine gets its two as inline policies.
+  policies = { for role in keys(local.permissions) : role => local.bucket_policy_by_role[role] }
 
-  s3_service = "s3.${local.region}.${local.dns_suffix}"
+  # What brokers need besides the bucket, by the name of the inline policy.
+  broker_inline_policies = merge({ lifecycle = local.lifecycle_policy }, local.optional_secrets_policy, local.optional_shell_policy)
+  optional_shell_policy  = var.shell_access ? { shell = local.shell_policy } : {}
 
-  # Machines run the packages as root. So brokers may not write there, even if another policy of their role allows it.
+  # Machines run the packages as root. So brokers may not write to packages/, even if another policy of their role allows it.
   package_statements = [
     {
       Sid      = "Packages"
@@ -80,7 +128,7 @@ locals {
     },
   ]
 
-  # To complete the lifecycle hooks when the broker is ready, and when it has handed over its shards.
+  # Lets a broker complete the lifecycle hooks: when it is ready, and when it has handed over its shards.
   lifecycle_policy = jsonencode({
     Version = "2012-10-17"
     Statement = [{
@@ -90,7 +138,7 @@ locals {
     }]
   })
 
-  # The permissions that Session Manager needs. AWS's own policy also allows reading all parameters of the account.
+  # The permissions that Session Manager needs. AWS's own policy is not used, because it also allows reading all parameters of the account.
   shell_policy = jsonencode({
     Version = "2012-10-17"
     Statement = [{
@@ -108,7 +156,7 @@ locals {
 }
 
 resource "aws_iam_policy" "this" {
-  for_each = var.identities == null ? local.policies : {}
+  for_each = local.creates_identities ? local.policies : {}
 
   name        = "${local.identity_name}-${each.key}"
   description = "What a ${each.key} of ${var.name} reads and writes in its bucket"
@@ -117,7 +165,7 @@ resource "aws_iam_policy" "this" {
 }
 
 resource "aws_iam_role" "broker" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
   name                 = "${local.identity_name}-broker"
   permissions_boundary = var.permissions_boundary
@@ -134,7 +182,7 @@ resource "aws_iam_role" "broker" {
 }
 
 resource "aws_iam_instance_profile" "broker" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
   name = aws_iam_role.broker[0].name
   role = aws_iam_role.broker[0].name
@@ -142,14 +190,14 @@ resource "aws_iam_instance_profile" "broker" {
 }
 
 resource "aws_iam_role_policy_attachment" "broker" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
   role       = aws_iam_role.broker[0].name
   policy_arn = aws_iam_policy.this["broker"].arn
 }
 
 resource "aws_iam_role_policy" "broker" {
-  for_each = var.identities == null ? local.broker_policies : {}
+  for_each = local.creates_identities ? local.broker_inline_policies : {}
 
   name   = each.key
   role   = aws_iam_role.broker[0].id

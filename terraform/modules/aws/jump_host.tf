@@ -1,30 +1,33 @@
 # Optional access to the brokers from outside the network.
 
 locals {
+  has_jump_host = var.jump_host != null
+
+  host_key_upload_statement = {
+    Sid      = "HostKey"
+    Effect   = "Allow"
+    Action   = ["s3:PutObject"]
+    Resource = ["${local.bucket_arn}/${local.prefix}/public/jump_host.pub"]
+  }
+
+  # Lets the machine encrypt that object if the bucket has a KMS key. It does not allow reading any object.
+  host_key_kms_statements = [for key_arn in local.bucket_key_arns : {
+    Sid       = "Key"
+    Effect    = "Allow"
+    Action    = ["kms:GenerateDataKey"]
+    Resource  = [key_arn]
+    Condition = { StringEquals = { "kms:ViaService" = local.s3_host } }
+  }]
+
   jump_host_policy = jsonencode({
-    Version = "2012-10-17"
-    Statement = concat(
-      [{
-        Sid      = "HostKey"
-        Effect   = "Allow"
-        Action   = ["s3:PutObject"]
-        Resource = ["${local.bucket_arn}/${local.prefix}/public/jump_host.pub"]
-      }],
-      # To encrypt this object. It does not allow reading any.
-      [for key in local.keys : {
-        Sid       = "Key"
-        Effect    = "Allow"
-        Action    = ["kms:GenerateDataKey"]
-        Resource  = [key]
-        Condition = { StringEquals = { "kms:ViaService" = local.s3_service } }
-      }],
-    )
+    Version   = "2012-10-17"
+    Statement = concat([local.host_key_upload_statement], local.host_key_kms_statements)
   })
 }
 
 module "jump_host" {
   source = "./jump_host"
-  count  = var.jump_host == null ? 0 : 1
+  count  = local.has_jump_host ? 1 : 0
 
   name                 = var.name
   region               = local.region
@@ -43,8 +46,8 @@ module "jump_host" {
   policy  = local.jump_host_policy
 
   targets = {
-    brokers       = local.groups.brokers
-    load_balancer = local.groups.load_balancer
+    brokers       = local.security_group_ids.brokers
+    load_balancer = local.security_group_ids.load_balancer
   }
   ports      = [local.ports.clients, local.ports.operations]
   dashboards = local.share_dashboards ? { group = module.monitoring[0].security_group, port = local.ports.dashboards } : null

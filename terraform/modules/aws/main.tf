@@ -7,27 +7,26 @@ data "aws_partition" "this" {}
 data "aws_region" "this" {}
 
 locals {
-  # Only those that are set, so that the revision of other clusters stays.
-  machine_options = { for name, value in {
-    disk_key      = var.disk_key
-    image_refresh = var.image_refresh
-    identity      = try(var.identities.broker, null)
-    fallbacks     = length(var.fallback_machine_types) == 0 ? null : var.fallback_machine_types
-  } : name => value if value != null }
+  creates_bucket     = var.bucket == null
+  uses_stock_image   = var.image == null
+  has_fallback_types = length(var.fallback_machine_types) > 0
 
   region     = local.kept_account.region
   account    = local.kept_account.id
   partition  = local.kept_account.partition
   dns_suffix = local.kept_account.dns_suffix
+
   # Bucket names are globally unique. Names of roles and policies are shared by all regions of the account.
   bucket_name   = "${var.name}-${local.account}-${local.region}"
   identity_name = "${var.name}-${local.region}"
 
-  bucket = var.bucket == null ? module.bucket[0].bucket : var.bucket
+  bucket = local.creates_bucket ? module.bucket[0].bucket : var.bucket
   # With the region in the URL, brokers need no request to find it, which could fail if they can reach S3 only in this region.
   cluster_url = "s3://${local.bucket.name}/${local.prefix}?region=${local.region}"
-  # The brokers' certificates contain all of these names.
-  bootstrap_servers = [for host in concat(var.dns[*].name, [aws_lb.this.dns_name]) : "${host}:${local.ports.clients}"]
+
+  # The custom DNS name, if there is one, and the load balancer's name. The brokers' certificates contain both.
+  bootstrap_hosts   = concat(var.dns[*].name, [aws_lb.this.dns_name])
+  bootstrap_servers = [for host in local.bootstrap_hosts : "${host}:${local.ports.clients}"]
 
   # Maximum number of brokers during a replacement, relative to the wanted number (%).
   max_healthy_percentage = 100 + min(10, floor(100 / local.max_brokers))
@@ -35,7 +34,7 @@ locals {
 
 module "bucket" {
   source = "./bucket"
-  count  = var.bucket == null ? 1 : 0
+  count  = local.creates_bucket ? 1 : 0
 
   name                   = local.bucket_name
   deletion_protection    = var.deletion_protection
@@ -49,43 +48,62 @@ data "aws_subnet" "clients" {
   id = var.client_subnet_ids[count.index]
 }
 
+locals {
+  # These values are part of the machines' revision, so a change replaces the machines.
+  machine_basics = { image = local.image.id, type = var.machine_type, disk = [var.disk_type, var.disk_gib] }
+  machine_options = {
+    disk_key      = var.disk_key
+    image_refresh = var.image_refresh
+    identity      = try(var.identities.broker, null)
+    fallbacks     = local.has_fallback_types ? var.fallback_machine_types : null
+  }
+
+  # Unset options are left out, so that a new option does not change the revision of clusters that do not use it.
+  machine_options_in_use = { for name, value in local.machine_options : name => value if value != null }
+
+  # One issuer with `cloud_identities`, otherwise none. `? :` would make this a list, whose type `concat` may force on `issuers`.
+  cloud_issuers = [for trusted in var.cloud_identities[*] : {
+    issuer          = trusted.issuer
+    audiences       = [coalesce(trusted.audience, "lockgate-${var.name}")]
+    required_claims = ["sub=arn:${local.partition}:iam::${local.account}:role/*"]
+    prefix          = "aws:"
+  }]
+
+  # Brokers listen on IPv4 only, so subnets without an IPv4 block are left out.
+  ipv4_client_subnets = [for subnet in data.aws_subnet.clients : subnet if can(cidrnetmask(subnet.cidr_block))]
+}
+
 module "user_data" {
   source = "../user-data/broker"
 
   permit             = local.permit
   restored           = var.restore_number > 0
-  own_image          = var.image != null
+  own_image          = !local.uses_stock_image
   listeners          = local.listeners
   secrets            = var.secrets
   secret_command     = local.secret_command
   certificate_secret = var.certificate_secret
   keytab_secret      = var.keytab_secret
   mirror_credentials = var.mirror_credentials
-  http_proxy         = var.http_proxy == null ? null : { url = var.http_proxy.url, no_proxy = concat([local.s3_service], var.http_proxy.no_proxy) }
+  http_proxy         = local.has_proxy ? { url = var.http_proxy.url, no_proxy = local.no_proxy_hosts } : null
 
-  package      = var.package == null ? null : merge(local.package, { file = basename(var.package) })
-  machine      = merge({ image = local.image.id, type = var.machine_type, disk = [var.disk_type, var.disk_gib] }, local.machine_options)
+  package      = local.has_package ? merge(local.package, { file = basename(var.package) }) : null
+  machine      = merge(local.machine_basics, local.machine_options_in_use)
   start_script = var.start_script
 
   cluster_url       = local.cluster_url
   bootstrap_servers = local.bootstrap_servers
   schema_registry   = var.schema_registry
   settings          = merge(var.settings, { "cluster.auto_scaling_group" = var.name })
-  issuers = concat([for trusted in var.cloud_identities[*] : {
-    issuer          = trusted.issuer
-    audiences       = [coalesce(trusted.audience, "lockgate-${var.name}")]
-    required_claims = ["sub=arn:${local.partition}:iam::${local.account}:role/*"]
-    prefix          = "aws:"
-  }], var.issuers)
-  # Brokers listen on IPv4 only.
-  zone_subnets = [for subnet in data.aws_subnet.clients : "${subnet.cidr_block}=${subnet.availability_zone}" if can(cidrnetmask(subnet.cidr_block))]
+  issuers           = concat(local.cloud_issuers, var.issuers)
+  zone_subnets      = [for subnet in local.ipv4_client_subnets : "${subnet.cidr_block}=${subnet.availability_zone}"]
 
   # The group could replace machines that the load balancer reports as unhealthy. But the load balancer checks whether brokers are
   # ready, which none is while the bucket is unavailable. So each machine checks its own broker's health and shuts down if it
   # fails, and the group replaces machines that have shut down.
   power_off = true
 
-  units = var.image == null ? local.shell_units : {}
+  units = local.uses_stock_image ? local.shell_units : {}
 }
 
 data "aws_ec2_instance_type" "this" {
@@ -105,22 +123,24 @@ data "aws_ec2_instance_type" "fallback" {
   }
 }
 
-# The image of the variable `image`, or the newest one of Debian.
+# The newest Debian image, or the one that `image` names.
 data "aws_ami" "this" {
-  owners      = var.image == null ? ["136693071363"] : null
-  most_recent = var.image == null
+  owners      = local.uses_stock_image ? ["136693071363"] : null # Debian
+  most_recent = local.uses_stock_image
 
   filter {
-    name   = var.image == null ? "name" : "image-id"
-    values = [var.image == null ? "debian-13-${local.is_arm ? "arm64" : "amd64"}-*" : var.image]
+    name   = local.uses_stock_image ? "name" : "image-id"
+    values = [local.uses_stock_image ? "debian-13-${local.is_arm ? "arm64" : "amd64"}-*" : var.image]
   }
 }
 
-# A newer image of Debian must not replace the machines at an unrelated apply. A new package brings it along, as does `image_refresh`.
+# Pins the Debian image, so that a newer one does not replace the machines during an unrelated apply. The newest image is taken when
+# the package, the architecture or `image_refresh` changes.
 resource "terraform_data" "stock_image" {
-  count = var.image == null ? 1 : 0
+  count = local.uses_stock_image ? 1 : 0
 
-  input            = { id = data.aws_ami.this.id, root_device_name = data.aws_ami.this.root_device_name }
+  input = { id = data.aws_ami.this.id, root_device_name = data.aws_ami.this.root_device_name }
+  # `[*]` adds `image_refresh` only if it is set, so that the trigger of other clusters stays the same.
   triggers_replace = concat([local.package_sha256, local.is_arm], var.image_refresh[*])
 
   lifecycle {
@@ -131,25 +151,31 @@ resource "terraform_data" "stock_image" {
 locals {
   is_arm = terraform_data.is_arm.input
   # Unlike `output`, `input` is known during the plan.
-  image = var.image == null ? terraform_data.stock_image[0].input : { id = var.image, root_device_name = data.aws_ami.this.root_device_name }
+  image = local.uses_stock_image ? terraform_data.stock_image[0].input : { id = var.image, root_device_name = data.aws_ami.this.root_device_name }
 
   # AWS refuses a disk that is smaller than its image.
   image_gib = [for disk in data.aws_ami.this.block_device_mappings : disk.ebs.volume_size if disk.device_name == local.image.root_device_name]
-  disk_gib  = var.image == null ? var.disk_gib : max(var.disk_gib, local.image_gib...)
+  disk_gib  = local.uses_stock_image ? var.disk_gib : max(var.disk_gib, local.image_gib...)
+
+  # A package does not fit the machines if its file name or `package_architecture` names the other architecture.
+  wrong_architecture            = local.is_arm ? "amd64" : "arm64"
+  wrong_architecture_pattern    = local.is_arm ? "amd64|x86_64" : "arm64|aarch64"
+  package_name_is_wrong         = can(regex("[_.](${local.wrong_architecture_pattern})\\.(deb|rpm)$", coalesce(var.package, "-")))
+  package_architecture_is_wrong = local.has_package && var.package_architecture == local.wrong_architecture
 }
 
 resource "aws_launch_template" "this" {
   name                   = var.name
   image_id               = local.image.id
   instance_type          = var.machine_type
-  vpc_security_group_ids = [local.groups.brokers]
+  vpc_security_group_ids = [local.security_group_ids.brokers]
   user_data              = module.user_data.base64
   update_default_version = true
   tags                   = var.tags
 
   iam_instance_profile {
     arn  = one(aws_iam_instance_profile.broker[*].arn)
-    name = var.identities == null ? null : var.identities.broker
+    name = local.creates_identities ? null : var.identities.broker
   }
 
   metadata_options {
@@ -161,7 +187,7 @@ resource "aws_launch_template" "this" {
   block_device_mappings {
     device_name = local.image.root_device_name
 
-    # For the operating system and its journal.
+    # The disk holds only the operating system and its journal.
     ebs {
       encrypted             = true
       kms_key_id            = var.disk_key
@@ -171,7 +197,7 @@ resource "aws_launch_template" "this" {
     }
   }
 
-  # The provider adds its default tags only to what it creates itself.
+  # The provider adds its default tags only to what it creates itself, so they are repeated for what the group creates.
   dynamic "tag_specifications" {
     for_each = toset(["instance", "volume", "network-interface"])
 
@@ -188,24 +214,31 @@ resource "aws_launch_template" "this" {
     }
 
     precondition {
-      condition     = !can(regex("[_.](${local.is_arm ? "amd64|x86_64" : "arm64|aarch64"})\\.(deb|rpm)$", coalesce(var.package, "-"))) && (var.package == null || var.package_architecture != (local.is_arm ? "amd64" : "arm64"))
+      condition     = !local.package_name_is_wrong && !local.package_architecture_is_wrong
       error_message = "The package's architecture does not match machine type ${var.machine_type}."
     }
   }
 }
 
+locals {
+  group_max_size = local.has_autoscaling ? var.autoscaling.max : var.broker_count + 1
+
+  # With null, the provider keeps the number that the scaling policies have chosen.
+  group_desired_capacity = local.has_autoscaling ? null : var.broker_count
+
+  target_groups = merge(aws_lb_target_group.this, aws_lb_target_group.one_address)
+}
+
 resource "aws_autoscaling_group" "this" {
   name                = var.name
   min_size            = var.restoring ? 0 : local.min_brokers
-  max_size            = var.restoring ? 0 : var.autoscaling == null ? var.broker_count + 1 : var.autoscaling.max
+  max_size            = var.restoring ? 0 : local.group_max_size
+  desired_capacity    = var.restoring ? 0 : local.group_desired_capacity
   vpc_zone_identifier = var.subnet_ids
   placement_group     = var.placement_group
-  target_group_arns   = [for group in merge(aws_lb_target_group.this, aws_lb_target_group.one_address) : group.arn]
+  target_group_arns   = [for group in local.target_groups : group.arn]
   health_check_type   = "EC2"
   enabled_metrics     = ["GroupInServiceInstances"]
-
-  # Without a value, the provider keeps the number that the scaling policies have chosen.
-  desired_capacity = var.restoring ? 0 : var.autoscaling == null ? var.broker_count : null
 
   # Time until a new broker has its share of the shards (seconds).
   default_instance_warmup = 60
@@ -213,7 +246,7 @@ resource "aws_autoscaling_group" "this" {
   wait_for_capacity_timeout = "0"
 
   dynamic "launch_template" {
-    for_each = length(var.fallback_machine_types) == 0 ? [1] : []
+    for_each = local.has_fallback_types ? [] : [1]
 
     content {
       id      = aws_launch_template.this.id
@@ -223,7 +256,7 @@ resource "aws_autoscaling_group" "this" {
 
   # By default all machines are on demand, and the group tries the types in their order.
   dynamic "mixed_instances_policy" {
-    for_each = length(var.fallback_machine_types) == 0 ? [] : [1]
+    for_each = local.has_fallback_types ? [1] : []
 
     content {
       launch_template {

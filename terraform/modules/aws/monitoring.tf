@@ -1,4 +1,4 @@
-# Alarms of the cloud, which work without other machines, and an optional machine with Prometheus.
+# CloudWatch alarms, which need no monitoring machine, and an optional machine with Prometheus.
 
 locals {
   alarms = {
@@ -27,33 +27,52 @@ locals {
     }
   }
 
-  stock_monitoring = var.monitoring == null || var.package == null ? false : var.monitoring.stock_image
-  share_dashboards = local.stock_monitoring && var.jump_host != null
+  has_monitoring              = var.monitoring != null
+  monitoring_uses_stock_image = local.has_monitoring && local.has_package ? var.monitoring.stock_image : false
+  share_dashboards            = local.monitoring_uses_stock_image && local.has_jump_host
 
-  receiver_secret = var.monitoring == null ? null : var.monitoring.secret
-  secret_region   = local.receiver_secret == null ? null : split(":", local.receiver_secret.arn)[3]
+  receiver_secret     = local.has_monitoring ? var.monitoring.secret : null
+  has_receiver_secret = local.receiver_secret != null
 
-  # Read access to the data for clients and to the token for metrics.
+  # The region is the fourth field of an ARN.
+  receiver_secret_region = local.has_receiver_secret ? split(":", local.receiver_secret.arn)[3] : null
+
+  receiver_secret_command = local.has_receiver_secret ? templatefile("${path.module}/templates/read-receiver-secret.sh.tftpl", {
+    credentials       = local.credentials
+    print_credentials = local.print_credentials
+    secret_region     = local.receiver_secret_region
+    body              = jsonencode({ SecretId = local.receiver_secret.arn })
+    dns_suffix        = local.dns_suffix
+  }) : null
+}
+
+# The monitoring machine's policies, by name. It can always read what clients can read, and the token for metrics.
+locals {
+  metrics_token_policy = jsonencode({
+    Version = "2012-10-17"
+    Statement = [{
+      Effect   = "Allow"
+      Action   = "s3:GetObject"
+      Resource = "${local.bucket_arn}/${local.prefix}/admin/metrics.token"
+    }]
+  })
+
+  optional_package_policy = local.monitoring_uses_stock_image ? {
+    package = jsonencode({ Version = "2012-10-17", Statement = local.package_statements })
+  } : {}
+
+  optional_receiver_secret_policy = local.has_receiver_secret ? {
+    secret = jsonencode({
+      Version   = "2012-10-17"
+      Statement = [{ Effect = "Allow", Action = "secretsmanager:GetSecretValue", Resource = local.receiver_secret.arn }]
+    })
+  } : {}
+
   monitoring_policies = merge(
-    { cluster = local.policies.client },
-    {
-      token = jsonencode({
-        Version = "2012-10-17"
-        Statement = [{
-          Effect   = "Allow"
-          Action   = "s3:GetObject"
-          Resource = "${local.bucket_arn}/${local.prefix}/admin/metrics.token"
-        }]
-      })
-    },
-    var.shell_access ? { shell = local.shell_policy } : {},
-    local.stock_monitoring ? { package = jsonencode({ Version = "2012-10-17", Statement = local.package_statements }) } : {},
-    {
-      for secret in local.receiver_secret[*] : "secret" => jsonencode({
-        Version   = "2012-10-17"
-        Statement = [{ Effect = "Allow", Action = "secretsmanager:GetSecretValue", Resource = secret.arn }]
-      })
-    },
+    { cluster = local.policies.client, token = local.metrics_token_policy },
+    local.optional_shell_policy,
+    local.optional_package_policy,
+    local.optional_receiver_secret_policy,
   )
 }
 
@@ -78,7 +97,7 @@ resource "aws_cloudwatch_metric_alarm" "this" {
 
 module "monitoring" {
   source = "./monitoring"
-  count  = var.monitoring == null ? 0 : 1
+  count  = local.has_monitoring ? 1 : 0
 
   name            = var.name
   region          = local.region
@@ -98,21 +117,14 @@ module "monitoring" {
   security_groups      = var.security_groups
   permissions_boundary = var.permissions_boundary
 
-  stock            = local.stock_monitoring ? { package = local.package, is_arm = local.is_arm, units = local.shell_units } : null
-  node_exporters   = var.image != null
+  stock            = local.monitoring_uses_stock_image ? { package = local.package, is_arm = local.is_arm, units = local.shell_units } : null
+  node_exporters   = !local.uses_stock_image
   share_dashboards = local.share_dashboards
   receiver         = var.monitoring.receiver
-
-  secret_command = local.receiver_secret == null ? null : templatefile("${path.module}/templates/read-receiver-secret.sh.tftpl", {
-    credentials       = local.credentials
-    print_credentials = local.print_credentials
-    secret_region     = local.secret_region
-    body              = jsonencode({ SecretId = local.receiver_secret.arn })
-    dns_suffix        = local.dns_suffix
-  })
+  secret_command   = local.receiver_secret_command
 
   watched = {
-    brokers       = { group = local.groups.brokers, ports = [local.ports.operations, local.ports.machine] }
-    load_balancer = { group = local.groups.load_balancer, ports = [local.ports.operations] }
+    brokers       = { group = local.security_group_ids.brokers, ports = [local.ports.operations, local.ports.machine] }
+    load_balancer = { group = local.security_group_ids.load_balancer, ports = [local.ports.operations] }
   }
 }

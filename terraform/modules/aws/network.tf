@@ -1,53 +1,99 @@
 # Security groups, and the load balancer that is the bootstrap server. All other connections are refused.
 
 locals {
-  # If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
-  dns_zone_ids = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+  creates_security_groups = var.security_groups == null
 
-  groups = var.security_groups != null ? var.security_groups : merge({ for name, group in aws_security_group.one_address : name => group.id }, {
+  one_address_group_ids = { for name, group in aws_security_group.one_address : name => group.id }
+  security_group_ids = local.creates_security_groups ? merge(local.one_address_group_ids, {
     brokers       = aws_security_group.brokers[0].id
     load_balancer = aws_security_group.load_balancer[0].id
     auto_scaling  = one(aws_security_group.auto_scaling[*].id)
     backup        = one(aws_security_group.backup[*].id)
-  })
+  }) : var.security_groups
 
   ports = { clients = 9093, registry = 8081, brokers = 9094, private = 9095, public = 9096, operations = 9644, machine = 9100, dashboards = 3000 }
 
   client_ports   = var.schema_registry ? ["clients", "registry"] : ["clients"]
   balanced_ports = concat(local.client_ports, ["operations"])
-  clients_in     = { for pair in setproduct(local.client_ports, var.client_cidrs) : "${pair[0]} from ${pair[1]}" => { port = pair[0], cidr = pair[1] } }
+
+  has_proxy      = var.http_proxy != null
+  proxy_port     = local.has_proxy ? tonumber(regex("[0-9]+$", var.http_proxy.url)) : 443
+  no_proxy_hosts = local.has_proxy ? concat([local.s3_host], var.http_proxy.no_proxy) : null
+
+  # The id from `dns.zone` or `dns.zone_id`, or an empty list: `[*]` turns null into an empty list.
+  # If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
+  dns_zone_ids       = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+  creates_dns_record = length(local.dns_zone_ids) > 0
+}
+
+# Ingress rules, by description. `port` is a key of `local.ports`, and the source is a `cidr` or a security `group`.
+locals {
+  clients_in = {
+    for pair in setproduct(local.client_ports, var.client_cidrs) :
+    "${pair[0]} from ${pair[1]}" => { port = pair[0], cidr = pair[1] }
+  }
+
+  broker_metrics_in  = { for cidr in var.monitoring_cidrs : "operations from ${cidr}" => { port = "operations", cidr = cidr } }
+  machine_metrics_in = { for cidr in var.monitoring_cidrs : "machine from ${cidr}" => { port = "machine", cidr = cidr } }
+
+  from_load_balancer = {
+    for port in local.balanced_ports :
+    "${port} from the load balancer" => { port = port, group = local.security_group_ids.load_balancer }
+  }
+
+  from_other_brokers = {
+    for port in concat(["clients", "brokers"], keys(local.one_address)) :
+    "${port} from brokers" => { port = port, group = local.security_group_ids.brokers }
+  }
+
+  from_one_address = {
+    for rule in local.one_address_out :
+    "${rule.port} from the ${rule.balancer} load balancer" => { port = rule.port, group = local.security_group_ids[rule.balancer] }
+  }
+
+  load_balancer_in = merge(local.clients_in, local.broker_metrics_in)
 
   brokers_in = merge(
-    { for port in local.balanced_ports : "${port} from the load balancer" => { port = port, group = local.groups.load_balancer } },
-    { for port in concat(["clients", "brokers"], keys(local.one_address)) : "${port} from brokers" => { port = port, group = local.groups.brokers } },
-    { for name, rule in local.one_address_out : "${rule.port} from the ${rule.balancer} load balancer" => { port = rule.port, group = local.groups[rule.balancer] } },
+    local.from_load_balancer,
+    local.from_other_brokers,
+    local.from_one_address,
     # Clients connect to the load balancer first, and then to each broker directly.
     local.clients_in,
-    { for cidr in var.monitoring_cidrs : "operations from ${cidr}" => { port = "operations", cidr = cidr } },
-    { for cidr in var.monitoring_cidrs : "machine from ${cidr}" => { port = "machine", cidr = cidr } },
-  )
-  # Port 443 is open already, and AWS refuses a duplicate rule.
-  mirrors_out = { for source in var.mirror_sources : "mirrors of ${source.cidr} on port ${source.port}" => source if source.port != 443 }
-  proxy_port  = var.http_proxy == null ? 443 : tonumber(regex("[0-9]+$", var.http_proxy.url))
-  others_out = merge(
-    { for name in keys(local.one_address) : "${name} clients of other brokers" => { port = local.ports[name], group = local.groups.brokers } },
-    { for proxy in var.http_proxy[*] : "the proxy" => { port = local.proxy_port, cidr = proxy.cidr } if local.proxy_port != 443 },
-  )
-  load_balancer_in = merge(
-    local.clients_in,
-    { for cidr in var.monitoring_cidrs : "operations from ${cidr}" => { port = "operations", cidr = cidr } },
+    local.broker_metrics_in,
+    local.machine_metrics_in,
   )
 }
 
+# The brokers' egress rules, by description. `port` is a number, and the destination is a `cidr` or a security `group`.
+locals {
+  to_brokers_and_aws = {
+    "clients of other brokers"  = { port = local.ports.clients, group = local.security_group_ids.brokers }
+    "other brokers"             = { port = local.ports.brokers, group = local.security_group_ids.brokers }
+    "the bucket and AWS itself" = { port = 443, cidr = "0.0.0.0/0" }
+  }
+
+  to_one_address_listeners = {
+    for name in keys(local.one_address) :
+    "${name} clients of other brokers" => { port = local.ports[name], group = local.security_group_ids.brokers }
+  }
+
+  # Mirrors and a proxy on port 443 get no rule: that port is open already, and AWS refuses a duplicate rule.
+  to_mirror_sources = { for source in var.mirror_sources : "mirrors of ${source.cidr} on port ${source.port}" => source if source.port != 443 }
+  proxy_needs_rule  = local.has_proxy && local.proxy_port != 443
+  to_proxy          = local.proxy_needs_rule ? { "the proxy" = { port = local.proxy_port, cidr = var.http_proxy.cidr } } : {}
+
+  brokers_out = merge(local.to_brokers_and_aws, local.to_mirror_sources, local.to_one_address_listeners, local.to_proxy)
+}
+
 resource "aws_security_group" "brokers" {
-  count = var.security_groups == null ? 1 : 0
+  count = local.creates_security_groups ? 1 : 0
 
   name        = "${var.name}-brokers"
   description = "Brokers of ${var.name}"
   vpc_id      = local.fixed.network_id
   tags        = merge(var.tags, { Name = "${var.name}-brokers" })
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` replaces this group, Terraform moves everything to the new group before it deletes this one.
   lifecycle {
     create_before_destroy = true
   }
@@ -56,7 +102,7 @@ resource "aws_security_group" "brokers" {
 resource "aws_vpc_security_group_ingress_rule" "brokers" {
   for_each = local.brokers_in
 
-  security_group_id            = local.groups.brokers
+  security_group_id            = local.security_group_ids.brokers
   description                  = each.key
   ip_protocol                  = "tcp"
   from_port                    = local.ports[each.value.port]
@@ -67,13 +113,9 @@ resource "aws_vpc_security_group_ingress_rule" "brokers" {
 }
 
 resource "aws_vpc_security_group_egress_rule" "brokers" {
-  for_each = merge({
-    "clients of other brokers"  = { port = local.ports.clients, group = local.groups.brokers }
-    "other brokers"             = { port = local.ports.brokers, group = local.groups.brokers }
-    "the bucket and AWS itself" = { port = 443, cidr = "0.0.0.0/0" }
-  }, local.mirrors_out, local.others_out)
+  for_each = local.brokers_out
 
-  security_group_id            = local.groups.brokers
+  security_group_id            = local.security_group_ids.brokers
   description                  = each.key
   ip_protocol                  = "tcp"
   from_port                    = each.value.port
@@ -84,14 +126,14 @@ resource "aws_vpc_security_group_egress_rule" "brokers" {
 }
 
 resource "aws_security_group" "load_balancer" {
-  count = var.security_groups == null ? 1 : 0
+  count = local.creates_security_groups ? 1 : 0
 
   name        = "${var.name}-load-balancer"
   description = "Load balancer of ${var.name}"
   vpc_id      = local.fixed.network_id
   tags        = merge(var.tags, { Name = "${var.name}-load-balancer" })
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` replaces this group, Terraform moves everything to the new group before it deletes this one.
   lifecycle {
     create_before_destroy = true
   }
@@ -100,7 +142,7 @@ resource "aws_security_group" "load_balancer" {
 resource "aws_vpc_security_group_ingress_rule" "load_balancer" {
   for_each = local.load_balancer_in
 
-  security_group_id = local.groups.load_balancer
+  security_group_id = local.security_group_ids.load_balancer
   description       = each.key
   ip_protocol       = "tcp"
   from_port         = local.ports[each.value.port]
@@ -112,12 +154,12 @@ resource "aws_vpc_security_group_ingress_rule" "load_balancer" {
 resource "aws_vpc_security_group_egress_rule" "load_balancer" {
   for_each = toset(local.balanced_ports)
 
-  security_group_id            = local.groups.load_balancer
+  security_group_id            = local.security_group_ids.load_balancer
   description                  = "${each.key} of brokers"
   ip_protocol                  = "tcp"
   from_port                    = local.ports[each.key]
   to_port                      = local.ports[each.key]
-  referenced_security_group_id = local.groups.brokers
+  referenced_security_group_id = local.security_group_ids.brokers
   tags                         = var.tags
 }
 
@@ -128,13 +170,13 @@ resource "aws_lb" "this" {
   load_balancer_type               = "network"
   internal                         = true
   subnets                          = var.subnet_ids
-  security_groups                  = [local.groups.load_balancer]
+  security_groups                  = [local.security_group_ids.load_balancer]
   enable_cross_zone_load_balancing = true
   enable_deletion_protection       = var.deletion_protection
   tags                             = var.tags
 }
 
-# For clients, and for Prometheus, which finds all brokers through any of them.
+# Target groups for clients, and for Prometheus, which discovers all brokers by asking any one of them.
 resource "aws_lb_target_group" "this" {
   for_each = toset(local.balanced_ports)
 
@@ -157,7 +199,7 @@ resource "aws_lb_target_group" "this" {
     unhealthy_threshold = 2
   }
 
-  # With this, the auto scaling group leaves the registry's target group before that is deleted.
+  # When the schema registry is turned off, Terraform detaches its target group from the auto scaling group before deleting it.
   lifecycle {
     create_before_destroy = true
   }
@@ -189,7 +231,7 @@ resource "aws_vpc_endpoint" "s3" {
   tags              = merge(var.tags, { Name = var.name })
 }
 
-# New brokers report here that they are ready.
+# New brokers report through this endpoint that they are ready.
 resource "aws_vpc_endpoint" "auto_scaling" {
   count = var.auto_scaling_endpoint ? 1 : 0
 
@@ -198,19 +240,19 @@ resource "aws_vpc_endpoint" "auto_scaling" {
   vpc_endpoint_type   = "Interface"
   private_dns_enabled = true
   subnet_ids          = var.subnet_ids
-  security_group_ids  = [local.groups.auto_scaling]
+  security_group_ids  = [local.security_group_ids.auto_scaling]
   tags                = merge(var.tags, { Name = "${var.name}-auto-scaling" })
 }
 
 resource "aws_security_group" "auto_scaling" {
-  count = var.auto_scaling_endpoint && var.security_groups == null ? 1 : 0
+  count = var.auto_scaling_endpoint && local.creates_security_groups ? 1 : 0
 
   name        = "${var.name}-auto-scaling"
   description = "API of EC2 Auto Scaling for ${var.name}"
   vpc_id      = local.fixed.network_id
   tags        = merge(var.tags, { Name = "${var.name}-auto-scaling" })
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` replaces this group, Terraform moves everything to the new group before it deletes this one.
   lifecycle {
     create_before_destroy = true
   }
@@ -219,20 +261,20 @@ resource "aws_security_group" "auto_scaling" {
 resource "aws_vpc_security_group_ingress_rule" "auto_scaling" {
   count = var.auto_scaling_endpoint ? 1 : 0
 
-  security_group_id            = local.groups.auto_scaling
+  security_group_id            = local.security_group_ids.auto_scaling
   description                  = "brokers"
   ip_protocol                  = "tcp"
   from_port                    = 443
   to_port                      = 443
-  referenced_security_group_id = local.groups.brokers
+  referenced_security_group_id = local.security_group_ids.brokers
   tags                         = var.tags
 }
 
-# With its private DNS name, the endpoint takes the API's place for everything in the VPC and in connected networks.
+# The endpoint's private DNS name redirects the API for everything in the VPC and in connected networks, so all of them need access.
 resource "aws_vpc_security_group_ingress_rule" "auto_scaling_neighbours" {
   count = var.auto_scaling_endpoint ? 1 : 0
 
-  security_group_id = local.groups.auto_scaling
+  security_group_id = local.security_group_ids.auto_scaling
   description       = "all that can reach the private address"
   ip_protocol       = "tcp"
   from_port         = 443
@@ -242,8 +284,8 @@ resource "aws_vpc_security_group_ingress_rule" "auto_scaling_neighbours" {
 }
 
 resource "aws_route53_record" "this" {
-  # Terraform's error shows the next line with its comment.
-  count = length(local.dns_zone_ids) # If this is unknown, set dns.zone = { id = ... } instead of dns.zone_id.
+  # The comment on the next line is for users: Terraform prints that line in its error.
+  count = local.creates_dns_record ? 1 : 0 # If this is unknown, set dns.zone = { id = ... } instead of dns.zone_id.
 
   zone_id = local.dns_zone_ids[0]
   name    = var.dns.name

@@ -1,22 +1,39 @@
-# Load balancers at which clients of other networks reach all brokers. Each has only its listener's port.
+# Load balancers at which clients of other networks reach all brokers. Each serves only the port of its listener.
 
 locals {
-  one_address = merge(
-    { for link in var.private_link[*] : "private" => { listener = link, cidrs = var.client_cidrs, subnet_ids = var.subnet_ids } },
-    { for access in var.public_access[*] : "public" => { listener = access, cidrs = access.cidrs, subnet_ids = access.subnet_ids } },
-  )
-  one_address_in = merge([for name, balancer in local.one_address : { for cidr in balancer.cidrs : "${name} from ${cidr}" => { balancer = name, cidr = cidr } }]...)
-  one_address_out = merge([
+  # Each has one entry if its variable is set, otherwise none. The loops stand in for `!= null ? :`, whose result would be
+  # sensitive, and so unusable in `for_each`, if any attribute of the variable is sensitive.
+  private_balancer = { for link in var.private_link[*] : "private" => { listener = link, cidrs = var.client_cidrs, subnet_ids = var.subnet_ids } }
+  public_balancer  = { for access in var.public_access[*] : "public" => { listener = access, cidrs = access.cidrs, subnet_ids = access.subnet_ids } }
+
+  one_address = merge(local.private_balancer, local.public_balancer)
+
+  # The service exists only if somebody may connect to it. `try` covers a `private_link` that is null.
+  has_endpoint_service = length(try(var.private_link.allowed, [])) > 0
+
+  # Ingress rules: each load balancer accepts its networks.
+  ingress_per_balancer = [
+    for name, balancer in local.one_address : { for cidr in balancer.cidrs : "${name} from ${cidr}" => { balancer = name, cidr = cidr } }
+  ]
+  one_address_in = merge(local.ingress_per_balancer...)
+
+  # Egress rules: each load balancer reaches its listener on the brokers, and the operations port for health checks.
+  egress_per_balancer = [
     for name in keys(local.one_address) : { for port in [name, "operations"] : "${port} of brokers behind ${name}" => { balancer = name, port = port } }
-  ]...)
+  ]
+  one_address_out = merge(local.egress_per_balancer...)
 
   listeners = {
     for name, balancer in local.one_address : name => merge(balancer.listener, {
       port = local.ports[name]
-      # The security group admits only the load balancer and brokers from these subnets.
+      # Whole subnets can be trusted, because the security group admits only the load balancer and brokers from them.
       proxy_protocol_from = name == "private" ? data.aws_subnet.private_link[*].cidr_block : null
     })
   }
+
+  # A listener with a zone gets two DNS records, such as "private" and "*.private". The value is the listener's name.
+  records_per_listener = [for name, listener in local.listeners : { (name) = name, "*.${name}" = name } if listener.zone != null]
+  one_address_records  = merge(local.records_per_listener...)
 }
 
 data "aws_subnet" "private_link" {
@@ -26,14 +43,14 @@ data "aws_subnet" "private_link" {
 }
 
 resource "aws_security_group" "one_address" {
-  for_each = toset(var.security_groups == null ? keys(local.one_address) : [])
+  for_each = toset(local.creates_security_groups ? keys(local.one_address) : [])
 
   name        = "${var.name}-${each.key}"
   description = "The ${each.key} load balancer of ${var.name}"
   vpc_id      = local.fixed.network_id
   tags        = merge(var.tags, { Name = "${var.name}-${each.key}" })
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` replaces this group, Terraform moves everything to the new group before it deletes this one.
   lifecycle {
     create_before_destroy = true
   }
@@ -42,7 +59,7 @@ resource "aws_security_group" "one_address" {
 resource "aws_vpc_security_group_ingress_rule" "one_address" {
   for_each = local.one_address_in
 
-  security_group_id = local.groups[each.value.balancer]
+  security_group_id = local.security_group_ids[each.value.balancer]
   description       = each.key
   ip_protocol       = "tcp"
   from_port         = local.ports[each.value.balancer]
@@ -54,12 +71,12 @@ resource "aws_vpc_security_group_ingress_rule" "one_address" {
 resource "aws_vpc_security_group_egress_rule" "one_address" {
   for_each = local.one_address_out
 
-  security_group_id            = local.groups[each.value.balancer]
+  security_group_id            = local.security_group_ids[each.value.balancer]
   description                  = each.key
   ip_protocol                  = "tcp"
   from_port                    = local.ports[each.value.port]
   to_port                      = local.ports[each.value.port]
-  referenced_security_group_id = local.groups.brokers
+  referenced_security_group_id = local.security_group_ids.brokers
   tags                         = var.tags
 }
 
@@ -72,7 +89,7 @@ resource "aws_lb" "one_address" {
   load_balancer_type               = "network"
   internal                         = each.key == "private"
   subnets                          = each.value.subnet_ids
-  security_groups                  = [local.groups[each.key]]
+  security_groups                  = [local.security_group_ids[each.key]]
   enable_cross_zone_load_balancing = true
   tags                             = var.tags
 
@@ -103,7 +120,7 @@ resource "aws_lb_target_group" "one_address" {
     unhealthy_threshold = 2
   }
 
-  # With this, the auto scaling group leaves a target group before that is deleted.
+  # Makes Terraform detach a target group from the auto scaling group before deleting it.
   lifecycle {
     create_before_destroy = true
   }
@@ -126,7 +143,7 @@ resource "aws_lb_listener" "one_address" {
 
 resource "aws_vpc_endpoint_service" "this" {
   #checkov:skip=CKV_AWS_123:Only the listed principals can create endpoints.
-  count = length(try(var.private_link.allowed, [])) > 0 ? 1 : 0
+  count = local.has_endpoint_service ? 1 : 0
 
   acceptance_required        = false
   allowed_principals         = var.private_link.allowed
@@ -134,8 +151,9 @@ resource "aws_vpc_endpoint_service" "this" {
   tags                       = merge(var.tags, { Name = var.name })
 }
 
+# A record's name is its key with the domain in place of the listener's name: "*.private" becomes "*.DOMAIN".
 resource "aws_route53_record" "one_address" {
-  for_each = merge([for name, listener in local.listeners : { (name) = name, "*.${name}" = name } if listener.zone != null]...)
+  for_each = local.one_address_records
 
   zone_id = local.listeners[each.value].zone.id
   name    = replace(each.key, each.value, local.listeners[each.value].domain)
@@ -148,9 +166,10 @@ resource "aws_route53_record" "one_address" {
   }
 }
 
-# Terraform cannot disconnect the endpoints of others. A plan that changes the list or deletes the service shows this text.
+# Shows a warning in every plan that changes `private_link.allowed` or deletes the service, because Terraform cannot disconnect the
+# endpoints of others.
 resource "terraform_data" "connected_endpoints" {
-  count = length(try(var.private_link.allowed, [])) > 0 ? 1 : 0
+  count = local.has_endpoint_service ? 1 : 0
 
   input = <<-EOT
     WARNING: Endpoints stay connected when their owner is removed from this list, and block the deletion of the service:

@@ -19,7 +19,7 @@ output "cluster_url" {
 }
 
 output "rollout" {
-  description = "Arguments for the resource lockgate_rollout: revision of the machines, version in the package's name or null, and minimum number of brokers."
+  description = "Arguments for the resource lockgate_rollout: the machines' `revision`, the `version` in the package's name (or null), and the minimum number of `brokers`."
   value       = { revision = module.user_data.revision, version = module.user_data.version, brokers = local.min_brokers }
   depends_on  = [aws_autoscaling_group.this, aws_s3_object.package]
 }
@@ -60,7 +60,7 @@ output "monitoring" {
 }
 
 output "dashboards" {
-  description = "Command that forwards Grafana to http://localhost:3000 through the jump host. It is null without a jump host, and with a monitoring image."
+  description = "Command that forwards Grafana to http://localhost:3000 through the jump host. It is null unless there is a jump host and the monitoring machine uses the stock image."
   value       = local.share_dashboards ? "ssh -N -L ${local.ports.dashboards}:${module.monitoring[0].address}:${local.ports.dashboards} ${module.jump_host[0].ssh_host}" : null
 }
 
@@ -76,7 +76,7 @@ output "load_balancer" {
 
 output "security_groups" {
   description = "Ids of the security groups of brokers and load balancer, for your own rules."
-  value       = { brokers = local.groups.brokers, load_balancer = local.groups.load_balancer }
+  value       = { brokers = local.security_group_ids.brokers, load_balancer = local.security_group_ids.load_balancer }
 }
 
 output "role" {
@@ -85,12 +85,12 @@ output "role" {
 }
 
 output "protection" {
-  description = "For the argument `protection` of lockgate_rollout, which then refuses every plan that deletes this cluster. Null without `deletion_protection`."
+  description = "Value for the argument `protection` of lockgate_rollout, which then refuses every plan that deletes this cluster. It is null without `deletion_protection`."
   value       = var.deletion_protection ? terraform_data.protection.id : null
 }
 
 output "one_address" {
-  description = "For `private` and `public`: the `bootstrap_server`, and `dns_name` and `zone_id` of the load balancer, for which DOMAIN and *.DOMAIN have to be aliases."
+  description = "The `bootstrap_server` of the `private` and the `public` listener, with the `dns_name` and `zone_id` of its load balancer. DOMAIN and *.DOMAIN have to be aliases for that load balancer."
   value = {
     for name, balancer in aws_lb.one_address :
     name => { bootstrap_server = "${local.listeners[name].domain}:${local.ports[name]}", dns_name = balancer.dns_name, zone_id = balancer.zone_id }
@@ -108,9 +108,9 @@ output "backup_url" {
 }
 
 output "required_policies" {
-  description = "What `identities` have to be granted."
+  description = "IAM policies that you have to grant when you set `identities`, by kind of identity and name of the policy."
   value = {
-    broker     = merge(local.broker_policies, { bucket = local.policies.broker })
+    broker     = merge(local.broker_inline_policies, { bucket = local.policies.broker })
     jump_host  = { host-key = local.jump_host_policy }
     monitoring = one(module.monitoring[*].policies)
     backup     = local.backup_policies

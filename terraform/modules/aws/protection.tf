@@ -1,5 +1,5 @@
-# AWS refuses to delete the load balancer, but only after all brokers are deleted. This resource refuses the deletion earlier: it
-# depends on all others, so Terraform destroys it first.
+# Makes the destroy of a protected cluster fail before anything is deleted. This resource depends on all others, so Terraform destroys
+# it first. The load balancer's own protection is not enough: AWS refuses that deletion only after all brokers are gone.
 resource "terraform_data" "protection" {
   input = var.deletion_protection
 

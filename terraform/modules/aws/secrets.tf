@@ -7,10 +7,12 @@ locals {
     dns_suffix        = local.dns_suffix
   })
 
-  secrets_policy = length(var.secrets) == 0 ? {} : {
+  has_secrets = length(var.secrets) > 0
+
+  optional_secrets_policy = local.has_secrets ? {
     secrets = jsonencode({
       Version   = "2012-10-17"
       Statement = [{ Effect = "Allow", Action = "secretsmanager:GetSecretValue", Resource = values(var.secrets) }]
     })
-  }
+  } : {}
 }

@@ -1,3 +1,6 @@
+# Terraform 1.11 evaluates both sides of `&&` and `||`. So validations use `try` where they read an attribute of a variable that may
+# be null, and `coalesce(var.package, "-")` where a function refuses null.
+
 variable "name" {
   description = "Name of the cluster, used for its resources and as its prefix in the bucket."
   type        = string
@@ -14,7 +17,7 @@ variable "package" {
   default     = null
 
   validation {
-    condition     = var.package == null || can(regex("\\.(deb|rpm)$", var.package)) && try(fileexists(var.package), false)
+    condition     = var.package == null || (can(regex("\\.(deb|rpm)$", var.package)) && try(fileexists(var.package), false))
     error_message = "package must be the path of an existing file that ends with .deb or .rpm."
   }
 
@@ -51,7 +54,7 @@ variable "network_id" {
 }
 
 variable "subnet_ids" {
-  description = "Ids of the subnets for brokers and load balancer, one in each zone to use. Private subnets are sufficient, if they can reach the AWS APIs (`route_table_ids`, `auto_scaling_endpoint`). The monitoring machine is in the first one, and its disk cannot move to another zone."
+  description = "Ids of the subnets for brokers and load balancer, one in each zone to use. Private subnets are sufficient, if they can reach the AWS APIs (`route_table_ids`, `auto_scaling_endpoint`). The monitoring machine is in the first subnet, and its disk cannot move to another zone."
   type        = list(string)
 
   validation {
@@ -61,7 +64,7 @@ variable "subnet_ids" {
 }
 
 variable "broker_count" {
-  description = "Number of brokers, without `autoscaling`."
+  description = "Number of brokers. It is ignored if `autoscaling` is set."
   type        = number
   default     = 3
 
@@ -72,7 +75,7 @@ variable "broker_count" {
 }
 
 variable "autoscaling" {
-  description = "Lets the number of brokers follow their load, instead of `broker_count`: the least and the greatest number, and the target for the machines' average CPU use (%, by default 50). With a journal, `min` is at least 3."
+  description = "Lets the number of brokers follow their load, instead of `broker_count`. `min` and `max` limit the number. `cpu_percent` is the target for the machines' average CPU use, by default 50. With a journal, `min` must be at least 3."
   type = object({
     min         = number
     max         = number
@@ -94,7 +97,8 @@ variable "autoscaling" {
     error_message = "cpu_percent must be from 10 to 90, such as 50."
   }
 
-  # With cluster.journal_wait_ms, each topic can choose the journal.
+  # Fewer than three brokers are allowed only without a journal. The journal is in use if cluster.acknowledge selects it, or if
+  # cluster.journal_wait_ms is set (`can`), because each topic can then choose it.
   validation {
     condition = try(var.autoscaling.min >= 3, true) || (
       !contains(["journal", "auto"], try(var.settings["cluster.acknowledge"], "")) && !can(var.settings["cluster.journal_wait_ms"])
@@ -115,7 +119,7 @@ variable "machine_type" {
 }
 
 variable "disk_gib" {
-  description = "Size of the brokers' disks, which hold only the operating system and its journal, in GiB. A larger `image` raises it."
+  description = "Size of the brokers' disks in GiB. They hold only the operating system and its journal. If `image` is larger, the disks get the image's size."
   type        = number
   default     = 16
 }
@@ -133,7 +137,7 @@ variable "placement_group" {
 }
 
 variable "mirror_sources" {
-  description = "Networks and ports (by default 9093) to which brokers may connect for mirrors: [{ cidr = \"10.1.0.0/16\" }]. They have to cover all brokers of the source, and need a route. Port 443 is always open."
+  description = "Networks and ports (by default 9093) to which brokers may connect for mirrors: [{ cidr = \"10.1.0.0/16\" }]. The networks have to cover all brokers of the source cluster, and brokers need a route to them. Port 443 is always open."
   type        = list(object({ cidr = string, port = optional(number, 9093) }))
   default     = []
   nullable    = false
@@ -155,7 +159,7 @@ variable "mirror_sources" {
 }
 
 variable "cloud_identities" {
-  description = "Lets the IAM roles of this account log in without a password, as User:aws:ROLE_ARN: { issuer = \"https://ID.tokens.sts.global.api.aws\" }, the account's URL for outbound identity federation. The tokens' `audience` is lockgate-NAME by default. Brokers need a route to the internet for the keys."
+  description = "Lets the IAM roles of this account log in without a password, as User:aws:ROLE_ARN. `issuer` is the account's URL for outbound identity federation: { issuer = \"https://ID.tokens.sts.global.api.aws\" }. The tokens' `audience` is lockgate-NAME by default. Brokers need a route to the internet to fetch the issuer's keys."
   type        = object({ issuer = string, audience = optional(string) })
   default     = null
 
@@ -177,7 +181,7 @@ variable "client_cidrs" {
 }
 
 variable "client_subnet_ids" {
-  description = "Ids of the clients' subnets. Brokers get their addresses and zones as `cluster.zone_subnets`, to count the bytes that cross zones. A change replaces the machines, one at a time."
+  description = "Ids of the clients' subnets. Brokers get the subnets' addresses and zones as `cluster.zone_subnets`, to count the bytes that cross zones. A change replaces the machines, one at a time."
   type        = list(string)
   default     = []
   nullable    = false
@@ -195,7 +199,7 @@ variable "dns" {
 }
 
 variable "jump_host" {
-  description = "Adds a machine with a public address that forwards SSH connections to brokers and load balancer, for clients outside the network: public SSH keys that may use it, networks from which they connect, its type, and a public subnet (by default the first one in `subnet_ids`)."
+  description = "Adds a machine with a public address that forwards SSH connections to brokers and load balancer, for clients outside the network. `ssh_keys` are the public keys that may use the machine, and `cidrs` are the networks from which they may connect. `machine_type` is its type. `subnet_id` must be a public subnet, and is by default the first one in `subnet_ids`."
   type = object({
     ssh_keys     = list(string)
     cidrs        = list(string)
@@ -248,7 +252,7 @@ variable "version_retention_days" {
 }
 
 variable "monitoring" {
-  description = "Adds a machine with Prometheus, Alertmanager and Grafana. It starts from `image`, the id of an AMI built with Packer. With `stock_image = true` it runs Debian instead, and needs `package` and internet access. `machine_type` then needs the package's processor. `disk_gib` is the size of the disk for metrics. Alerts go to `alarm_receivers`, and to `receiver` in the format of Alertmanager's configuration: { webhook_configs = [...] }. `secret` is a Secrets Manager secret for the receiver, which the machine stores in /etc/prometheus/receiver.secret."
+  description = "Adds a machine with Prometheus, Alertmanager and Grafana. Set either `image`, the id of an AMI built with Packer, or `stock_image = true`. With the stock image, the machine runs Debian and needs `package`, internet access, and a `machine_type` with the package's architecture. `disk_gib` is the size of the disk for metrics. Alerts go to `alarm_receivers` and to `receiver`, which has the format of Alertmanager's configuration: { webhook_configs = [...] }. `secret` is a Secrets Manager secret for the receiver. The machine stores its value in /etc/prometheus/receiver.secret."
   type = object({
     image        = optional(string)
     stock_image  = optional(bool, false)
@@ -259,9 +263,10 @@ variable "monitoring" {
   })
   default = null
 
-  # A missing image cannot stand for the stock image: an image's id may be unknown during the plan.
+  # Exactly one of `stock_image` and `image` must be set. A null `image` alone cannot select the stock image, because the plan may
+  # not know yet whether an image's id is null.
   validation {
-    condition     = try((var.monitoring.image == null) == var.monitoring.stock_image, true)
+    condition     = var.monitoring == null ? true : (var.monitoring.stock_image ? var.monitoring.image == null : var.monitoring.image != null)
     error_message = "Set either monitoring.stock_image = true, or monitoring.image to an image built with Packer."
   }
 
@@ -299,7 +304,7 @@ variable "alarm_receivers" {
 }
 
 variable "shell_access" {
-  description = "Whether Session Manager can open shells on the machines. Those that run Debian's image install its agent. SSH is always disabled."
+  description = "Whether Session Manager can open shells on the machines. Machines that run Debian's image then install the Session Manager agent. SSH is always disabled."
   type        = bool
   default     = false
 }
@@ -311,13 +316,13 @@ variable "permissions_boundary" {
 }
 
 variable "auto_scaling_endpoint" {
-  description = "Whether an interface endpoint for the API of EC2 Auto Scaling is added, for subnets without internet access. A network can have only one, so leave it false if there is one."
+  description = "Whether to add an interface endpoint for the API of EC2 Auto Scaling, for subnets without internet access. A network can have only one such endpoint, so leave this false if yours already has one."
   type        = bool
   default     = false
 }
 
 variable "route_table_ids" {
-  description = "Ids of the subnets' route tables, to which a gateway endpoint for S3 is added. Leave it empty if they have one."
+  description = "Ids of the subnets' route tables, to which a gateway endpoint for S3 is added. Leave this empty if the route tables already have such an endpoint."
   type        = list(string)
   default     = []
 }
@@ -329,7 +334,7 @@ variable "tags" {
 }
 
 variable "private_link" {
-  description = "Serves all brokers at [one address](../../../docs/one-address.md), `domain` with port 9095, on an internal load balancer for `client_cidrs`. `allowed` are the ARNs of the accounts or roles that may connect through PrivateLink. With `client_ca_pem`, certificates are the login there; `client_crl_secret` is the key of `secrets` with their revocation lists."
+  description = "Serves all brokers at [one address](../../../docs/one-address.md) on an internal load balancer, for the networks in `client_cidrs`. The address is `domain` with port 9095. `allowed` lists the ARNs of the accounts or roles that may connect through PrivateLink. With `client_ca_pem`, clients log in at this address with certificates. `client_crl_secret` names the entry of `secrets` that holds the certificate revocation lists."
   type = object({
     domain                  = string
     zone                    = optional(object({ id = string }))
@@ -347,7 +352,7 @@ variable "private_link" {
 }
 
 variable "public_access" {
-  description = "Serves all brokers at [one address](../../../docs/one-address.md) on the internet, `domain` with port 9096, for the networks in `cidrs`. `subnet_ids` are public subnets in the brokers' zones. With `client_ca_pem`, certificates are the login there; `client_crl_secret` is the key of `secrets` with their revocation lists."
+  description = "Serves all brokers at [one address](../../../docs/one-address.md) on the internet, for the networks in `cidrs`. The address is `domain` with port 9096. `subnet_ids` are public subnets in the brokers' zones. With `client_ca_pem`, clients log in at this address with certificates. `client_crl_secret` names the entry of `secrets` that holds the certificate revocation lists."
   type = object({
     domain                  = string
     zone                    = optional(object({ id = string }))
@@ -373,14 +378,14 @@ variable "issuers" {
 }
 
 variable "mirror_credentials" {
-  description = "Logins at the sources of mirrors by name, each with the settings of [mirror_credentials.NAME] in docs/configuration.md. The sources also have to be in `mirror_sources`."
+  description = "Credentials with which mirrors log in to their source clusters, by name. Each has the settings of [mirror_credentials.NAME] in docs/configuration.md. The source clusters also have to be in `mirror_sources`."
   type        = any
   default     = {}
   nullable    = false
 }
 
 variable "secrets" {
-  description = "Files that the brokers' machines read into /run/lockgate-secrets, for settings to name: by file name, the complete ARNs of secrets in Secrets Manager. The module allows the brokers to read them."
+  description = "Secrets that the brokers' machines store as files in /run/lockgate-secrets, so that settings can refer to them. Each key is a file name, and each value is the complete ARN of a secret in Secrets Manager. The module allows the brokers to read these secrets."
   type        = map(string)
   default     = {}
   nullable    = false
@@ -392,43 +397,43 @@ variable "secrets" {
 }
 
 variable "certificate_secret" {
-  description = "Key of `secrets` with your own certificate chain and its private key in one PEM text, for `private_link` and `public_access`. It needs the names DOMAIN and *.DOMAIN."
+  description = "Name of the entry of `secrets` that holds your own certificate chain and its private key in one PEM text, for `private_link` and `public_access`. The certificate needs the names DOMAIN and *.DOMAIN."
   type        = string
   default     = null
 }
 
 variable "keytab_secret" {
-  description = "Key of `secrets` with a Kerberos keytab, binary or in base64. `private_link` and `public_access` then accept GSSAPI."
+  description = "Name of the entry of `secrets` that holds a Kerberos keytab, binary or in base64. `private_link` and `public_access` then accept GSSAPI."
   type        = string
   default     = null
 }
 
 variable "http_proxy" {
-  description = "Proxy for the brokers' HTTPS requests to issuers and to the cloud's APIs: its `url` with the port, the `cidr` of its addresses for the firewall, and hosts for which it is not used. The bucket is always reached directly."
+  description = "Proxy for the brokers' HTTPS requests to issuers and to the cloud's APIs. `url` must include the port. `cidr` covers the proxy's addresses, for the firewall. `no_proxy` lists hosts that are reached directly, as the bucket always is."
   type        = object({ url = string, cidr = string, no_proxy = optional(list(string), []) })
   default     = null
 }
 
 variable "disk_key" {
-  description = "ARN of a KMS key for all disks. Its policy has to allow the service-linked role of EC2 Auto Scaling. By default the account's key for EBS. Set it when the cluster is created: a change replaces all machines and the disk for metrics."
+  description = "ARN of a KMS key for all disks, by default the account's key for EBS. The key's policy has to allow the service-linked role of EC2 Auto Scaling to use it. Set this when you create the cluster: a change replaces all machines and the disk for metrics."
   type        = string
   default     = null
 }
 
 variable "image_refresh" {
-  description = "Any text, such as a date. A change replaces all brokers' machines with the newest stock image, which has its security updates."
+  description = "Any text, such as a date. Changing it replaces all brokers' machines with ones that run the newest stock image, and so have the latest security updates."
   type        = string
   default     = null
 }
 
 variable "package_architecture" {
-  description = "amd64 or arm64, to check `machine_type` against a package whose file name does not say it."
+  description = "Architecture of the package: amd64 or arm64. It is used to check `machine_type` when the package's file name does not contain the architecture."
   type        = string
   default     = null
 }
 
 variable "backup" {
-  description = "Adds a [backup](../../../docs/cloud-backups.md): a second bucket, a machine that copies restore points there, and an alarm. `{}` has the defaults."
+  description = "Adds a [backup](../../../docs/cloud-backups.md): a second bucket, a machine that copies restore points to that bucket, and an alarm. Set it to `{}` for the defaults."
   type = object({
     bucket           = optional(object({ name = string, key = optional(string) }))
     region           = optional(string)
@@ -446,13 +451,13 @@ variable "backup" {
 }
 
 variable "create_once" {
-  description = "Whether brokers refuse to create an empty cluster after the first start, as when the bucket is lost."
+  description = "Whether brokers may create the cluster only at the first start. They then refuse to create an empty cluster later, for example when the bucket is lost."
   type        = bool
   default     = false
 }
 
 variable "restore_number" {
-  description = "Raise it for each [restore](../../../docs/cloud-backups.md#restore), and keep it. The cluster's prefix is then NAME.NUMBER, where brokers never create one."
+  description = "Number of the latest [restore](../../../docs/cloud-backups.md#restore). Raise it for each restore, and keep the new value afterwards. The cluster's prefix is then NAME.NUMBER. Brokers never create an empty cluster under such a prefix."
   type        = number
   default     = 0
 
@@ -469,19 +474,19 @@ variable "restoring" {
 }
 
 variable "identities" {
-  description = "Names of existing instance profiles, by machine. See docs/cloud-company.md."
+  description = "Names of existing instance profiles, by kind of machine. The module then creates no roles. See docs/cloud-company.md."
   type        = map(string)
   default     = null
 }
 
 variable "security_groups" {
-  description = "Ids of existing security groups, which get the module's rules. See docs/cloud-company.md."
+  description = "Ids of existing security groups, to which the module adds its rules. See docs/cloud-company.md."
   type        = map(string)
   default     = null
 }
 
 variable "fallback_machine_types" {
-  description = "Types for the brokers, in this order, when a zone has no capacity for `machine_type`."
+  description = "Machine types that are tried for the brokers, in this order, when a zone has no capacity for `machine_type`."
   type        = list(string)
   default     = []
 }

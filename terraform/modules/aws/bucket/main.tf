@@ -1,16 +1,29 @@
 # Bucket for one or several clusters: private, encrypted with its own key, and with old versions of objects.
 
 data "aws_caller_identity" "this" {
-  count = length(var.shared_with) == 0 ? 0 : 1
+  count = local.is_shared ? 1 : 0
 }
 
 locals {
-  # A role that does not exist yet cannot be a principal, so its account is, with a condition.
-  shared = [for arn in var.shared_with : {
+  is_shared = length(var.shared_with) > 0
+
+  # The common part of the statements for `shared_with`. A role that does not exist yet cannot be a principal, so the principal is
+  # the role's account, and a condition limits it to the role.
+  shared_grants = [for arn in var.shared_with : {
     Effect    = "Allow"
     Principal = { AWS = replace(arn, "/:(role|user).*/", ":root") }
     Condition = { ArnEquals = { "aws:PrincipalArn" = arn } }
   }]
+
+  shared_key_statements = [for grant in local.shared_grants : merge(grant, {
+    Action   = ["kms:Decrypt", "kms:GenerateDataKey"]
+    Resource = "*"
+  })]
+
+  shared_bucket_statements = [for grant in local.shared_grants : merge(grant, {
+    Action   = ["s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
+    Resource = [aws_s3_bucket.this.arn, "${aws_s3_bucket.this.arn}/*"]
+  })]
 }
 
 # Reading the bucket also needs permission for the key. So identities that may read all buckets of the account, such as auditors,
@@ -22,13 +35,14 @@ resource "aws_kms_key" "this" {
   deletion_window_in_days = var.deletion_protection ? 30 : 7
   tags                    = var.tags
 
-  policy = one([for owner in data.aws_caller_identity.this : jsonencode({
+  # A key that is not shared keeps AWS's default policy.
+  policy = local.is_shared ? jsonencode({
     Version = "2012-10-17"
     Statement = concat(
-      [{ Effect = "Allow", Principal = { AWS = owner.account_id }, Action = "kms:*", Resource = "*" }],
-      [for statement in local.shared : merge(statement, { Action = ["kms:Decrypt", "kms:GenerateDataKey"], Resource = "*" })],
+      [{ Effect = "Allow", Principal = { AWS = data.aws_caller_identity.this[0].account_id }, Action = "kms:*", Resource = "*" }],
+      local.shared_key_statements,
     )
-  })])
+  }) : null
 }
 
 resource "aws_s3_bucket" "this" {
@@ -75,10 +89,7 @@ resource "aws_s3_bucket_policy" "this" {
       Action    = "s3:*"
       Resource  = [aws_s3_bucket.this.arn, "${aws_s3_bucket.this.arn}/*"]
       Condition = { Bool = { "aws:SecureTransport" = "false" } }
-      }], [for statement in local.shared : merge(statement, {
-        Action   = ["s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
-        Resource = [aws_s3_bucket.this.arn, "${aws_s3_bucket.this.arn}/*"]
-    })])
+    }], local.shared_bucket_statements)
   })
 
   # S3 allows one configuration change of a bucket at a time.
@@ -119,8 +130,8 @@ resource "aws_s3_bucket_lifecycle_configuration" "this" {
   depends_on = [aws_s3_bucket_versioning.this]
 }
 
-# S3 refuses to delete a bucket that is not empty, but only after its settings are deleted. This resource refuses the deletion
-# earlier: nothing depends on it, so Terraform destroys it first.
+# Makes the destroy of a protected bucket fail before anything is deleted. Nothing depends on this resource, so Terraform destroys it
+# first. S3 itself refuses to delete a bucket that is not empty, but only after the bucket's settings are gone.
 resource "terraform_data" "protection" {
   input = var.deletion_protection
 

@@ -10,7 +10,7 @@ variable "deletion_protection" {
 }
 
 variable "version_retention_days" {
-  description = "Time for which deleted and overwritten objects can be restored, in days. They are charged until then."
+  description = "Number of days for which deleted and overwritten objects can be restored. Their storage is charged for that time."
   type        = number
   default     = 3
 

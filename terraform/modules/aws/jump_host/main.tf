@@ -17,15 +17,22 @@ data "aws_ami" "this" {
 }
 
 locals {
-  name     = "${var.name}-jump-host"
-  group    = var.security_groups == null ? aws_security_group.this[0].id : var.security_groups.jump_host
-  region   = var.region == null ? data.aws_region.this.id : var.region
-  identity = "${var.name}-${local.region}-jump-host"
+  creates_identities     = var.identities == null
+  creates_security_group = var.security_groups == null
 
-  forwarded = merge(
-    { for target in var.dashboards[*] : "dashboards" => target },
-    [for name, group in var.targets : { for port in var.ports : "${name} ${port}" => { group = group, port = port } }]...
-  )
+  name      = "${var.name}-jump-host"
+  group     = local.creates_security_group ? aws_security_group.this[0].id : var.security_groups.jump_host
+  region    = var.region == null ? data.aws_region.this.id : var.region
+  role_name = "${var.name}-${local.region}-jump-host"
+
+  # One entry if `dashboards` is set, otherwise none. The loop stands in for `!= null ? :`, whose result would be sensitive, and so
+  # unusable in `for_each`, if the group's id is sensitive.
+  dashboards_target = { for target in var.dashboards[*] : "dashboards" => target }
+
+  ports_per_target = [for name, group in var.targets : { for port in var.ports : "${name} ${port}" => { group = group, port = port } }]
+
+  # Each security group and port to which the machine forwards connections, by the name of the rule.
+  forwarded = merge(local.dashboards_target, local.ports_per_target...)
 }
 
 module "user_data" {
@@ -38,14 +45,14 @@ module "user_data" {
 
 resource "aws_security_group" "this" {
   # checkov:skip=CKV2_AWS_5:The machine gets this group through local.group, which checkov does not follow.
-  count = var.security_groups == null ? 1 : 0
+  count = local.creates_security_group ? 1 : 0
 
   name        = local.name
   description = "Jump host of ${var.name}"
   vpc_id      = var.network_id
   tags        = merge(var.tags, { Name = local.name })
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` replaces this group, Terraform moves everything to the new group before it deletes this one.
   lifecycle {
     create_before_destroy = true
   }
@@ -98,9 +105,9 @@ resource "aws_vpc_security_group_egress_rule" "aws" {
 }
 
 resource "aws_iam_role" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
-  name                 = local.identity
+  name                 = local.role_name
   permissions_boundary = var.permissions_boundary
   tags                 = var.tags
 
@@ -115,7 +122,7 @@ resource "aws_iam_role" "this" {
 }
 
 resource "aws_iam_role_policy" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
   name   = "host-key"
   role   = aws_iam_role.this[0].id
@@ -123,7 +130,7 @@ resource "aws_iam_role_policy" "this" {
 }
 
 resource "aws_iam_instance_profile" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
   name = aws_iam_role.this[0].name
   role = aws_iam_role.this[0].name
@@ -136,7 +143,7 @@ resource "aws_instance" "this" {
   instance_type               = var.machine_type
   subnet_id                   = var.subnet_id
   vpc_security_group_ids      = [local.group]
-  iam_instance_profile        = var.identities == null ? aws_iam_instance_profile.this[0].name : var.identities.jump_host
+  iam_instance_profile        = local.creates_identities ? aws_iam_instance_profile.this[0].name : var.identities.jump_host
   user_data_base64            = base64encode(module.user_data.user_data)
   user_data_replace_on_change = true
   ebs_optimized               = true

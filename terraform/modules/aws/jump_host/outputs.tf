@@ -2,7 +2,7 @@ output "ssh_host" {
   description = "The machine as user@address."
   value       = "jump@${aws_eip.this.public_ip}"
 
-  # Topics are deleted through this machine, so it has to be the last to lose its access.
+  # Topics are deleted through this machine, so it has to keep its access until they are gone.
   depends_on = [
     aws_iam_role_policy.this,
     aws_vpc_security_group_egress_rule.aws,

@@ -50,7 +50,7 @@ variable "publish" {
 }
 
 variable "policy" {
-  description = "IAM policy that allows this."
+  description = "IAM policy that allows the command in `publish` to store the host key."
   type        = string
 }
 
@@ -65,19 +65,19 @@ variable "tags" {
 }
 
 variable "disk_key" {
-  description = "Key of the disks; by default the cloud's."
+  description = "ARN of the KMS key for the disks. By default it is the account's key for EBS."
   type        = string
   default     = null
 }
 
 variable "identities" {
-  description = "The cluster's."
+  description = "The cluster's `identities`. If set, the machine uses the instance profile under `jump_host`, and no role is created."
   type        = map(string)
   default     = null
 }
 
 variable "security_groups" {
-  description = "The cluster's."
+  description = "The cluster's `security_groups`. If set, the machine uses the group under `jump_host`, and no group is created."
   type        = map(string)
   default     = null
 }

@@ -1,21 +1,28 @@
 # A machine that monitors one cluster. Its metrics are on a separate disk, so that the machine can be replaced.
 
+locals {
+  uses_stock_image       = var.stock != null
+  has_alarm_receivers    = length(var.alarm_receivers) > 0
+  creates_identities     = var.identities == null
+  creates_security_group = var.security_groups == null
+}
+
 data "aws_subnet" "this" {
   id = var.subnet_id
 }
 
 data "aws_ami" "this" {
-  owners      = var.stock == null ? null : ["136693071363"] # Debian
-  most_recent = var.stock != null
+  owners      = local.uses_stock_image ? ["136693071363"] : null # Debian
+  most_recent = local.uses_stock_image
 
   filter {
-    name   = var.stock == null ? "image-id" : "name"
-    values = [var.stock == null ? var.image : "debian-13-${var.stock.is_arm ? "arm64" : "amd64"}-*"]
+    name   = local.uses_stock_image ? "name" : "image-id"
+    values = [local.uses_stock_image ? "debian-13-${var.stock.is_arm ? "arm64" : "amd64"}-*" : var.image]
   }
 }
 
 data "aws_ec2_instance_type" "this" {
-  count = var.stock == null ? 0 : 1
+  count = local.uses_stock_image ? 1 : 0
 
   instance_type = var.machine_type
 
@@ -27,9 +34,10 @@ data "aws_ec2_instance_type" "this" {
   }
 }
 
-# A newer image of Debian must not replace the machine at an unrelated apply. A new package brings it along.
+# Pins the Debian image, so that a newer one does not replace the machine during an unrelated apply. The newest image is taken when
+# the package or the architecture changes.
 resource "terraform_data" "stock_image" {
-  count = var.stock == null ? 0 : 1
+  count = local.uses_stock_image ? 1 : 0
 
   input            = data.aws_ami.this.id
   triggers_replace = [var.stock.package.sha256, var.stock.is_arm]
@@ -40,31 +48,38 @@ resource "terraform_data" "stock_image" {
 }
 
 locals {
-  name     = "${var.name}-monitoring"
-  group    = var.security_groups == null ? aws_security_group.this[0].id : var.security_groups.monitoring
-  identity = "${var.name}-${var.region}-monitoring"
+  name      = "${var.name}-monitoring"
+  group     = local.creates_security_group ? aws_security_group.this[0].id : var.security_groups.monitoring
+  role_name = "${var.name}-${var.region}-monitoring"
 
-  watched_ports = merge([
+  # One security group rule for each port of each watched group.
+  ports_per_group = [
     for name, watched in var.watched : {
       for port in watched.ports : "${name} ${port}" => { group = watched.group, port = port }
     }
-  ]...)
+  ]
+  watched_ports = merge(local.ports_per_group...)
 
-  sns_configs = [
+  alarm_sns_configs = [
     for arn in var.alarm_receivers : {
       topic_arn = arn
       sigv4     = { region = var.region }
-      # SNS refuses subjects of 100 characters, which the default one reaches.
+      # Alertmanager's default subject can reach 100 characters, which SNS refuses.
       subject = "{{ .Status }}: {{ .GroupLabels.alertname }}"
     }
   ]
 
-  policies = merge(var.policies, length(var.alarm_receivers) == 0 ? {} : {
+  # Alerts go to `alarm_receivers` in addition to any SNS topics that `receiver` names.
+  receiver_sns_configs = try(var.receiver.sns_configs, [])
+  receiver             = merge(var.receiver, { sns_configs = concat(local.receiver_sns_configs, local.alarm_sns_configs) })
+
+  optional_alerts_policy = local.has_alarm_receivers ? {
     alerts = jsonencode({
       Version   = "2012-10-17"
       Statement = [{ Effect = "Allow", Action = "sns:Publish", Resource = var.alarm_receivers }]
     })
-  })
+  } : {}
+  policies = merge(var.policies, local.optional_alerts_policy)
 }
 
 module "user_data" {
@@ -74,25 +89,25 @@ module "user_data" {
   cluster_url    = var.cluster_url
   bootstrap_host = var.bootstrap_host
   disk           = "/dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_${replace(aws_ebs_volume.this.id, "-", "")}"
-  receiver       = merge(var.receiver, { sns_configs = concat(try(var.receiver.sns_configs, []), local.sns_configs) })
+  receiver       = local.receiver
   secret         = var.secret_command == null ? null : { command = var.secret_command }
 
-  package          = var.stock == null ? null : var.stock.package
-  units            = var.stock == null ? {} : var.stock.units
+  package          = local.uses_stock_image ? var.stock.package : null
+  units            = local.uses_stock_image ? var.stock.units : {}
   node_exporters   = var.node_exporters
   share_dashboards = var.share_dashboards
 }
 
 resource "aws_security_group" "this" {
   # checkov:skip=CKV2_AWS_5:The machine gets this group through local.group, which checkov does not follow.
-  count = var.security_groups == null ? 1 : 0
+  count = local.creates_security_group ? 1 : 0
 
   name        = local.name
   description = "Monitoring of ${var.name}"
   vpc_id      = var.network_id
   tags        = merge(var.tags, { Name = local.name })
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` replaces this group, Terraform moves everything to the new group before it deletes this one.
   lifecycle {
     create_before_destroy = true
   }
@@ -121,7 +136,7 @@ resource "aws_vpc_security_group_egress_rule" "aws" {
 }
 
 resource "aws_vpc_security_group_egress_rule" "repositories" {
-  count = var.stock == null ? 0 : 1
+  count = local.uses_stock_image ? 1 : 0
 
   security_group_id = local.group
   description       = "package repositories without TLS"
@@ -145,9 +160,9 @@ resource "aws_vpc_security_group_ingress_rule" "watched" {
 }
 
 resource "aws_iam_role" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
-  name                 = local.identity
+  name                 = local.role_name
   permissions_boundary = var.permissions_boundary
   tags                 = var.tags
 
@@ -162,7 +177,7 @@ resource "aws_iam_role" "this" {
 }
 
 resource "aws_iam_role_policy" "this" {
-  for_each = var.identities == null ? local.policies : {}
+  for_each = local.creates_identities ? local.policies : {}
 
   name   = each.key
   role   = aws_iam_role.this[0].id
@@ -170,7 +185,7 @@ resource "aws_iam_role_policy" "this" {
 }
 
 resource "aws_iam_instance_profile" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
   name = aws_iam_role.this[0].name
   role = aws_iam_role.this[0].name
@@ -184,11 +199,11 @@ locals {
 
 resource "aws_instance" "this" {
   #checkov:skip=CKV_AWS_126:Prometheus on the machine collects its metrics four times a minute.
-  ami                         = var.stock == null ? var.image : terraform_data.stock_image[0].input
+  ami                         = local.uses_stock_image ? terraform_data.stock_image[0].input : var.image
   instance_type               = var.machine_type
   subnet_id                   = var.subnet_id
   vpc_security_group_ids      = [local.group]
-  iam_instance_profile        = var.identities == null ? aws_iam_instance_profile.this[0].name : var.identities.monitoring
+  iam_instance_profile        = local.creates_identities ? aws_iam_instance_profile.this[0].name : var.identities.monitoring
   user_data_base64            = base64encode(module.user_data.user_data)
   user_data_replace_on_change = true
   ebs_optimized               = true
@@ -204,7 +219,7 @@ resource "aws_instance" "this" {
     encrypted   = true
     kms_key_id  = var.disk_key
     volume_type = "gp3"
-    volume_size = var.stock == null ? max(16, local.image_gib...) : 16
+    volume_size = local.uses_stock_image ? 16 : max(16, local.image_gib...)
     tags        = merge(var.tags, { Name = local.name })
   }
 }

@@ -24,6 +24,6 @@ output "user_data" {
 }
 
 output "policies" {
-  description = "Policies of its role."
+  description = "IAM policies that the machine's role needs, by name."
   value       = local.policies
 }

@@ -4,12 +4,12 @@ variable "name" {
 }
 
 variable "image" {
-  description = "Image of the machine: id of the AMI, or null with `stock`."
+  description = "Id of the machine's AMI, or null if `stock` is set."
   type        = string
 }
 
 variable "stock" {
-  description = "Makes the machine run Debian's image: the broker's package for its user data, whether that is for ARM, and additional systemd units."
+  description = "Makes the machine run Debian's image. `package` is the broker's package, which the machine installs, `is_arm` says whether the package is for ARM, and `units` are additional systemd units."
   type        = object({ package = object({ download = string, sha256 = string }), is_arm = bool, units = map(string) })
   default     = null
 }
@@ -95,19 +95,19 @@ variable "tags" {
 }
 
 variable "disk_key" {
-  description = "Key of the disks; by default the cloud's."
+  description = "ARN of the KMS key for the disks. By default it is the account's key for EBS."
   type        = string
   default     = null
 }
 
 variable "identities" {
-  description = "The cluster's."
+  description = "The cluster's `identities`. If set, the machine uses the instance profile under `monitoring`, and no role is created."
   type        = map(string)
   default     = null
 }
 
 variable "security_groups" {
-  description = "The cluster's."
+  description = "The cluster's `security_groups`. If set, the machine uses the group under `monitoring`, and no group is created."
   type        = map(string)
   default     = null
 }

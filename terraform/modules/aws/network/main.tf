@@ -23,7 +23,7 @@ data "aws_availability_zones" "this" {
     values = data.aws_ec2_instance_type_offerings.this.locations
   }
 
-  # Without local zones.
+  # Leaves out Local Zones.
   filter {
     name   = "opt-in-status"
     values = ["opt-in-not-required"]
@@ -32,6 +32,8 @@ data "aws_availability_zones" "this" {
 
 locals {
   zones = sort(data.aws_availability_zones.this.names)
+
+  network_prefix_length = tonumber(split("/", var.cidr)[1])
 }
 
 resource "aws_vpc" "this" {
@@ -58,12 +60,12 @@ resource "aws_subnet" "this" {
 
   vpc_id                  = aws_vpc.this.id
   availability_zone       = local.zones[count.index]
-  cidr_block              = cidrsubnet(var.cidr, 24 - tonumber(split("/", var.cidr)[1]), count.index)
+  cidr_block              = cidrsubnet(var.cidr, 24 - local.network_prefix_length, count.index) # a /24
   map_public_ip_on_launch = true
   tags                    = merge(var.tags, { Name = var.name })
 
   lifecycle {
-    # Another zone in the region changes the order, which must not replace subnets.
+    # A new zone in the region changes the order of the zones, which must not replace subnets.
     ignore_changes = [availability_zone]
   }
 }
@@ -78,7 +80,7 @@ resource "aws_route_table" "this" {
   }
 
   lifecycle {
-    # Otherwise each apply removes the routes that `aws_route` has added, such as that of a peering.
+    # Keeps the routes that `aws_route` resources add, for example for a peering. Otherwise each apply would remove them.
     ignore_changes = [route]
   }
 }

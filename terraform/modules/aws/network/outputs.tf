@@ -10,7 +10,7 @@ output "cidr" {
 
 output "subnet_ids" {
   description = "Ids of the subnets."
-  # From the associations, because machines need internet access from their start to their end.
+  # The ids come from the associations, so that machines are created after their route to the internet, and deleted before it.
   value = aws_route_table_association.this[*].subnet_id
 }
 
