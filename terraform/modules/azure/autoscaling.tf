@@ -1,20 +1,26 @@
 # Optional scaling by CPU use. Brokers are added as the load needs them, and removed one at a time.
 
 locals {
-  min_brokers = var.autoscaling == null ? var.broker_count : var.autoscaling.min
-  max_brokers = var.autoscaling == null ? var.broker_count : var.autoscaling.max
+  has_autoscaling = var.autoscaling != null
 
-  # Without balancing, the controller adds no shards for new brokers.
-  max_busy_brokers = try(tobool(var.settings["cluster.balance"]), true) ? 100 : try(var.settings["cluster.shards"], 4)
+  min_brokers = local.has_autoscaling ? var.autoscaling.min : var.broker_count
+  max_brokers = local.has_autoscaling ? var.autoscaling.max : var.broker_count
 
-  # The provider sets a scale set without `instances` to 0, and `ignore_changes` would also ignore `broker_count`. So the scale set
-  # gets the number that it has: each machine has one address in the load balancer's pool, which Terraform reads before it.
+  # Without balancing, the controller adds no shards for new brokers, so only one broker for each shard has work.
+  balances_shards  = try(tobool(var.settings["cluster.balance"]), true)
+  shard_count      = try(var.settings["cluster.shards"], 4)
+  max_busy_brokers = local.balances_shards ? 100 : local.shard_count
+
+  # With autoscaling, Terraform sets the scale set to the size that it already has. Leaving out `instances` would set it to 0, and
+  # `ignore_changes` would also ignore `broker_count`. Each machine has one address in the load balancer's pool, which Terraform
+  # reads before the scale set.
   machines_in_pool = try(length(azurerm_lb_backend_address_pool.this.backend_ip_configurations), 0)
   current_brokers  = min(max(local.machines_in_pool, local.min_brokers), local.max_brokers)
+  desired_brokers  = local.has_autoscaling ? local.current_brokers : var.broker_count
 
-  # CPU use below which a broker is removed (%). Even the smallest cluster then stays a tenth below the target, so that the broker is
+  # A broker is removed below this CPU use (%). Even the smallest cluster then stays a tenth below the target, so that the broker is
   # not added again.
-  scale_in_cpu_percent = var.autoscaling == null ? null : floor(0.9 * var.autoscaling.cpu_percent * local.min_brokers / (local.min_brokers + 1))
+  scale_in_cpu_percent = local.has_autoscaling ? floor(0.9 * var.autoscaling.cpu_percent * local.min_brokers / (local.min_brokers + 1)) : null
 
   cpu_metric = {
     resource    = azurerm_linux_virtual_machine_scale_set.this.id
@@ -32,10 +38,10 @@ locals {
   add_one    = { direction = "Increase", type = "ChangeCount", value = 1, window = "PT5M" }
   remove_one = { direction = "Decrease", type = "ChangeCount", value = 1, window = "PT10M" }
 
-  # Azure takes the largest increase whose rule is met, and decreases only if all rules for that are met.
-  scaling_rules = var.autoscaling == null ? [] : [
+  # Azure takes the largest increase whose rule is met, and decreases only if all rules for a decrease are met.
+  scaling_rules = !local.has_autoscaling ? [] : [
     { metric = local.cpu_metric, operator = "GreaterThan", threshold = var.autoscaling.cpu_percent, action = local.add_one },
-    # Halfway from the target to full load, as many brokers are added as restore the target.
+    # When CPU use is halfway from the target to full load, add enough brokers to bring it back to the target.
     {
       metric    = local.cpu_metric
       operator  = "GreaterThan"
@@ -43,13 +49,14 @@ locals {
       action    = merge(local.add_one, { type = "PercentChangeCount", value = ceil(50 * (100 - var.autoscaling.cpu_percent) / var.autoscaling.cpu_percent) })
     },
     { metric = local.cpu_metric, operator = "LessThan", threshold = local.scale_in_cpu_percent, action = local.remove_one },
-    # Without the bucket, brokers are idle and not ready, and a journal may have the only copies of the last records.
+    # Remove a broker only while the brokers are ready. During an outage of the bucket they are idle and not ready, and a journal
+    # may have the only copies of the last records.
     { metric = local.ready_metric, operator = "GreaterThan", threshold = 90, action = local.remove_one },
   ]
 }
 
 resource "azurerm_monitor_autoscale_setting" "this" {
-  count = var.autoscaling == null || var.restoring ? 0 : 1
+  count = local.has_autoscaling && !var.restoring ? 1 : 0
 
   name                = var.name
   resource_group_name = local.resource_group.name
@@ -86,7 +93,7 @@ resource "azurerm_monitor_autoscale_setting" "this" {
           direction = rule.value.action.direction
           type      = rule.value.action.type
           value     = rule.value.action.value
-          # Time for a machine to start, for its broker to get partitions, and to measure again. Also longer than a handover.
+          # Long enough to start a machine, give its broker partitions, and measure again. It is also longer than a handover.
           cooldown = "PT10M"
         }
       }

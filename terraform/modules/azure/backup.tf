@@ -1,17 +1,26 @@
 # An optional second bucket, and a machine with its own identity that copies restore points there.
 
 locals {
-  backups             = var.backup == null ? 0 : 1
-  backup_buckets      = length([for backup in var.backup[*] : true if backup.bucket == null])
-  backup_bucket       = var.backup == null ? null : var.backup.bucket == null ? module.backup_bucket[0].bucket : var.backup.bucket
-  backup_url          = var.backup == null ? null : "az://${basename(local.backup_bucket.account_id)}/${local.backup_bucket.container}/${var.name}.backup"
-  backup_container_id = var.backup == null ? null : "${local.backup_bucket.account_id}/blobServices/default/containers/${local.backup_bucket.container}"
-  copier              = var.backup == null || var.identities == null ? one([for made in azurerm_user_assigned_identity.backup : { id = made.id, client_id = made.client_id }]) : var.identities.backup
+  has_backup            = var.backup != null
+  creates_backup_bucket = local.has_backup ? var.backup.bucket == null : false
+  # The module then also assigns the backup's roles.
+  creates_backup_identity = local.has_backup && local.creates_identities
 
-  # With a Private Link service, all probes of the load balancer begin with a PROXY header.
-  probe_server = length(local.nat_cidrs) == 0 ? "-m http.server --directory probe" : "-c '${replace(file("${path.module}/probe.py"), "\r", "")}'"
+  backup_bucket       = !local.has_backup ? null : (local.creates_backup_bucket ? module.backup_bucket[0].bucket : var.backup.bucket)
+  backup_url          = local.has_backup ? "az://${basename(local.backup_bucket.account_id)}/${local.backup_bucket.container}/${var.name}.backup" : null
+  backup_container_id = local.has_backup ? "${local.backup_bucket.account_id}/blobServices/default/containers/${local.backup_bucket.container}" : null
 
-  backup_readers = toset(var.backup == null || var.identities != null ? [] : [for id in var.backup_readers : lower(id)])
+  new_backup_identity = one([for identity in azurerm_user_assigned_identity.backup : { id = identity.id, client_id = identity.client_id }])
+  backup_identity     = local.has_backup && !local.creates_identities ? var.identities.backup : local.new_backup_identity
+
+  backup_machine_type = local.has_backup ? coalesce(var.backup.machine_type, var.machine_type) : null
+  backup_is_arm       = can(regex(local.arm_type_pattern, local.backup_machine_type))
+
+  # Python's arguments for the server that answers the load balancer's probes. With a Private Link service, all probes begin with a
+  # PROXY header, which only probe.py understands.
+  probe_server = local.has_private_link_service ? "-c '${replace(file("${path.module}/probe.py"), "\r", "")}'" : "-m http.server --directory probe"
+
+  backup_readers = toset(local.creates_backup_identity ? [for id in var.backup_readers : lower(id)] : [])
 }
 
 check "backup_endpoint" {
@@ -23,7 +32,7 @@ check "backup_endpoint" {
 
 module "backup_bucket" {
   source = "./bucket"
-  count  = local.backup_buckets
+  count  = local.creates_backup_bucket ? 1 : 0
 
   name                   = "backup${substr(sha256(local.cluster_path), 0, 18)}"
   resource_group         = { name = local.resource_group.name, location = coalesce(var.backup.region, local.resource_group.location) }
@@ -38,26 +47,27 @@ module "backup_bucket" {
 
 module "backup_user_data" {
   source = "../user-data/backup"
-  count  = local.backups
+  count  = local.has_backup ? 1 : 0
 
   cluster_url = local.cluster_url
   backup_url  = local.backup_url
   backup      = var.backup
   settings    = var.settings
-  package     = var.package == null ? null : { sha256 = local.package_sha256, download = replace(local.download, "CLIENT_ID", local.copier.client_id) }
+  package     = var.package == null ? null : { sha256 = local.package_sha256, download = replace(local.package_download, "CLIENT_ID", local.backup_identity.client_id) }
 
-  # A custom metric needs internet access, and raises no alarm when it is missing. So the load balancer probes for a file.
+  # The load balancer probes for a file that exists only while the backup is fresh. A custom metric would need internet access, and
+  # would raise no alarm when it is missing.
   report = "if [ \"$1\" -le \"$max_age\" ]; then touch probe/fresh; else rm -f probe/fresh; fi"
   before = [
     "# Another image_refresh replaces the machine: ${jsonencode(var.image_refresh)}",
-    "export AZURE_CLIENT_ID=${local.copier.client_id}",
+    "export AZURE_CLIENT_ID=${local.backup_identity.client_id}",
     "mkdir -p probe",
     "python3 ${local.probe_server} ${local.ports.operations} 2>/dev/null &",
   ]
 }
 
 resource "azurerm_user_assigned_identity" "backup" {
-  count = var.identities == null ? local.backups : 0
+  count = local.creates_backup_identity ? 1 : 0
 
   name                = "${var.name}-backup"
   resource_group_name = local.resource_group.name
@@ -66,25 +76,25 @@ resource "azurerm_user_assigned_identity" "backup" {
 }
 
 resource "azurerm_role_definition" "backup" {
-  count = var.identities == null ? local.backups : 0
+  count = local.creates_backup_identity ? 1 : 0
 
   name  = "Lockgate backup in ${basename(local.backup_bucket.account_id)}/${var.name}"
   scope = regex("^/subscriptions/[^/]+/resourceGroups/[^/]+", local.backup_bucket.account_id)
 
   permissions {
-    data_actions = local.writes
+    data_actions = local.read_write_actions
   }
 }
 
 resource "azurerm_role_assignment" "backup" {
-  for_each = var.backup == null || var.identities != null ? {} : merge(
+  for_each = !local.creates_backup_identity ? {} : merge(
     { source = local.container_id, target = local.backup_container_id },
     { for container in azurerm_storage_container.packages : "packages" => container.id },
   )
 
   scope                = each.value
   role_definition_id   = each.key == "target" ? azurerm_role_definition.backup[0].role_definition_resource_id : null
-  role_definition_name = each.key == "target" ? null : local.reader
+  role_definition_name = each.key == "target" ? null : local.reader_role
   condition            = each.key == "source" ? local.conditions.copy : null
   condition_version    = each.key == "source" ? "2.0" : null
   principal_id         = azurerm_user_assigned_identity.backup[0].principal_id
@@ -95,19 +105,19 @@ resource "azurerm_role_assignment" "backup_readers" {
   for_each = local.backup_readers
 
   scope                = local.backup_container_id
-  role_definition_name = local.reader
+  role_definition_name = local.reader_role
   principal_id         = each.key
 }
 
 resource "azurerm_lb_backend_address_pool" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   name            = "backup"
   loadbalancer_id = azurerm_lb.this.id
 }
 
 resource "azurerm_lb_probe" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   name            = "backup"
   loadbalancer_id = azurerm_lb.this.id
@@ -118,7 +128,7 @@ resource "azurerm_lb_probe" "backup" {
 
 # Azure runs only probes that a rule uses.
 resource "azurerm_lb_rule" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   name                           = "backup"
   loadbalancer_id                = azurerm_lb.this.id
@@ -131,7 +141,7 @@ resource "azurerm_lb_rule" "backup" {
 }
 
 resource "azurerm_network_interface" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   name                = "${var.name}-backup"
   resource_group_name = local.resource_group.name
@@ -145,16 +155,17 @@ resource "azurerm_network_interface" "backup" {
   }
 }
 
-# These rules admit the probe and the buckets. The machine is not in the brokers' application security group.
+# The machine shares the brokers' network security group, whose rules allow the probe and the buckets. It is not in their application
+# security group.
 resource "azurerm_network_interface_security_group_association" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   network_interface_id      = azurerm_network_interface.backup[0].id
-  network_security_group_id = local.group_id
+  network_security_group_id = local.security_group_id
 }
 
 resource "azurerm_network_interface_backend_address_pool_association" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   network_interface_id    = azurerm_network_interface_security_group_association.backup[0].network_interface_id
   ip_configuration_name   = "backup"
@@ -162,12 +173,12 @@ resource "azurerm_network_interface_backend_address_pool_association" "backup" {
 }
 
 resource "azurerm_linux_virtual_machine" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   name                       = "${var.name}-backup"
   resource_group_name        = local.resource_group.name
   location                   = local.resource_group.location
-  size                       = coalesce(var.backup.machine_type, var.machine_type)
+  size                       = local.backup_machine_type
   source_image_id            = var.image
   custom_data                = base64encode(module.backup_user_data[0].user_data)
   network_interface_ids      = azurerm_network_interface_backend_address_pool_association.backup[*].network_interface_id
@@ -179,7 +190,7 @@ resource "azurerm_linux_virtual_machine" "backup" {
   tags                       = var.tags
 
   dynamic "source_image_reference" {
-    for_each = var.image == null ? [local.stock_skus[local.arm]] : []
+    for_each = var.image == null ? [local.stock_sku] : []
 
     content {
       publisher = local.stock_image.publisher
@@ -196,7 +207,7 @@ resource "azurerm_linux_virtual_machine" "backup" {
 
   identity {
     type         = "UserAssigned"
-    identity_ids = [local.copier.id]
+    identity_ids = [local.backup_identity.id]
   }
 
   os_disk {
@@ -209,7 +220,7 @@ resource "azurerm_linux_virtual_machine" "backup" {
 
   lifecycle {
     precondition {
-      condition     = can(regex(local.arm_types, coalesce(var.backup.machine_type, var.machine_type))) == local.arm
+      condition     = local.backup_is_arm == local.is_arm
       error_message = "backup.machine_type needs the architecture of machine_type."
     }
   }

@@ -1,41 +1,44 @@
-# Values that the state keeps, so that no plan replaces a running cluster. The other files read them from here.
+# The state keeps the first value of some inputs, so that no plan replaces a running cluster. Other files read those values from
+# the locals below instead of the variables.
 #
 # Terraform replaces a resource whose name or place is unknown during the plan. All data sources are unknown while something in the
-# module's `depends_on` changes. The `input` of these resources is known even then, because its changes are ignored.
+# module's `depends_on` changes. The `input` of the resources below is known even then, because its changes are ignored.
 
 locals {
-  # A change of these deletes the bucket, the bootstrap address, all brokers, or their rights. The keys are part of the error message.
-  wanted = merge(
-    {
-      name            = var.name
-      resource_group  = var.resource_group.name
-      region          = var.resource_group.location
-      network_id      = var.network_id
-      subnet_id       = var.subnet_id
-      premium_bucket  = tostring(var.bucket == null && var.premium_bucket)
-      disk_type       = var.disk_type
-      disk_key        = coalesce(var.disk_key, "unset")
-      trusted_launch  = tostring(var.trusted_launch == true)
-      identities      = var.identities == null ? "unset" : "set"
-      security_groups = var.security_groups == null ? "unset" : var.security_groups.brokers
+  # Changing one of these inputs deletes the bucket, the bootstrap address, all brokers, or their rights. The keys appear in the
+  # error message.
+  requested_for_cluster = {
+    name            = var.name
+    resource_group  = var.resource_group.name
+    region          = var.resource_group.location
+    network_id      = var.network_id
+    subnet_id       = var.subnet_id
+    premium_bucket  = tostring(var.bucket == null && var.premium_bucket)
+    disk_type       = var.disk_type
+    disk_key        = coalesce(var.disk_key, "unset")
+    trusted_launch  = tostring(var.trusted_launch == true)
+    identities      = var.identities == null ? "unset" : "set"
+    security_groups = var.security_groups == null ? "unset" : var.security_groups.brokers
 
-      proximity_placement_group_id = coalesce(var.proximity_placement_group_id, "unset")
+    proximity_placement_group_id = coalesce(var.proximity_placement_group_id, "unset")
 
-      # Azure sets the publisher and the offer of an image only when it creates a scale set.
-      image = var.image == null ? "unset" : "set"
-    },
-    { for backup in var.backup[*] : "backup.region" => coalesce(backup.region, var.resource_group.location) if backup.bucket == null },
-  )
+    # Azure sets the publisher and the offer of an image only when it creates a scale set.
+    image = var.image == null ? "unset" : "set"
+  }
+  requested_for_backup = local.creates_backup_bucket ? { "backup.region" = coalesce(var.backup.region, var.resource_group.location) } : {}
+  requested            = merge(local.requested_for_cluster, local.requested_for_backup)
 
-  # An import or a refresh finds no instances in the state of an earlier release.
-  fixed          = { for name, value in local.wanted : name => try(terraform_data.fixed[name].input, value) }
+  # The values that the state keeps. The requested value is the fallback for an import or a refresh with the state of an earlier
+  # release, which has no instances of terraform_data.fixed.
+  fixed = { for name, value in local.requested : name => try(terraform_data.fixed[name].input, value) }
+
   resource_group = { name = local.fixed.resource_group, location = local.fixed.region }
   subscription   = terraform_data.subscription.input
   disk_key       = local.fixed.disk_key == "unset" ? null : local.fixed.disk_key
 }
 
 resource "terraform_data" "fixed" {
-  for_each = local.wanted
+  for_each = local.requested
 
   input            = each.value
   triggers_replace = var.deletion_protection ? null : [each.value]
@@ -45,13 +48,14 @@ resource "terraform_data" "fixed" {
   }
 }
 
-# A postcondition above would fail the refresh of a state that has no instances yet.
+# Refuses a change of a fixed value. A postcondition on terraform_data.fixed would fail the refresh of a state that has no
+# instances yet.
 resource "terraform_data" "unchanged" {
-  for_each = local.wanted
+  for_each = local.requested
 
   lifecycle {
     precondition {
-      # Azure ignores case, and West Europe is westeurope.
+      # Azure ignores case, and treats "West Europe" and "westeurope" as the same region.
       condition     = lower(replace(local.fixed[each.key], " ", "")) == lower(replace(each.value, " ", ""))
       error_message = "The cluster is protected: changing ${each.key} from \"${local.fixed[each.key]}\" to \"${each.value}\" would stop all brokers or delete data. Undo the change, or see \"Changes that a plan refuses\" in the module's README.md."
     }
@@ -66,7 +70,8 @@ resource "terraform_data" "zones" {
     ignore_changes = [input]
 
     postcondition {
-      condition     = length(setsubtract(self.input, var.zones)) == 0 && (length(self.input) == 0) == (length(var.zones) == 0)
+      # No zone may be removed. Zones may be added, but only to a cluster that already has some.
+      condition     = length(setsubtract(self.input, var.zones)) == 0 && (length(self.input) > 0 || length(var.zones) == 0)
       error_message = "The cluster is protected: changing zones from ${jsonencode(self.input)} to ${jsonencode(var.zones)} would replace all brokers at once. Undo the change, or see \"Changes that a plan refuses\" in the module's README.md."
     }
   }
@@ -85,17 +90,18 @@ resource "terraform_data" "subscription" {
   }
 }
 
-# Another bucket or prefix takes the running brokers' rights on their data. A restore may change both, because it removes the brokers.
+# Changing the bucket or the prefix takes away the running brokers' rights on their data. A restore may change both, because it
+# removes the brokers.
 locals {
   may_move = var.restoring || !var.deletion_protection
 
-  # The first words tell the cases apart while the name of a new bucket is unknown.
-  wanted_bucket = var.bucket == null ? "the module's own" : "the existing ${lower(basename(var.bucket.account_id))}/${var.bucket.container}"
+  # The two texts begin differently, so that Terraform can tell them apart even while the name of a new bucket is unknown.
+  requested_bucket = var.bucket == null ? "the module's own" : "the existing ${lower(basename(var.bucket.account_id))}/${var.bucket.container}"
 }
 
 resource "terraform_data" "bucket" {
-  input            = local.wanted_bucket
-  triggers_replace = local.may_move ? [local.wanted_bucket] : null
+  input            = local.requested_bucket
+  triggers_replace = local.may_move ? [local.requested_bucket] : null
 
   lifecycle {
     ignore_changes = [input]
@@ -105,7 +111,7 @@ resource "terraform_data" "bucket" {
 # A plan cannot see whether the brokers were stopped and the objects copied, so it only warns.
 check "same_bucket" {
   assert {
-    condition     = terraform_data.bucket.input == local.wanted_bucket
+    condition     = terraform_data.bucket.input == local.requested_bucket
     error_message = "Changing bucket from ${terraform_data.bucket.input} cuts running brokers off from their data. Undo the change, or follow \"Move to another bucket\" in docs/clouds.md, which also ends this warning."
   }
 }
@@ -125,10 +131,10 @@ resource "terraform_data" "restore_number" {
   }
 }
 
-# The backup's bucket refuses its deletion only in the apply, which still deletes the machine and the alarm. So the state keeps when the
-# protection began, and when that bucket was last added or removed.
+# Records when deletion protection began, and when the backup's bucket was last added or removed, for the check below. That bucket
+# refuses its deletion only during the apply, which still deletes the backup's machine and alarm.
 resource "terraform_data" "backup_bucket" {
-  for_each = { protected = null, changed = local.backup_buckets }
+  for_each = { protected = null, changed = local.creates_backup_bucket ? 1 : 0 }
 
   input            = plantimestamp()
   triggers_replace = [var.deletion_protection, each.value]
@@ -138,10 +144,16 @@ resource "terraform_data" "backup_bucket" {
   }
 }
 
+locals {
+  # The two times differ if the backup's bucket was added or removed after the protection began.
+  backup_bucket_times     = distinct([for time in terraform_data.backup_bucket : time.input])
+  backup_bucket_unchanged = length(local.backup_bucket_times) <= 1
+}
+
 # A plan cannot see whether the bucket was taken out of the state, so it only warns.
 check "backup_kept" {
   assert {
-    condition     = !var.deletion_protection || local.backup_buckets > 0 || length(distinct([for time in terraform_data.backup_bucket : time.input])) <= 1
+    condition     = !var.deletion_protection || local.creates_backup_bucket || local.backup_bucket_unchanged
     error_message = "While the backup's bucket is in the state, removing backup or setting backup.bucket fails in mid-apply. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md, which also ends this warning."
   }
 }

@@ -2,35 +2,56 @@
 # clients have separate permissions: a role with a condition on blob names.
 
 locals {
-  identity = var.identities == null ? { id = azurerm_user_assigned_identity.broker[0].id, client_id = azurerm_user_assigned_identity.broker[0].client_id } : var.identities.broker
+  # With `identities`, the module creates no identities and assigns no roles.
+  creates_identities = var.identities == null
 
-  containers   = "${local.bucket.account_id}/blobServices/default/containers"
-  container_id = "${local.containers}/${local.bucket.container}"
-  blobs        = "Microsoft.Storage/storageAccounts/blobServices/containers/blobs"
-  reader       = "Storage Blob Data Reader"
-  contributor  = "Storage Blob Data Contributor"
-  writes       = [for action in ["read", "write", "delete"] : "${local.blobs}/${action}"]
+  broker_identity = !local.creates_identities ? var.identities.broker : {
+    id        = azurerm_user_assigned_identity.broker[0].id
+    client_id = azurerm_user_assigned_identity.broker[0].client_id
+  }
+
+  containers_path = "${local.bucket.account_id}/blobServices/default/containers"
+  container_id    = "${local.containers_path}/${local.bucket.container}"
+
+  reader_role      = "Storage Blob Data Reader"
+  contributor_role = "Storage Blob Data Contributor"
+
+  blob_type          = "Microsoft.Storage/storageAccounts/blobServices/containers/blobs"
+  read_write_actions = [for action in ["read", "write", "delete"] : "${local.blob_type}/${action}"]
 
   # Brokers have access to the whole container, which holds one cluster. No other role has access to logs/.
   access = {
     broker     = { role = one(azurerm_role_definition.broker[*].name), folders = [] }
-    operator   = { role = local.reader, folders = ["public/", "admin/"] }
-    client     = { role = local.reader, folders = ["public/"] }
-    monitoring = { role = local.reader, folders = ["public/", "admin/metrics.token"] }
-    copy       = { role = local.reader, folders = ["shards/", "private/points/", "private/backup/", "public/ca.pem"] }
+    operator   = { role = local.reader_role, folders = ["public/", "admin/"] }
+    client     = { role = local.reader_role, folders = ["public/"] }
+    monitoring = { role = local.reader_role, folders = ["public/", "admin/metrics.token"] }
+    copy       = { role = local.reader_role, folders = ["shards/", "private/points/", "private/backup/", "public/ca.pem"] }
   }
 
-  # Each data action needs a blob name with one of the prefixes. A list request has a prefix instead of a name.
+  # Parts of the conditions, in Azure's syntax. Azure treats a list request as a read with the suboperation Blob.List.
+  is_not_blob_request = join(" AND ", [
+    "!(ActionMatches{'${local.blob_type}/read'} AND NOT SubOperationMatches{'Blob.List'})",
+    "!(ActionMatches{'${local.blob_type}/write'})",
+    "!(ActionMatches{'${local.blob_type}/delete'})",
+  ])
+  is_not_list_request = "!(ActionMatches{'${local.blob_type}/read'} AND SubOperationMatches{'Blob.List'})"
+
+  blob_is_in_folders = {
+    for role, access in local.access : role => join(" OR ", [
+      for folder in access.folders : "@Resource[${local.blob_type}:path] StringStartsWith '${local.prefix}/${folder}'"
+    ])
+  }
+  list_is_in_folders = {
+    for role, access in local.access : role => join(" OR ", [
+      for folder in access.folders : "@Request[${local.blob_type}:prefix] StringStartsWith '${local.prefix}/${folder}'"
+    ])
+  }
+
+  # A request for a blob must name a blob in the role's folders, and a list request must have a prefix in them.
   conditions = {
     for role, access in local.access : role => length(access.folders) == 0 ? null : join(" AND ", [
-      join(" OR ", [
-        "((!(ActionMatches{'${local.blobs}/read'} AND NOT SubOperationMatches{'Blob.List'}) AND !(ActionMatches{'${local.blobs}/write'}) AND !(ActionMatches{'${local.blobs}/delete'}))",
-        "(${join(" OR ", [for folder in access.folders : "@Resource[${local.blobs}:path] StringStartsWith '${local.prefix}/${folder}'"])}))",
-      ]),
-      join(" OR ", [
-        "((!(ActionMatches{'${local.blobs}/read'} AND SubOperationMatches{'Blob.List'}))",
-        "(${join(" OR ", [for folder in access.folders : "@Request[${local.blobs}:prefix] StringStartsWith '${local.prefix}/${folder}'"])}))",
-      ]),
+      "((${local.is_not_blob_request}) OR (${local.blob_is_in_folders[role]}))",
+      "((${local.is_not_list_request}) OR (${local.list_is_in_folders[role]}))",
     ])
   }
 
@@ -45,7 +66,7 @@ locals {
 }
 
 resource "azurerm_user_assigned_identity" "broker" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
   name                = "${var.name}-broker"
   resource_group_name = local.resource_group.name
@@ -55,19 +76,19 @@ resource "azurerm_user_assigned_identity" "broker" {
 
 # Azure's built-in role for writing blobs also allows deleting the whole container, which no condition can prevent.
 resource "azurerm_role_definition" "broker" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
-  name        = "Lockgate broker of ${local.account}/${var.name}"
+  name        = "Lockgate broker of ${local.account_name}/${var.name}"
   description = "Reads, writes and deletes objects"
   scope       = regex("^/subscriptions/[^/]+/resourceGroups/[^/]+", local.bucket.account_id)
 
   permissions {
-    data_actions = local.writes
+    data_actions = local.read_write_actions
   }
 }
 
 resource "azurerm_role_assignment" "broker" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
   scope              = local.policies.broker.scope
   role_definition_id = azurerm_role_definition.broker[0].role_definition_resource_id

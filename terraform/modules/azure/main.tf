@@ -4,28 +4,36 @@
 data "azurerm_client_config" "this" {}
 
 locals {
-  # Only those that are set, so that the revision of other clusters stays.
-  machine_options = { for name, value in { disk_key = local.disk_key, image_refresh = var.image_refresh } : name => value if value != null }
+  # The name of a storage account must be globally unique, short, and without hyphens.
+  cluster_path     = "${local.subscription.id}/${local.resource_group.name}/${var.name}"
+  new_account_name = coalesce(var.storage_account_name, "${substr(replace(var.name, "-", ""), 0, 14)}${substr(sha256(local.cluster_path), 0, 10)}")
 
-  # Names of storage accounts are globally unique, short, and have no hyphens.
-  cluster_path = "${local.subscription.id}/${local.resource_group.name}/${var.name}"
-  account_name = coalesce(var.storage_account_name, "${substr(replace(var.name, "-", ""), 0, 14)}${substr(sha256(local.cluster_path), 0, 10)}")
+  # The bucket in use, which is either the module's own or an existing one.
+  bucket       = var.bucket == null ? module.bucket[0].bucket : var.bucket
+  account_name = basename(local.restored_account_id == null ? local.bucket.account_id : local.restored_account_id)
+  account_url  = "https://${local.account_name}.blob.core.windows.net"
+  cluster_url  = "az://${local.account_name}/${local.bucket.container}/${local.prefix}"
 
-  bucket            = var.bucket == null ? module.bucket[0].bucket : var.bucket
-  account           = basename(local.restored_account_id == null ? local.bucket.account_id : local.restored_account_id)
-  account_url       = "https://${local.account}.blob.core.windows.net"
-  cluster_url       = "az://${local.account}/${local.bucket.container}/${local.prefix}"
-  bootstrap_servers = [for host in concat([azurerm_lb.this.private_ip_address], var.dns[*].name) : "${host}:${local.ports.clients}"]
+  bootstrap_hosts   = concat([azurerm_lb.this.private_ip_address], var.dns[*].name)
+  bootstrap_servers = [for host in local.bootstrap_hosts : "${host}:${local.ports.clients}"]
 
   # New machines start from the newest version, and existing ones are not replaced.
   stock_image = { publisher = "Debian", offer = "debian-13", version = "latest" }
-  stock_skus  = { false = "13-gen2", true = "13-arm64" }
-  arm_types   = "^Standard_[A-Z]+[0-9-]+[a-z]*p"
-  arm         = can(regex(local.arm_types, var.machine_type))
+  stock_skus  = { x86 = "13-gen2", arm = "13-arm64" }
+  stock_sku   = local.is_arm ? local.stock_skus.arm : local.stock_skus.x86
+
+  # Sizes with a p after the number, such as Standard_D2ps_v5, have Arm processors.
+  arm_type_pattern = "^Standard_[A-Z]+[0-9-]+[a-z]*p"
+  is_arm           = can(regex(local.arm_type_pattern, var.machine_type))
+
+  # Sizes from version 6 on have NVMe disks. Only images from a gallery support NVMe disks and Arm processors.
+  has_nvme_disks      = can(regex("_v([6-9]|[1-9][0-9])$", var.machine_type))
+  needs_gallery_image = local.has_nvme_disks || local.is_arm
+  uses_managed_image  = strcontains(coalesce(var.image, "-"), "/images/") && !strcontains(coalesce(var.image, "-"), "/galleries/")
 
   # This user can use sudo, so it is not the broker's user, which the image already has.
   administrator = "azureuser"
-  # Azure requires an SSH key. No private key exists for this one: it consists of this sentence.
+  # Azure requires an SSH key. This public key is just an encoded sentence, so no private key exists for it.
   unused_ssh_key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAA${base64encode(" nobody has the other half of it.")}"
 }
 
@@ -33,7 +41,7 @@ module "bucket" {
   source = "./bucket"
   count  = var.bucket == null ? 1 : 0
 
-  name                   = local.account_name
+  name                   = local.new_account_name
   restored_id            = local.restored_account_id
   resource_group         = local.resource_group
   zone_redundant         = length(var.zones) > 1
@@ -54,24 +62,45 @@ data "azurerm_resources" "key_vault" {
 }
 
 locals {
-  # The provider does not look for a managed HSM.
-  has_key_vault = alltrue([for found in data.azurerm_resources.key_vault : length(found.resources) > 0 || strcontains(var.bucket_key.id, ".managedhsm.")])
+  # True without `bucket_key`. A managed HSM also counts as found, because the provider does not look it up.
+  key_vault_found = alltrue([
+    for search in data.azurerm_resources.key_vault : length(search.resources) > 0 || strcontains(var.bucket_key.id, ".managedhsm.")
+  ])
 }
 
-# The provider looks for the vault when it sets the key, in the middle of an apply. The state keeps the result for each key, so that
-# colleagues who may not read the vault can still plan.
+# Refuses a missing vault during the plan. The provider would notice only when it sets the key, in the middle of an apply.
+# The state keeps the result for each key, so that colleagues who may not read the vault can still plan.
 resource "terraform_data" "key_vault" {
-  input            = local.has_key_vault
+  input            = local.key_vault_found
   triggers_replace = var.bucket_key[*].id
 
   lifecycle {
     ignore_changes = [input]
 
     postcondition {
-      condition     = self.input || local.has_key_vault
+      condition     = self.input || local.key_vault_found
       error_message = "The vault of bucket_key was not found in this subscription, and Azure's provider looks for it only there. Use a vault in this subscription that Terraform may read, or pass a storage account that has the key as bucket."
     }
   }
+}
+
+locals {
+  # Options that are not set are left out, so that they do not change the revision of clusters that do not use them.
+  machine_options     = { disk_key = local.disk_key, image_refresh = var.image_refresh }
+  set_machine_options = { for name, value in local.machine_options : name => value if value != null }
+
+  # Entra ID has one issuer for each version of its tokens. Brokers trust both, because the application chooses the version.
+  entra_issuer_formats = var.cloud_identities == null ? [] : ["https://sts.windows.net/%s/", "https://login.microsoftonline.com/%s/v2.0"]
+  entra_issuers = [
+    for issuer_format in local.entra_issuer_formats : {
+      issuer          = format(issuer_format, local.subscription.tenant_id)
+      audiences       = [var.cloud_identities.client_id, coalesce(var.cloud_identities.audience, "api://${var.cloud_identities.client_id}")]
+      required_claims = ["tid=${local.subscription.tenant_id}"]
+      prefix          = "azure:"
+      shared_prefix   = true
+      principal_claim = "oid"
+    }
+  ]
 }
 
 module "user_data" {
@@ -87,7 +116,11 @@ module "user_data" {
   certificate_secret = var.certificate_secret
   keytab_secret      = var.keytab_secret
   mirror_credentials = var.mirror_credentials
-  http_proxy         = var.http_proxy == null ? null : { url = var.http_proxy.url, no_proxy = concat(["${local.account}.blob.core.windows.net"], var.http_proxy.no_proxy) }
+
+  http_proxy = var.http_proxy == null ? null : {
+    url      = var.http_proxy.url
+    no_proxy = concat(["${local.account_name}.blob.core.windows.net"], var.http_proxy.no_proxy)
+  }
 
   cluster_url       = local.cluster_url
   bootstrap_servers = local.bootstrap_servers
@@ -95,21 +128,11 @@ module "user_data" {
   settings          = var.settings
   package           = local.package
   start_script      = var.start_script
-  machine           = merge({ image = var.image, type = var.machine_type, disk = [var.disk_type, var.disk_gib] }, local.machine_options)
-  # Policies of the account may add identities to the machines, so brokers have to select this one.
-  environment = { AZURE_CLIENT_ID = local.identity.client_id }
+  machine           = merge({ image = var.image, type = var.machine_type, disk = [var.disk_type, var.disk_gib] }, local.set_machine_options)
+  # Policies of the account may add identities to the machines, so brokers have to select their own by its client id.
+  environment = { AZURE_CLIENT_ID = local.broker_identity.client_id }
 
-  # The application decides which version its tokens have.
-  issuers = concat(flatten([for trusted in var.cloud_identities[*] : [
-    for issuer in ["https://sts.windows.net/%s/", "https://login.microsoftonline.com/%s/v2.0"] : {
-      issuer          = format(issuer, local.subscription.tenant_id)
-      audiences       = [trusted.client_id, coalesce(trusted.audience, "api://${trusted.client_id}")]
-      required_claims = ["tid=${local.subscription.tenant_id}"]
-      prefix          = "azure:"
-      shared_prefix   = true
-      principal_claim = "oid"
-    }
-  ]]), var.issuers)
+  issuers = concat(local.entra_issuers, var.issuers)
 
   # The scale set has one health check for updates and for repairs. An update must wait until a new broker is ready, but an outage
   # of the bucket must not cause repairs. So the check fails until the broker has been ready once, and then reports its health.
@@ -127,7 +150,7 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
   resource_group_name = local.resource_group.name
   location            = local.resource_group.location
   sku                 = var.machine_type
-  instances           = var.restoring ? 0 : var.autoscaling == null ? var.broker_count : local.current_brokers
+  instances           = var.restoring ? 0 : local.desired_brokers
   source_image_id     = var.image
   custom_data         = base64encode(module.user_data.user_data)
   tags                = var.tags
@@ -154,10 +177,10 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
 
   identity {
     type         = "UserAssigned"
-    identity_ids = [local.identity.id]
+    identity_ids = [local.broker_identity.id]
   }
 
-  # For the operating system and its journal.
+  # The disk holds the operating system and its journal.
   os_disk {
     disk_encryption_set_id = local.disk_key
     caching                = "ReadWrite"
@@ -171,7 +194,7 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
     content {
       publisher = source_image_reference.value.publisher
       offer     = source_image_reference.value.offer
-      sku       = local.stock_skus[local.arm]
+      sku       = local.stock_sku
       version   = source_image_reference.value.version
     }
   }
@@ -179,7 +202,7 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
   network_interface {
     name                      = "broker"
     primary                   = true
-    network_security_group_id = local.group_id
+    network_security_group_id = local.security_group_id
 
     ip_configuration {
       name                                   = "broker"
@@ -208,7 +231,7 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
       requestPath       = "/healthz"
       intervalInSeconds = 10
       numberOfProbes    = 3
-      # Long enough for a temporary outage of the bucket. After that the machine is replaced, and the old ones stay.
+      # This outlasts a temporary outage of the bucket. A new machine that is still not ready is replaced, and the old machines stay.
       gracePeriod = 1800
     })
   }
@@ -219,8 +242,8 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
     grace_period = "PT10M"
   }
 
-  # A new machine starts before an old one stops, so that a single broker is replaced without an interruption. Five percent are
-  # one broker of up to 39.
+  # A new machine starts before an old one stops, so that a single broker is replaced without an interruption. A batch of five
+  # percent is one broker in clusters of up to 39.
   upgrade_mode = "Rolling"
 
   rolling_upgrade_policy {
@@ -231,7 +254,7 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
     max_unhealthy_instance_percent          = 100
     max_unhealthy_upgraded_instance_percent = 0
     prioritize_unhealthy_instances_enabled  = true
-    # Time until a new broker has its share of the shards.
+    # The pause gives a new broker time to get its share of the shards.
     pause_time_between_batches = "PT1M"
   }
 
@@ -248,7 +271,7 @@ resource "azurerm_linux_virtual_machine_scale_set" "this" {
 
   lifecycle {
     precondition {
-      condition     = !strcontains(coalesce(var.image, "-"), "/images/") || strcontains(coalesce(var.image, "-"), "/galleries/") || !can(regex("_v([6-9]|[1-9][0-9])$", var.machine_type)) && !local.arm
+      condition     = !(local.uses_managed_image && local.needs_gallery_image)
       error_message = "Machines of type ${var.machine_type} have NVMe disks or Arm processors, which only images from a gallery can support."
     }
   }

@@ -1,13 +1,14 @@
 # Azure's alarms, which work without other machines, and an optional machine with Prometheus.
 
 locals {
-  # With a stock image, the machine installs the brokers' package, so it needs their processor.
-  stock_monitoring = var.monitoring == null || var.package == null ? false : var.monitoring.stock_image
-  share_dashboards = local.stock_monitoring && var.jump_host != null
-  arm_equivalents  = local.stock_monitoring && local.arm ? { Standard_B2als_v2 = "Standard_B2pls_v2" } : {}
-  monitoring_type  = var.monitoring == null ? null : lookup(local.arm_equivalents, var.monitoring.machine_type, var.monitoring.machine_type)
+  has_stock_monitoring = var.monitoring != null && local.has_package ? var.monitoring.stock_image : false
+  share_dashboards     = local.has_stock_monitoring && var.jump_host != null
 
-  alarms = {
+  # With a stock image, the machine installs the brokers' package, so it needs the same processor architecture as they do.
+  arm_equivalents = local.has_stock_monitoring && local.is_arm ? { Standard_B2als_v2 = "Standard_B2pls_v2" } : {}
+  monitoring_type = var.monitoring == null ? null : lookup(local.arm_equivalents, var.monitoring.machine_type, var.monitoring.machine_type)
+
+  broker_alarms = {
     machines = {
       description = "The machine of a broker is unavailable"
       scope       = azurerm_linux_virtual_machine_scale_set.this.id
@@ -25,21 +26,25 @@ locals {
       threshold   = 50
     }
   }
-}
 
-# For each broker separately, for most of 15 minutes.
-resource "azurerm_monitor_metric_alert" "this" {
-  for_each = merge(local.alarms, {
-    for backup in var.backup[*] : "backup" => merge(local.alarms.ready, { description = "The newest verified backup is too old" })
-    }, {
-    # The load balancer does not probe a stopped machine.
-    for machine in azurerm_linux_virtual_machine.backup : "backup-machine" => merge(local.alarms.machines, {
+  backup_age_alarm = !local.has_backup ? {} : {
+    backup = merge(local.broker_alarms.ready, { description = "The newest verified backup is too old" })
+  }
+
+  # The backup machine needs an alarm of its own, because the load balancer does not probe a stopped machine.
+  backup_machine_alarm = {
+    for machine in azurerm_linux_virtual_machine.backup : "backup-machine" => merge(local.broker_alarms.machines, {
       description = "The backup machine is unavailable"
       scope       = machine.id
       namespace   = "Microsoft.Compute/virtualMachines"
       dimension   = null
     })
-  })
+  }
+}
+
+# Each alarm watches each machine separately, and fires when the problem lasts for most of 15 minutes.
+resource "azurerm_monitor_metric_alert" "this" {
+  for_each = merge(local.broker_alarms, local.backup_age_alarm, local.backup_machine_alarm)
 
   name                = "${var.name}-${each.key}"
   resource_group_name = local.resource_group.name
@@ -67,7 +72,7 @@ resource "azurerm_monitor_metric_alert" "this" {
       }
     }
 
-    # The port tells the probe of the backup from those of brokers.
+    # The backup's probe and the brokers' probes share one metric. The frontend port tells them apart.
     dynamic "dimension" {
       for_each = contains(["ready", "backup"], each.key) ? azurerm_lb_rule.backup[*].frontend_port : []
 
@@ -90,7 +95,7 @@ resource "azurerm_monitor_metric_alert" "this" {
 
 # A machine that is stopped through Azure's portal or API has no availability metric, and a missing metric raises no alarm.
 resource "azurerm_monitor_activity_log_alert" "backup" {
-  for_each = var.backup == null ? {} : { deallocated = "deallocate/action", stopped = "powerOff/action" }
+  for_each = local.has_backup ? { deallocated = "deallocate/action", stopped = "powerOff/action" } : {}
 
   name                = "${var.name}-backup-${each.key}"
   resource_group_name = local.resource_group.name
@@ -144,9 +149,9 @@ module "monitoring" {
   # Read access to the data for clients and to the token for metrics.
   policy = local.policies.monitoring
 
-  stock = !local.stock_monitoring ? null : {
-    image   = merge(local.stock_image, { sku = local.stock_skus[local.arm] })
-    package = { download = local.download, sha256 = local.package_sha256, container_id = azurerm_storage_container.packages[0].id }
+  stock = !local.has_stock_monitoring ? null : {
+    image   = merge(local.stock_image, { sku = local.stock_sku })
+    package = { download = local.package_download, sha256 = local.package_sha256, container_id = azurerm_storage_container.packages[0].id }
   }
   dashboards = local.share_dashboards ? { port = local.ports.dashboards, group_id = module.jump_host[0].group_id } : null
 }

@@ -1,4 +1,4 @@
-# A way to the internet. Azure attaches it to the whole subnet.
+# An optional NAT gateway for connections to the internet. Azure attaches it to the whole subnet, not just to the cluster's machines.
 
 resource "azurerm_public_ip" "nat_gateway" {
   count = var.nat_gateway ? 1 : 0

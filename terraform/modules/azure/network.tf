@@ -2,84 +2,159 @@
 # connections are refused. Azure's default rules would allow all connections from the network and connected networks.
 
 locals {
-  # If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
-  dns_zone_ids = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+  creates_security_group = var.security_groups == null
+  security_group_id      = local.creates_security_group ? azurerm_network_security_group.brokers[0].id : var.security_groups.brokers
 
-  group_id             = var.security_groups == null ? azurerm_network_security_group.brokers[0].id : var.security_groups.brokers
-  rules_resource_group = var.security_groups == null ? local.resource_group.name : split("/", local.group_id)[4]
+  # Rules belong to the resource group of their security group, whose id is /subscriptions/ID/resourceGroups/NAME/...
+  rules_resource_group = local.creates_security_group ? local.resource_group.name : split("/", local.security_group_id)[4]
 
   # The port of the health service accepts connections from the machine itself only.
-  ports = { clients = 9093, registry = 8081, brokers = 9094, private = 9095, public = 9096, operations = 9644, machine = 9100, health = 9645, shells = 22, dashboards = 3000 }
+  ports = {
+    clients    = 9093
+    registry   = 8081
+    brokers    = 9094
+    private    = 9095
+    public     = 9096
+    operations = 9644
+    machine    = 9100
+    health     = 9645
+    shells     = 22
+    dashboards = 3000
+  }
 
   client_ports   = var.schema_registry ? ["clients", "registry"] : ["clients"]
   balanced_ports = concat(local.client_ports, ["operations"])
+}
 
+# Inbound rules.
+locals {
   allowed_cidrs = {
     clients    = var.client_cidrs
     prometheus = var.monitoring_cidrs
     jump_host  = try(var.jump_host.cidrs, [])
-    private    = var.private_link == null ? [] : concat(var.client_cidrs, local.nat_cidrs)
+    private    = local.has_private_link ? concat(var.client_cidrs, local.nat_cidrs) : []
     public     = try(var.public_access.cidrs, [])
   }
-  # Azure refuses a rule whose networks contain each other.
-  networks = {
-    for rule, cidrs in local.allowed_cidrs : rule => [
-      for cidr in distinct([for cidr in cidrs : "${cidrhost(cidr, 0)}/${split("/", cidr)[1]}"]) : cidr if !anytrue([
-        for other in cidrs : tonumber(split("/", other)[1]) < tonumber(split("/", cidr)[1]) &&
+
+  # Azure refuses a rule whose networks contain each other. So first clear the host bits and remove duplicates.
+  normalized_cidrs = {
+    for rule, cidrs in local.allowed_cidrs : rule => distinct([for cidr in cidrs : "${cidrhost(cidr, 0)}/${split("/", cidr)[1]}"])
+  }
+
+  # Then drop each network that lies inside another: the other has a shorter prefix, and both agree on that prefix.
+  outermost_cidrs = {
+    for rule, cidrs in local.normalized_cidrs : rule => [
+      for cidr in cidrs : cidr if !anytrue([
+        for other in local.allowed_cidrs[rule] :
+        tonumber(split("/", other)[1]) < tonumber(split("/", cidr)[1]) &&
         cidrhost("${split("/", cidr)[0]}/${split("/", other)[1]}", 0) == cidrhost(other, 0)
       ])
     ]
   }
 
-  inbound = {
+  possible_inbound_rules = {
     brokers       = { priority = 100, ports = concat(["clients", "brokers"], keys(local.listeners)), from = [], groups = [azurerm_application_security_group.brokers.id] }
     load-balancer = { priority = 110, ports = ["operations"], from = ["AzureLoadBalancer"], groups = [] }
     # Clients connect to the load balancer first, which keeps their addresses, and then to each broker directly.
-    clients    = { priority = 120, ports = local.client_ports, from = local.networks.clients, groups = [] }
-    prometheus = { priority = 130, ports = ["operations", "machine"], from = local.networks.prometheus, groups = [] }
+    clients    = { priority = 120, ports = local.client_ports, from = local.outermost_cidrs.clients, groups = [] }
+    prometheus = { priority = 130, ports = ["operations", "machine"], from = local.outermost_cidrs.prometheus, groups = [] }
     monitoring = { priority = 140, ports = ["operations", "machine"], from = [], groups = module.monitoring[*].group_id }
     shells     = { priority = 150, ports = ["shells"], from = var.shell_access ? ["VirtualNetwork"] : [], groups = [] }
     jump-host  = { priority = 160, ports = ["clients", "operations"], from = [], groups = module.jump_host[*].group_id }
-    private    = { priority = 170, ports = ["private"], from = local.networks.private, groups = [] }
-    public     = { priority = 180, ports = ["public"], from = local.networks.public, groups = [] }
+    private    = { priority = 170, ports = ["private"], from = local.outermost_cidrs.private, groups = [] }
+    public     = { priority = 180, ports = ["public"], from = local.outermost_cidrs.public, groups = [] }
   }
-  outbound = merge({
-    brokers = { priority = 100, ports = concat([local.ports.clients, local.ports.brokers], values(local.listeners)[*].port), to = null, groups = [azurerm_application_security_group.brokers.id] }
+
+  # Only rules with a source are created. The filter counts `allowed_cidrs` where a rule has them: if the same apply creates the
+  # networks, the plan knows their number, but not which ones overlap.
+  inbound_rules = {
+    for name, rule in local.possible_inbound_rules : name => rule
+    if length(try(local.allowed_cidrs[name], rule.from)) + length(rule.groups) > 0
+  }
+}
+
+# Outbound rules. Priorities from 200 on are left to the user's own rules.
+locals {
+  broker_ports = concat([local.ports.clients, local.ports.brokers], values(local.listeners)[*].port)
+
+  basic_rules = {
+    brokers = { priority = 100, ports = local.broker_ports, to = null, groups = [azurerm_application_security_group.brokers.id] }
     bucket  = { priority = 110, ports = [443], to = "VirtualNetwork", groups = null }
     names   = { priority = 120, ports = [53], to = "VirtualNetwork", groups = null }
-    }, var.private_endpoint ? {} : {
-    # Without the private endpoint, the subnet may have a service endpoint, which allows access to all storage accounts.
-    storage = { priority = 130, ports = [443], to = "Storage", groups = null }
-    }, var.cloud_identities == null ? {} : {
-    # For the keys with which tokens are signed.
-    token-keys = { priority = 135, ports = [443], to = "AzureActiveDirectory", groups = null }
-    }, length(var.secrets) == 0 ? {} : {
-    secrets = { priority = 136, ports = [443], to = "AzureKeyVault", groups = null }
-    }, length(var.issuers) == 0 && !can(var.settings["oauthbearer.jwks"]) ? {} : {
-    issuers = { priority = 137, ports = [443], to = "Internet", groups = null }
-    }, {
-    for proxy in var.http_proxy[*] : "proxy" => { priority = 138, ports = [tonumber(regex("[0-9]+$", proxy.url))], to = proxy.cidr, groups = null }
-    }, {
-    # Priorities from 200 are left to the user's own rules.
-    for index, source in var.mirror_sources : "mirror-${index}" => { priority = 140 + index, ports = [source.port], to = source.cidr, groups = null }
-  })
+  }
 
-  accounts = concat(
-    [{ use = "bucket", id = local.bucket.account_id, name = local.account, new_name = var.storage_account_name }],
-    [for backup in var.backup[*] : { use = "backup", id = local.backup_bucket.account_id, name = basename(local.backup_bucket.account_id), new_name = null }],
+  # Without the private endpoint, the subnet may have a service endpoint, which allows access to all storage accounts.
+  storage_rule = var.private_endpoint ? {} : {
+    storage = { priority = 130, ports = [443], to = "Storage", groups = null }
+  }
+
+  # Brokers fetch the keys with which Entra ID signs tokens.
+  token_keys_rule = var.cloud_identities == null ? {} : {
+    token-keys = { priority = 135, ports = [443], to = "AzureActiveDirectory", groups = null }
+  }
+
+  secrets_rule = length(var.secrets) == 0 ? {} : {
+    secrets = { priority = 136, ports = [443], to = "AzureKeyVault", groups = null }
+  }
+
+  has_own_issuers = length(var.issuers) > 0 || can(var.settings["oauthbearer.jwks"])
+  issuers_rule = !local.has_own_issuers ? {} : {
+    issuers = { priority = 137, ports = [443], to = "Internet", groups = null }
+  }
+
+  # One rule if `http_proxy` is set. With `? :`, a sensitive URL would make the key sensitive too, which `for_each` refuses.
+  proxy_rule = {
+    for proxy in var.http_proxy[*] :
+    "proxy" => { priority = 138, ports = [tonumber(regex("[0-9]+$", proxy.url))], to = proxy.cidr, groups = null }
+  }
+
+  mirror_rules = {
+    for index, source in var.mirror_sources :
+    "mirror-${index}" => { priority = 140 + index, ports = [source.port], to = source.cidr, groups = null }
+  }
+
+  outbound_rules = merge(
+    local.basic_rules,
+    local.storage_rule,
+    local.token_keys_rule,
+    local.secrets_rule,
+    local.issuers_rule,
+    local.proxy_rule,
+    local.mirror_rules,
+  )
+}
+
+# Private endpoints and DNS.
+locals {
+  # The storage accounts that get a private endpoint.
+  endpoint_accounts = concat(
+    [{ use = "bucket", id = local.bucket.account_id, name = local.account_name, new_name = var.storage_account_name }],
+    local.has_backup ? [{ use = "backup", id = local.backup_bucket.account_id, name = basename(local.backup_bucket.account_id), new_name = null }] : [],
   )
 
-  # In templates, a text in brackets is an expression unless it begins with two of them.
+  creates_bucket_zones = var.private_endpoint && var.private_dns_zone == null
+
+  # Azure's templates read a text in brackets as an expression. Doubling the first bracket escapes it.
   template_tags = { for name, value in var.tags : name => replace(value, "/^\\[/", "[[") }
 
-  # A deployment deletes its records only with itself, so another domain gets another one.
-  records = merge(
-    { for zone in local.dns_zone_ids : "dns" => { zone = zone, names = [var.dns.name], address = azurerm_lb.this.private_ip_address } },
-    {
-      for name, listener in local.listeners : "${name}-${md5(listener.domain)}" =>
-      { zone = listener.zone.id, names = [listener.domain, "*.${listener.domain}"], address = local.addresses[name] } if listener.zone != null
-    },
-  )
+  # At most one id. If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
+  dns_zone_ids = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+
+  bootstrap_records = {
+    for zone in local.dns_zone_ids : "dns" => { zone = zone, names = [var.dns.name], address = azurerm_lb.this.private_ip_address }
+  }
+
+  # Azure deletes a deployment's records only together with the deployment. So the key, and with it the deployment, changes with
+  # the domain.
+  listener_records = {
+    for name, listener in local.listeners : "${name}-${md5(listener.domain)}" => {
+      zone    = listener.zone.id
+      names   = [listener.domain, "*.${listener.domain}"]
+      address = local.listener_addresses[name]
+    } if listener.zone != null
+  }
+
+  records = merge(local.bootstrap_records, local.listener_records)
 }
 
 # Application security group of the brokers.
@@ -91,26 +166,25 @@ resource "azurerm_application_security_group" "brokers" {
 }
 
 resource "azurerm_network_security_group" "brokers" {
-  count = var.security_groups == null ? 1 : 0
+  count = local.creates_security_group ? 1 : 0
 
   name                = "${var.name}-brokers"
   resource_group_name = local.resource_group.name
   location            = local.resource_group.location
   tags                = var.tags
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` is set later, the machines have to move to that group before Terraform deletes the module's group.
   lifecycle {
     create_before_destroy = true
   }
 }
 
 resource "azurerm_network_security_rule" "inbound" {
-  # Networks may be created in the same apply. Then their number is known during the plan, but not which ones overlap.
-  for_each = { for name, rule in local.inbound : name => rule if length(try(local.allowed_cidrs[name], rule.from)) + length(rule.groups) > 0 }
+  for_each = local.inbound_rules
 
   name                        = "from-${each.key}"
   resource_group_name         = local.rules_resource_group
-  network_security_group_name = basename(local.group_id)
+  network_security_group_name = basename(local.security_group_id)
   priority                    = each.value.priority
   direction                   = "Inbound"
   access                      = "Allow"
@@ -125,11 +199,11 @@ resource "azurerm_network_security_rule" "inbound" {
 }
 
 resource "azurerm_network_security_rule" "outbound" {
-  for_each = local.outbound
+  for_each = local.outbound_rules
 
   name                                       = "to-${each.key}"
   resource_group_name                        = local.rules_resource_group
-  network_security_group_name                = basename(local.group_id)
+  network_security_group_name                = basename(local.security_group_id)
   priority                                   = each.value.priority
   direction                                  = "Outbound"
   access                                     = "Allow"
@@ -146,7 +220,7 @@ resource "azurerm_network_security_rule" "rest" {
 
   name                        = "rest-${lower(each.key)}"
   resource_group_name         = local.rules_resource_group
-  network_security_group_name = basename(local.group_id)
+  network_security_group_name = basename(local.security_group_id)
   priority                    = 4096
   direction                   = each.key
   access                      = "Deny"
@@ -167,11 +241,11 @@ resource "azurerm_lb" "this" {
   frontend_ip_configuration {
     name      = "brokers"
     subnet_id = local.fixed.subnet_id
-    # Also for brokers in one zone, because an address cannot be moved to other zones later.
+    # The address is in all zones even if the brokers are in one, because it cannot be moved to other zones later.
     zones = length(var.zones) > 0 ? ["1", "2", "3"] : null
   }
 
-  # A machine can be behind only one internal load balancer.
+  # A machine can be behind only one internal load balancer, so `private_link` gets a second frontend on the same one.
   dynamic "frontend_ip_configuration" {
     for_each = var.private_link[*]
 
@@ -198,7 +272,7 @@ resource "azurerm_lb_probe" "this" {
   probe_threshold     = 2
 }
 
-# For clients, and for Prometheus, which finds all brokers through any of them.
+# These rules serve clients, and also Prometheus, which finds all brokers through any of them.
 resource "azurerm_lb_rule" "this" {
   for_each = toset(local.balanced_ports)
 
@@ -216,9 +290,9 @@ resource "azurerm_lb_rule" "this" {
 }
 
 resource "azurerm_private_endpoint" "bucket" {
-  count = var.private_endpoint ? length(local.accounts) : 0
+  count = var.private_endpoint ? length(local.endpoint_accounts) : 0
 
-  name                = "${local.prefix}-${local.accounts[count.index].use}"
+  name                = "${local.prefix}-${local.endpoint_accounts[count.index].use}"
   resource_group_name = local.resource_group.name
   location            = local.resource_group.location
   subnet_id           = local.fixed.subnet_id
@@ -226,7 +300,7 @@ resource "azurerm_private_endpoint" "bucket" {
 
   private_service_connection {
     name                           = "bucket"
-    private_connection_resource_id = local.accounts[count.index].id
+    private_connection_resource_id = local.endpoint_accounts[count.index].id
     subresource_names              = ["blob"]
     is_manual_connection           = false
   }
@@ -246,22 +320,22 @@ resource "azurerm_private_endpoint" "bucket" {
   }
 }
 
-# A DNS zone for this storage account only: a network can have only one zone for all accounts, and may already have it.
+# Each storage account gets a DNS zone of its own. A network can have only one zone that covers all accounts, and may already have it.
 resource "azurerm_private_dns_zone" "bucket" {
-  count = var.private_endpoint && var.private_dns_zone == null ? length(local.accounts) : 0
+  count = local.creates_bucket_zones ? length(local.endpoint_accounts) : 0
 
-  name                = "${local.accounts[count.index].name}.privatelink.blob.core.windows.net"
+  name                = "${local.endpoint_accounts[count.index].name}.privatelink.blob.core.windows.net"
   resource_group_name = local.resource_group.name
   tags                = var.tags
 }
 
-# Azure refuses to delete a zone for a while after it has reported its link as deleted. The provider's own resource for links therefore
-# waits at least two minutes, which a deployment does not.
+# Waits two minutes between deleting a zone's link and deleting the zone, because Azure refuses for a while after it has reported the
+# link as deleted. The provider's own resource for links waits at least that long, but a deployment does not.
 resource "terraform_data" "unlinked" {
   count = length(azurerm_private_dns_zone.bucket)
 
-  # The untyped null is what existing states have.
-  triggers_replace = try(coalesce(local.accounts[count.index].new_name), null)
+  # The account's new name, if it has one. Otherwise `try` gives an untyped null, which is what existing states have.
+  triggers_replace = try(coalesce(local.endpoint_accounts[count.index].new_name), null)
 
   provisioner "local-exec" {
     when    = destroy
@@ -269,12 +343,13 @@ resource "terraform_data" "unlinked" {
   }
 }
 
-# The provider's own resources for records and links have other arguments in version 5 than in version 4.
+# A deployment creates the record and the link, because the provider's own resources for them take different arguments in versions 4
+# and 5.
 resource "azurerm_resource_group_template_deployment" "bucket_dns" {
-  count = var.private_endpoint && var.private_dns_zone == null ? length(local.accounts) : 0
+  count = local.creates_bucket_zones ? length(local.endpoint_accounts) : 0
 
   # Another account needs another deployment, because an update would leave the link in the old zone.
-  name                = "${var.name}-${coalesce(local.accounts[count.index].new_name, local.accounts[count.index].use)}-dns"
+  name                = "${var.name}-${coalesce(local.endpoint_accounts[count.index].new_name, local.endpoint_accounts[count.index].use)}-dns"
   resource_group_name = local.resource_group.name
   deployment_mode     = "Incremental"
   tags                = var.tags
@@ -324,9 +399,9 @@ removed {
   }
 }
 
-# An update of a deployment would leave the records with the old names behind.
+# Replaces a deployment when its zone or names change. An update would leave the records with the old names behind.
 resource "terraform_data" "record_names" {
-  # Terraform's error shows the next line with its comment.
+  # The comment on the next line is for users: Terraform prints that line in its error message.
   for_each = local.records # If this is unknown, set dns.zone = { id = ... } instead of dns.zone_id.
 
   input = concat([lower(each.value.zone)], each.value.names)

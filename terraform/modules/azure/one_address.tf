@@ -1,20 +1,38 @@
-# Addresses at which clients of other networks reach all brokers. Each has only its listener's port.
+# `private_link` and `public_access` each give clients in other networks one address at which they reach all brokers.
+# Each address serves only the port of its own listener.
 
 locals {
-  # Only connections through Private Link come from there. Clients in the network keep their own addresses.
-  nat_cidrs = length(try(var.private_link.allowed, [])) > 0 ? [var.private_link.nat_cidr] : []
+  has_public_access = var.public_access != null
+  has_private_link  = var.private_link != null
 
-  listeners = merge(
-    { for link in var.private_link[*] : "private" => merge(link, { port = local.ports.private, proxy_protocol_from = local.nat_cidrs }) },
-    { for access in var.public_access[*] : "public" => merge(access, { port = local.ports.public }) },
-  )
-  addresses = {
-    # The provider plans the address of an added frontend as empty. The id of its new rule makes it unknown instead.
-    private = var.private_link == null ? null : one([
-      for frontend in azurerm_lb.this.frontend_ip_configuration : frontend.private_ip_address
-      if frontend.name == "private" && azurerm_lb_rule.one_address["private"].id != ""
-    ])
-    public = one(azurerm_public_ip.public[*].ip_address)
+  # `private_link` alone adds an internal address. The Private Link service exists only if some subscription may connect to it.
+  has_private_link_service = length(try(var.private_link.allowed, [])) > 0
+  creates_nat_subnet       = local.has_private_link_service ? var.private_link.nat_subnet == null : false
+
+  # Only connections through Private Link come from the NAT range. Clients in the network keep their own addresses.
+  nat_cidrs = local.has_private_link_service ? [var.private_link.nat_cidr] : []
+}
+
+locals {
+  # Each map has one entry if its variable is set, and none otherwise. With `? :`, a sensitive attribute such as `client_ca_pem`
+  # would make the keys sensitive too, which `for_each` refuses.
+  private_listener = { for link in var.private_link[*] : "private" => merge(link, { port = local.ports.private, proxy_protocol_from = local.nat_cidrs }) }
+  public_listener  = { for access in var.public_access[*] : "public" => merge(access, { port = local.ports.public }) }
+
+  listeners = merge(local.private_listener, local.public_listener)
+}
+
+locals {
+  # The test of the rule's id keeps the address unknown until its frontend exists. The id is never empty, but it is unknown until
+  # the rule is created. Without the test, the provider would plan the address of an added frontend as empty.
+  private_address_once_created = !local.has_private_link ? null : one([
+    for frontend in azurerm_lb.this.frontend_ip_configuration : frontend.private_ip_address
+    if frontend.name == "private" && azurerm_lb_rule.one_address["private"].id != ""
+  ])
+
+  listener_addresses = {
+    private = local.private_address_once_created
+    public  = one(azurerm_public_ip.public[*].ip_address)
   }
 }
 
@@ -36,7 +54,7 @@ resource "azurerm_lb_rule" "one_address" {
 
 resource "azurerm_subnet" "private_link" {
   #checkov:skip=CKV2_AZURE_31:It has no machines. The brokers' own security group decides.
-  count = length([for link in var.private_link[*] : link if length(link.allowed) > 0 && link.nat_subnet == null])
+  count = local.creates_nat_subnet ? 1 : 0
 
   name                                          = "${var.name}-private-link"
   resource_group_name                           = regex("(?i)/resourceGroups/([^/]+)/", local.fixed.network_id)[0]
@@ -44,14 +62,14 @@ resource "azurerm_subnet" "private_link" {
   address_prefixes                              = local.nat_cidrs
   private_link_service_network_policies_enabled = false
 
-  # With this, the service moves to `nat_subnet` before this one is deleted.
+  # When `nat_subnet` is set later, the service has to move to that subnet before Terraform deletes the module's subnet.
   lifecycle {
     create_before_destroy = true
   }
 }
 
 resource "azurerm_private_link_service" "this" {
-  count = length(local.nat_cidrs)
+  count = local.has_private_link_service ? 1 : 0
 
   name                                        = var.name
   resource_group_name                         = local.resource_group.name
@@ -68,12 +86,12 @@ resource "azurerm_private_link_service" "this" {
     primary   = true
   }
 
-  # From then on all health probes have a PROXY header, so the brokers come first.
+  # Once the service exists, all health probes begin with a PROXY header. So the brokers have to be updated first.
   depends_on = [azurerm_linux_virtual_machine_scale_set.this]
 }
 
 resource "azurerm_public_ip" "public" {
-  count = var.public_access == null ? 0 : 1
+  count = local.has_public_access ? 1 : 0
 
   name                = "${var.name}-public"
   resource_group_name = local.resource_group.name
@@ -85,7 +103,7 @@ resource "azurerm_public_ip" "public" {
 }
 
 resource "azurerm_lb" "public" {
-  count = var.public_access == null ? 0 : 1
+  count = local.has_public_access ? 1 : 0
 
   name                = "${var.name}-public"
   resource_group_name = local.resource_group.name
@@ -100,19 +118,19 @@ resource "azurerm_lb" "public" {
 }
 
 resource "azurerm_lb_backend_address_pool" "public" {
-  count = var.public_access == null ? 0 : 1
+  count = local.has_public_access ? 1 : 0
 
   name            = "brokers"
   loadbalancer_id = azurerm_lb.public[0].id
 
-  # Azure refuses to delete a pool that is in use. With this, Terraform updates the scale set first.
+  # Azure refuses to delete a pool that is in use. This setting makes Terraform update the scale set first.
   lifecycle {
     create_before_destroy = true
   }
 }
 
 resource "azurerm_lb_probe" "public" {
-  count = var.public_access == null ? 0 : 1
+  count = local.has_public_access ? 1 : 0
 
   name                = "ready"
   loadbalancer_id     = azurerm_lb.public[0].id
@@ -123,9 +141,10 @@ resource "azurerm_lb_probe" "public" {
   probe_threshold     = 2
 }
 
-# Terraform cannot disconnect the endpoints of others. A plan that changes the list or deletes the service shows this text.
+# Shows a warning in each plan that changes `private_link.allowed` or deletes the service, because Terraform cannot disconnect
+# endpoints that others own.
 resource "terraform_data" "connected_endpoints" {
-  count = length(try(var.private_link.allowed, [])) > 0 ? 1 : 0
+  count = local.has_private_link_service ? 1 : 0
 
   input = <<-EOT
     WARNING: Endpoints stay connected when their owner is removed from this list, and block the deletion of the service:

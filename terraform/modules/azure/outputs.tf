@@ -49,7 +49,7 @@ output "ca_certificate" {
 }
 
 output "policies" {
-  description = "Arguments of azurerm_role_assignment except principal_id, for operators, for clients, and those of the brokers."
+  description = "Arguments of azurerm_role_assignment, except principal_id, for each of `operator`, `client` and `broker`."
   value       = { for role in ["broker", "client", "operator"] : role => local.policies[role] }
 }
 
@@ -80,17 +80,17 @@ output "protection" {
 }
 
 output "one_address" {
-  description = "For `private` and `public`: the `bootstrap_server`, and the `address` that DOMAIN and *.DOMAIN need in DNS."
+  description = "For each of `private` and `public`: the `bootstrap_server`, and the `address` to which DOMAIN and *.DOMAIN have to resolve in DNS."
   value = {
     for name, listener in local.listeners : name => {
       bootstrap_server = "${listener.domain}:${listener.port}"
-      address          = local.addresses[name]
+      address          = local.listener_addresses[name]
     }
   }
 }
 
 output "private_link_service" {
-  description = "Alias of the Private Link service, to which those in `private_link.allowed` connect, or null."
+  description = "Alias of the Private Link service, or null. The subscriptions in `private_link.allowed` connect to it."
   value       = one(azurerm_private_link_service.this[*].alias)
 }
 
@@ -100,23 +100,25 @@ output "backup_url" {
 }
 
 output "required_policies" {
-  description = "What `identities` have to be granted."
+  description = "Permissions that each of the `identities` has to be granted."
   value = {
     broker = flatten([
-      { scope = local.container_id, data_actions = local.writes },
+      { scope = local.container_id, data_actions = local.read_write_actions },
       local.package_policies,
-      var.create_once ? [{ scope = "${local.container_id}-permit", role = local.contributor }] : [],
+      var.create_once ? [{ scope = "${local.container_id}-permit", role = local.contributor_role }] : [],
       [for id in var.secrets : { scope = id, role = "Key Vault Secrets User" }],
     ])
     jump_host = module.jump_host[*].policy
+
+    # These two lists are empty unless their variable is set. Their items differ in type, so `? :` cannot choose between them and [].
     monitoring = flatten([for machine in var.monitoring[*] : [
-      { scope = local.container_id, role = local.reader, condition = local.conditions.monitoring },
-      local.stock_monitoring ? local.package_policies : [],
+      { scope = local.container_id, role = local.reader_role, condition = local.conditions.monitoring },
+      local.has_stock_monitoring ? local.package_policies : [],
       [for id in machine.secret[*].resource_versionless_id : { scope = id, role = "Key Vault Secrets User" }],
     ]])
     backup = flatten([for backup in var.backup[*] : [
-      { scope = local.container_id, role = local.reader, condition = local.conditions.copy },
-      { scope = local.backup_container_id, data_actions = local.writes },
+      { scope = local.container_id, role = local.reader_role, condition = local.conditions.copy },
+      { scope = local.backup_container_id, data_actions = local.read_write_actions },
       local.package_policies,
     ]])
   }

@@ -1,37 +1,42 @@
-# The broker's package, in a container of its own: brokers install it as root, so they may read there, but not write.
+# The broker's package is in a container of its own. Brokers install it as root, so they may read that container but not write to it.
 
 locals {
-  # The account of an existing bucket may also have those of other clusters.
-  package_container = var.bucket == null ? "packages" : "${var.bucket.container}-packages"
-  package_roles     = var.package != null && var.identities == null ? 1 : 0
-  package_policies  = [for path in var.package[*] : { scope = "${local.containers}/${local.package_container}", role = local.reader }]
+  has_package          = var.package != null
+  grants_package_roles = local.has_package && local.creates_identities
 
-  package_sha256 = var.package == null ? null : filesha256(var.package)
+  # The account of an existing bucket may also hold the packages of other clusters, so the name includes the cluster's container.
+  package_container = var.bucket == null ? "packages" : "${var.bucket.container}-packages"
+
+  package_policy   = { scope = "${local.containers_path}/${local.package_container}", role = local.reader_role }
+  package_policies = local.has_package ? [local.package_policy] : []
+
+  package_sha256    = local.has_package ? filesha256(var.package) : null
+  package_extension = local.has_package ? reverse(split(".", var.package))[0] : null
+  package_name      = local.has_package ? "${var.name}/${local.package_sha256}.${local.package_extension}" : null
 
   # A request to the storage account with a token of the machine's identity. curl reads the token from its input, because arguments
   # of processes are visible to all users.
   # Each kind of machine fills in CLIENT_ID, because some identities are created in submodules.
-  request = templatefile("${path.module}/templates/request.sh.tftpl", {
+  storage_request = templatefile("${path.module}/templates/request.sh.tftpl", {
     resource  = urlencode("https://storage.azure.com/")
     client_id = "CLIENT_ID"
   })
 
-  download = var.package == null ? null : join(" ", [
-    trimspace(local.request),
+  package_download = !local.has_package ? null : join(" ", [
+    trimspace(local.storage_request),
     "--output \"$1\" '${local.account_url}/${azurerm_storage_container.packages[0].name}/${local.package_name}'",
   ])
 
-  package = var.package == null ? null : {
+  package = !local.has_package ? null : {
     sha256   = local.package_sha256
     file     = basename(var.package)
-    download = replace(local.download, "CLIENT_ID", local.identity.client_id)
+    download = replace(local.package_download, "CLIENT_ID", local.broker_identity.client_id)
   }
-  package_name = var.package == null ? null : "${var.name}/${local.package_sha256}.${reverse(split(".", var.package))[0]}"
 }
 
 resource "azurerm_storage_container" "packages" {
   #checkov:skip=CKV2_AZURE_21:Only Terraform writes there, and brokers read only at their first start.
-  count = var.package == null ? 0 : 1
+  count = local.has_package ? 1 : 0
 
   name                  = local.package_container
   storage_account_id    = local.bucket.account_id
@@ -39,15 +44,15 @@ resource "azurerm_storage_container" "packages" {
 }
 
 resource "azurerm_role_assignment" "packages" {
-  count = local.package_roles
+  count = local.grants_package_roles ? 1 : 0
 
   scope                = azurerm_storage_container.packages[0].id
-  role_definition_name = local.reader
+  role_definition_name = local.reader_role
   principal_id         = azurerm_user_assigned_identity.broker[0].principal_id
   principal_type       = "ServicePrincipal"
 }
 
-# The restore of a lost account assigns the role again, and a colleague may run it.
+# Remembers who created the cluster. The restore of a lost account assigns the upload role again, and a colleague may run that restore.
 resource "terraform_data" "creator" {
   input = data.azurerm_client_config.this.object_id
 
@@ -58,10 +63,10 @@ resource "terraform_data" "creator" {
 
 # The identity that creates the cluster stores the package.
 resource "azurerm_role_assignment" "upload" {
-  count = local.package_roles
+  count = local.grants_package_roles ? 1 : 0
 
   scope                = azurerm_storage_container.packages[0].id
-  role_definition_name = local.contributor
+  role_definition_name = local.contributor_role
   principal_id         = terraform_data.creator.input
 
   lifecycle {
@@ -72,7 +77,7 @@ resource "azurerm_role_assignment" "upload" {
 
 resource "azurerm_role_assignment" "uploaders" {
   # Azure refuses a second assignment to the identity that has created the cluster.
-  for_each = local.package_roles == 0 || length(var.package_uploaders) == 0 ? toset([]) : setsubtract(
+  for_each = !local.grants_package_roles || length(var.package_uploaders) == 0 ? toset([]) : setsubtract(
     [for id in var.package_uploaders : lower(id)], azurerm_role_assignment.upload[*].principal_id
   )
 
@@ -81,10 +86,10 @@ resource "azurerm_role_assignment" "uploaders" {
   principal_id         = each.key
 }
 
-# Azure activates a role minutes after its assignment, and the provider does not repeat a refused upload. Brokers do not wait for
-# this: their machines start meanwhile.
+# Delays the upload, because Azure activates a role only minutes after its assignment, and the provider does not retry a refused
+# upload. The brokers' machines start in the meantime.
 resource "terraform_data" "upload_role" {
-  count = local.package_roles
+  count = local.grants_package_roles ? 1 : 0
 
   triggers_replace = azurerm_role_assignment.upload[0].id
 
@@ -95,7 +100,7 @@ resource "terraform_data" "upload_role" {
 }
 
 resource "azurerm_storage_blob" "package" {
-  for_each = var.package == null ? {} : { (local.package_sha256) = var.package }
+  for_each = !local.has_package ? {} : { (local.package_sha256) = var.package }
 
   name                 = local.package_name
   storage_container_id = azurerm_storage_container.packages[0].id
@@ -104,7 +109,7 @@ resource "azurerm_storage_blob" "package" {
   content_md5          = filemd5(each.value)
 
   lifecycle {
-    # The last package stays until everything that depends on this one is updated, such as a lockgate_rollout.
+    # The previous package stays until everything that depends on the blob is updated, such as a lockgate_rollout.
     create_before_destroy = true
     # The name changes with the content, and the path may differ between operators.
     ignore_changes = [source]
@@ -114,9 +119,9 @@ resource "azurerm_storage_blob" "package" {
   depends_on = [terraform_data.upload_role, azurerm_private_endpoint.bucket, azurerm_resource_group_template_deployment.bucket_dns]
 }
 
-# The last package is deleted only when the scale set no longer refers to it: this resource depends on both.
+# Depends on both the blob and the scale set, so that the previous package is deleted only when the scale set no longer refers to it.
 resource "terraform_data" "package" {
-  count      = var.package == null ? 0 : 1
+  count      = local.has_package ? 1 : 0
   input      = [for blob in azurerm_storage_blob.package : blob.name]
   depends_on = [azurerm_linux_virtual_machine_scale_set.this]
 }

@@ -1,4 +1,4 @@
-# Deletion protection of the cluster. The bucket has its own.
+# Deletion protection of the cluster. The bucket has its own protection, in bucket/main.tf.
 
 module "lock" {
   source = "./lock"
@@ -8,7 +8,7 @@ module "lock" {
   locked         = var.deletion_protection && var.management_lock
   tags           = var.tags
 
-  # These depend on all other resources of the cluster.
+  # The lock protects what it depends on. Through this list, it depends on all other resources of the cluster.
   depends_on = [
     azurerm_linux_virtual_machine.backup,
     azurerm_linux_virtual_machine_scale_set.this,
@@ -36,7 +36,8 @@ module "lock" {
   ]
 }
 
-# Refuses the deletion with a plain message, as long as the module's block exists: nothing depends on it, so Terraform destroys it first.
+# Refuses the deletion with a plain message, as long as the module's block exists. Nothing depends on this resource, so Terraform
+# destroys it first.
 resource "terraform_data" "protection" {
   input = var.deletion_protection
 

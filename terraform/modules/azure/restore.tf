@@ -1,22 +1,25 @@
-# The place of a restored cluster, and the permit to create a new one (see user-data/broker/permit.tf).
+# Where a restored cluster is stored, and the permit that lets brokers create a new cluster (see user-data/broker/permit.tf).
 
 locals {
-  # No other cluster's name has a dot.
+  # Cluster names have no dots, so the prefix of a restored cluster cannot be that of another cluster.
   prefix = var.restore_number == 0 ? var.name : "${var.name}.${var.restore_number}"
 
+  # Null without `create_once`. The first broker that is ready removes the stamp from the container.
   permit = one([for permit in azurerm_storage_container.permit : {
     stamp   = try(permit.metadata.stamp, "used")
     content = ""
     request = join(" ", [
-      replace(trimspace(local.request), "CLIENT_ID", local.identity.client_id),
+      replace(trimspace(local.storage_request), "CLIENT_ID", local.broker_identity.client_id),
       "'${local.account_url}/${permit.name}?restype=container&comp=metadata'",
     ])
   }])
 
-  # The id of a lost account is unknown during the plan, which would replace its protection and its DNS zone.
-  restored_account_id = !var.restoring || var.bucket != null ? null : join("/", [
+  # A restore builds the account's id from its name. The id of a lost account is unknown during the plan, which would replace the
+  # account's protection and its DNS zone.
+  restores_own_bucket = var.restoring && var.bucket == null
+  restored_account_id = !local.restores_own_bucket ? null : join("/", [
     "/subscriptions", local.subscription.id, "resourceGroups", local.resource_group.name,
-    "providers/Microsoft.Storage/storageAccounts", local.account_name,
+    "providers/Microsoft.Storage/storageAccounts", local.new_account_name,
   ])
 }
 
@@ -34,7 +37,7 @@ resource "terraform_data" "account_name" {
   }
 }
 
-# It is an empty container, because Terraform may not write the cluster's blobs.
+# The permit is an empty container, because Terraform may not write the cluster's blobs.
 resource "azurerm_storage_container" "permit" {
   #checkov:skip=CKV2_AZURE_21:It is empty.
   count = var.create_once ? 1 : 0
@@ -50,21 +53,27 @@ resource "azurerm_storage_container" "permit" {
 }
 
 resource "azurerm_role_assignment" "permit" {
-  count = var.create_once && var.identities == null ? 1 : 0
+  count = var.create_once && local.creates_identities ? 1 : 0
 
   scope                = azurerm_storage_container.permit[0].id
-  role_definition_name = local.contributor
+  role_definition_name = local.contributor_role
   principal_id         = azurerm_user_assigned_identity.broker[0].principal_id
   principal_type       = "ServicePrincipal"
 }
 
+locals {
+  grants_restore_roles = var.restoring && local.creates_identities
+
+  # Azure refuses a second assignment of a role, so a caller who is in `backup_readers` does not get that role again.
+  skips_backup_role = !local.has_backup || contains(local.backup_readers, data.azurerm_client_config.this.object_id)
+
+  restore_bucket_role = { (local.contributor_role) = local.container_id }
+  restore_backup_role = local.skips_backup_role ? {} : { (local.reader_role) = local.backup_container_id }
+}
+
 # Even owners of the subscription need these roles for `lockgate backup restore`.
 resource "azurerm_role_assignment" "restore" {
-  for_each = !var.restoring || var.identities != null ? {} : merge(
-    { (local.contributor) = local.container_id },
-    # Azure refuses a second assignment of a role.
-    var.backup == null || contains(local.backup_readers, data.azurerm_client_config.this.object_id) ? {} : { (local.reader) = local.backup_container_id },
-  )
+  for_each = local.grants_restore_roles ? merge(local.restore_bucket_role, local.restore_backup_role) : {}
 
   scope                = each.value
   role_definition_name = each.key

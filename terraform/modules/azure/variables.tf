@@ -40,7 +40,7 @@ variable "package" {
   }
 
   validation {
-    condition     = var.package == null || !can(regex(local.arm ? "amd64|x86_64" : "arm64|aarch64", basename(coalesce(var.package, "-"))))
+    condition     = var.package == null || !can(regex(local.is_arm ? "amd64|x86_64" : "arm64|aarch64", basename(coalesce(var.package, "-"))))
     error_message = "The package's architecture does not match machine_type. Sizes with a p after the number, such as Standard_D2ps_v5, have Arm processors."
   }
 }
@@ -69,12 +69,12 @@ variable "network_id" {
 }
 
 variable "subnet_id" {
-  description = "Id of the subnet for brokers and load balancer, with a free address for one broker more than `broker_count` or `autoscaling.max`."
+  description = "Id of the subnet for the brokers and the load balancer. It needs free addresses for one more broker than `broker_count` or `autoscaling.max`."
   type        = string
 }
 
 variable "broker_count" {
-  description = "Number of brokers, without `autoscaling`."
+  description = "Number of brokers. It is ignored with `autoscaling`."
   type        = number
   default     = 3
 
@@ -85,7 +85,7 @@ variable "broker_count" {
 }
 
 variable "autoscaling" {
-  description = "Lets the number of brokers follow their load, instead of `broker_count`: the least and the greatest number, and the target for the machines' average CPU use (%, by default 50). With a journal, `min` is at least 3."
+  description = "Lets the number of brokers follow their load, instead of `broker_count`. `min` and `max` limit the number, and `cpu_percent` is the target for the machines' average CPU use (by default 50). With a journal, `min` must be at least 3."
   type = object({
     min         = number
     max         = number
@@ -107,7 +107,7 @@ variable "autoscaling" {
     error_message = "cpu_percent must be from 10 to 90, such as 50."
   }
 
-  # With cluster.journal_wait_ms, each topic can choose the journal.
+  # Autoscaling must keep three brokers if a journal may be in use. With cluster.journal_wait_ms, each topic can choose the journal.
   validation {
     condition = try(var.autoscaling.min >= 3, true) || (
       !contains(["journal", "auto"], try(var.settings["cluster.acknowledge"], "")) && !can(var.settings["cluster.journal_wait_ms"])
@@ -190,7 +190,7 @@ variable "mirror_sources" {
 }
 
 variable "cloud_identities" {
-  description = "Lets the identities of this tenant log in without a password, as User:azure:OBJECT_ID: { client_id = \"...\" }, that of an application registration for the cluster. The `audience` is its ID URI, api://CLIENT_ID by default. Brokers may then connect to Entra ID for the keys; their subnet needs outbound access, such as a NAT gateway."
+  description = "Lets the identities of this tenant log in without a password, as User:azure:OBJECT_ID. Set it to { client_id = \"...\" }, with the client id of an application registration for the cluster. `audience` is the ID URI of that application, api://CLIENT_ID by default. Brokers may then connect to Entra ID for the signing keys, so their subnet needs outbound access, such as a NAT gateway."
   type        = object({ client_id = string, audience = optional(string) })
   default     = null
 
@@ -227,13 +227,14 @@ variable "dns" {
   }
 
   validation {
+    # The fallbacks only prevent errors when `dns` or `zone_id` is null, because Terraform evaluates both sides of `||`.
     condition     = try(var.dns.zone_id, null) == null || can(regex("(?i)/providers/Microsoft.Network/(privateDnsZones|dnsZones)/[^/]+$", var.dns.zone_id)) && endswith(try(".${var.dns.name}", ""), ".${basename(coalesce(try(var.dns.zone_id, null), "-"))}")
     error_message = "zone_id must be the id of an azurerm_private_dns_zone or azurerm_dns_zone that contains the name."
   }
 }
 
 variable "jump_host" {
-  description = "Adds a small machine with a public address that forwards SSH connections to the brokers' client and operations ports, and does nothing else: the public SSH keys that may use it, the networks from which they connect, and its type."
+  description = "Adds a small machine with a public address that only forwards SSH connections to the brokers' client and operations ports. `ssh_keys` are the public keys that may use it, `cidrs` are the networks from which they connect, and `machine_type` is its size."
   type = object({
     ssh_keys     = list(string)
     cidrs        = list(string)
@@ -298,7 +299,7 @@ variable "version_retention_days" {
 }
 
 variable "monitoring" {
-  description = "Adds a machine with Prometheus, Alertmanager and Grafana: id of an image built with Packer (or `stock_image = true` for Debian 13, which installs them and `package`), type, size of the disk for metrics in GiB, and the receiver of alerts in the format of Alertmanager's configuration: { webhook_configs = [...] }. `secret` is a Key Vault secret for the receiver, which the machine stores in /etc/prometheus/receiver.secret. `public_address` gives it internet access in a network without a NAT gateway."
+  description = "Adds a machine with Prometheus, Alertmanager and Grafana. Set `image` to the id of an image built with Packer, or `stock_image = true` for Debian 13, which installs these programs and `package`. `machine_type` is the machine's size, and `disk_gib` is the size of the disk for metrics in GiB. `receiver` is the receiver of alerts in the format of Alertmanager's configuration: { webhook_configs = [...] }. `secret` is a Key Vault secret for the receiver, which the machine stores in /etc/prometheus/receiver.secret. `public_address` gives the machine internet access in a network without a NAT gateway."
   type = object({
     image          = optional(string)
     stock_image    = optional(bool, false)
@@ -310,27 +311,29 @@ variable "monitoring" {
   })
   default = null
 
-  # A missing image cannot stand for the stock image: an image's id may be unknown during the plan.
+  # `stock_image` has to be explicit. The id of an image may be unknown during the plan, and then so is whether `image` is null.
   validation {
-    condition     = try((var.monitoring.image == null) == var.monitoring.stock_image, true)
+    condition     = var.monitoring == null ? true : (var.monitoring.stock_image ? var.monitoring.image == null : var.monitoring.image != null)
     error_message = "Set either monitoring.stock_image = true, or monitoring.image to an image built with Packer."
   }
 
   validation {
     # Newer sizes have other device names.
-    condition     = try(var.monitoring.stock_image, true) || can(regex("^Standard_[A-Z]+[0-9]+(-[0-9]+)?[a-oq-z]*(_v[1-5])?$", var.monitoring.machine_type))
+    condition = var.monitoring == null ? true : (
+      var.monitoring.stock_image || can(regex("^Standard_[A-Z]+[0-9]+(-[0-9]+)?[a-oq-z]*(_v[1-5])?$", var.monitoring.machine_type))
+    )
     error_message = "With an image, the type of the monitoring machine must be a size such as Standard_B2als_v2, up to version 5 and not Arm."
   }
 
   validation {
-    condition     = !try(var.monitoring.stock_image, false) || can(regex("\\.deb$", var.package))
+    condition     = var.monitoring == null ? true : !var.monitoring.stock_image || can(regex("\\.deb$", var.package))
     error_message = "The monitoring machine installs the broker's package for Debian. Set package to a .deb file, or monitoring.image to an image built with Packer."
   }
 
   validation {
-    # For Arm, the default is replaced by its equivalent.
-    condition = !try(var.monitoring.stock_image, false) || try(var.monitoring.machine_type == "Standard_B2als_v2", true) || (
-      can(regex("^Standard_[A-Z]+[0-9]+", var.monitoring.machine_type)) && can(regex(local.arm_types, var.monitoring.machine_type)) == local.arm
+    # The default type is always accepted, because monitoring.tf replaces it by its Arm equivalent where needed.
+    condition = var.monitoring == null ? true : !var.monitoring.stock_image || var.monitoring.machine_type == "Standard_B2als_v2" || (
+      can(regex("^Standard_[A-Z]+[0-9]+", var.monitoring.machine_type)) && can(regex(local.arm_type_pattern, var.monitoring.machine_type)) == local.is_arm
     )
     error_message = "The monitoring machine installs the brokers' package, so its type must be a size with their processor. Sizes with a p after the number, such as Standard_B2pls_v2, have Arm processors."
   }
@@ -381,7 +384,7 @@ variable "zones" {
 }
 
 variable "private_endpoint" {
-  description = "Whether to create a private endpoint for the bucket in the network. Set it to false if there is one."
+  description = "Whether to create a private endpoint for the bucket in the network. Set it to false if the network already has one."
   type        = bool
   default     = true
 }
@@ -393,7 +396,7 @@ variable "tags" {
 }
 
 variable "private_link" {
-  description = "Serves all brokers at [one address](../../../docs/one-address.md), `domain` with port 9095, on an internal load balancer for `client_cidrs`. `allowed` are the ids of the subscriptions that may connect through Azure Private Link. They need `nat_cidr`, a free range of the network such as a /28, from which their connections come. Where subnets need a security group, pass your own with that range as `nat_subnet`, with network policies for private link services off. With `client_ca_pem`, certificates are the login there; `client_crl_secret` is the key of `secrets` with their revocation lists."
+  description = "Serves all brokers at [one address](../../../docs/one-address.md), `domain` with port 9095, on an internal load balancer for `client_cidrs`. `allowed` lists the ids of the subscriptions that may connect through Azure Private Link. Their connections come from `nat_cidr`, which must then be a free range of the network, such as a /28. If your subnets must have a security group, pass your own subnet with that range as `nat_subnet`, with network policies for private link services turned off. With `client_ca_pem`, clients log in at this address with certificates. `client_crl_secret` is the key in `secrets` of their revocation lists."
   type = object({
     domain                  = string
     zone                    = optional(object({ id = string }))
@@ -418,7 +421,7 @@ variable "private_link" {
 }
 
 variable "public_access" {
-  description = "Serves all brokers at [one address](../../../docs/one-address.md) on the internet, `domain` with port 9096, for the networks in `cidrs`. With `client_ca_pem`, certificates are the login there; `client_crl_secret` is the key of `secrets` with their revocation lists."
+  description = "Serves all brokers at [one address](../../../docs/one-address.md) on the internet, `domain` with port 9096, for the networks in `cidrs`. With `client_ca_pem`, clients log in at this address with certificates. `client_crl_secret` is the key in `secrets` of their revocation lists."
   type = object({
     domain                  = string
     zone                    = optional(object({ id = string }))
@@ -450,7 +453,7 @@ variable "mirror_credentials" {
 }
 
 variable "secrets" {
-  description = "Files that the brokers' machines read into /run/lockgate-secrets, for settings to name: by file name, the `resource_versionless_id` of secrets in a key vault with RBAC. The module allows the brokers to read them."
+  description = "Secrets that the brokers' machines store as files in /run/lockgate-secrets, so that settings can refer to them. Each key is a file name, and each value is the `resource_versionless_id` of a secret in a key vault with RBAC. The module allows the brokers to read them."
   type        = map(string)
   default     = {}
   nullable    = false
@@ -492,12 +495,12 @@ variable "image_refresh" {
 }
 
 variable "package_architecture" {
-  description = "amd64 or arm64, to check `machine_type` against a package whose file name does not say it."
+  description = "Architecture of `package`, amd64 or arm64. Set it to check `machine_type` against a package whose file name does not show the architecture."
   type        = string
   default     = null
 
   validation {
-    condition     = var.package == null || var.package_architecture == null || var.package_architecture == (local.arm ? "arm64" : "amd64")
+    condition     = var.package == null || var.package_architecture == null || var.package_architecture == (local.is_arm ? "arm64" : "amd64")
     error_message = "The package's architecture does not match machine_type. Choose a type with the package's processor, or a package for this one."
   }
 }
@@ -514,7 +517,7 @@ variable "private_dns_zone" {
 }
 
 variable "nat_gateway" {
-  description = "Whether the subnet gets a NAT gateway, as `cloud_identities`, `issuers` and `secrets` need without another way out. It changes the public source address of all machines in the subnet."
+  description = "Whether the subnet gets a NAT gateway. `cloud_identities`, `issuers` and `secrets` need one unless the subnet has other outbound access. It changes the public source address of all machines in the subnet."
   type        = bool
   default     = false
   nullable    = false
@@ -563,13 +566,13 @@ variable "storage_account_name" {
 }
 
 variable "create_once" {
-  description = "Whether brokers refuse to create an empty cluster after the first start, as when the bucket is lost."
+  description = "Whether brokers refuse to create an empty cluster after the first start, for example when the bucket is lost."
   type        = bool
   default     = false
 }
 
 variable "restore_number" {
-  description = "Raise it for each [restore](../../../docs/cloud-backups.md#restore), and keep it. The cluster's prefix is then NAME.NUMBER, where brokers never create one."
+  description = "Raise this number for each [restore](../../../docs/cloud-backups.md#restore), and keep it afterwards. The cluster's prefix is then NAME.NUMBER, and brokers never create an empty cluster under such a prefix."
   type        = number
   default     = 0
 
@@ -586,7 +589,7 @@ variable "restoring" {
 }
 
 variable "identities" {
-  description = "Existing user-assigned identities, by machine. See docs/cloud-company.md."
+  description = "Existing user-assigned identities, one for each kind of machine. See docs/cloud-company.md."
   type        = map(object({ id = string, client_id = string }))
   default     = null
 }

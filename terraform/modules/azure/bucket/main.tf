@@ -1,12 +1,15 @@
 # Bucket for one cluster: a container in its own storage account, private, and with old versions of blobs.
 
 locals {
-  # Azure accepts only public networks of at least four addresses, and single addresses without a mask. Others connect through the
-  # private endpoint.
-  everybody = contains(var.operator_cidrs, "0.0.0.0/0")
-  public_cidrs = distinct(flatten([
-    for cidr in var.operator_cidrs : endswith(cidr, "/31") ? [cidrhost(cidr, 0), cidrhost(cidr, 1)] : [trimsuffix(cidr, "/32")]
-    if !can(regex("^(10|192\\.168|172\\.(1[6-9]|2[0-9]|3[01]))\\.", cidr))
+  allows_all_networks = contains(var.operator_cidrs, "0.0.0.0/0")
+
+  # The account's firewall accepts only public networks. Operators in private networks connect through the private endpoint.
+  private_cidr_pattern = "^(10|192\\.168|172\\.(1[6-9]|2[0-9]|3[01]))\\."
+  public_cidrs         = [for cidr in var.operator_cidrs : cidr if !can(regex(local.private_cidr_pattern, cidr))]
+
+  # A network must have at least four addresses, so a /31 or /32 becomes single addresses without a mask.
+  ip_rules = distinct(flatten([
+    for cidr in local.public_cidrs : endswith(cidr, "/31") ? [cidrhost(cidr, 0), cidrhost(cidr, 1)] : [trimsuffix(cidr, "/32")]
   ]))
 }
 
@@ -34,7 +37,7 @@ resource "azurerm_storage_account" "this" {
   min_tls_version                   = "TLS1_2"
   infrastructure_encryption_enabled = true
 
-  public_network_access_enabled    = length(local.public_cidrs) > 0
+  public_network_access_enabled    = length(local.ip_rules) > 0
   allow_nested_items_to_be_public  = false
   cross_tenant_replication_enabled = false
 
@@ -57,13 +60,13 @@ resource "azurerm_storage_account" "this" {
   }
 
   network_rules {
-    default_action = local.everybody ? "Allow" : "Deny"
+    default_action = local.allows_all_networks ? "Allow" : "Deny"
     # Azure applies the lifecycle rules below as a trusted service. Trusted services still need a role to access data.
     bypass   = ["AzureServices"]
-    ip_rules = local.everybody ? [] : local.public_cidrs
+    ip_rules = local.allows_all_networks ? [] : local.ip_rules
   }
 
-  # Deleted and overwritten blobs become old versions, which are then soft-deleted and can be restored for this time.
+  # Deleted and overwritten blobs become old versions, which are then soft-deleted and can be restored for `version_retention_days`.
   blob_properties {
     versioning_enabled = true
 
@@ -123,8 +126,8 @@ module "lock" {
   depends_on = [azurerm_storage_container.this, azurerm_storage_management_policy.this]
 }
 
-# Azure deletes an account with its content. This resource refuses that as long as the module's block exists: nothing depends on it, so
-# Terraform destroys it first, also when the account would be replaced.
+# Refuses the deletion as long as the module's block exists, because Azure would delete the account with all its content. Nothing
+# depends on this resource, so Terraform destroys it first, also when the account would be replaced.
 resource "terraform_data" "protection" {
   input            = var.deletion_protection
   triggers_replace = var.restored_id == null ? azurerm_storage_account.this.id : var.restored_id

@@ -73,7 +73,7 @@ variable "key" {
 }
 
 variable "restored_id" {
-  description = "Id of the account while it is created again after a loss, which deletion protection refuses otherwise."
+  description = "Id of a lost account that is being created again. Without it, deletion protection refuses that step."
   type        = string
   default     = null
 }

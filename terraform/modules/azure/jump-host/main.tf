@@ -1,19 +1,28 @@
 # A machine that forwards SSH connections to the brokers of one cluster.
 
 locals {
-  identity = var.identities == null ? { id = azurerm_user_assigned_identity.this[0].id, client_id = azurerm_user_assigned_identity.this[0].client_id } : var.identities.jump_host
+  creates_identity = var.identities == null
+  identity = !local.creates_identity ? var.identities.jump_host : {
+    id        = azurerm_user_assigned_identity.this[0].id
+    client_id = azurerm_user_assigned_identity.this[0].client_id
+  }
 
-  group_id             = var.security_groups == null ? azurerm_network_security_group.this[0].id : var.security_groups.jump_host
-  rules_resource_group = var.security_groups == null ? var.resource_group.name : split("/", local.group_id)[4]
+  creates_security_group = var.security_groups == null
+  security_group_id      = local.creates_security_group ? azurerm_network_security_group.this[0].id : var.security_groups.jump_host
 
-  name  = "${var.name}-jump"
-  blobs = "Microsoft.Storage/storageAccounts/blobServices/containers/blobs"
-  # The machine's SSH host key, which clients compare.
-  host_key  = "${coalesce(var.prefix, var.name)}/public/jump_host.pub"
-  condition = "((!(ActionMatches{'${local.blobs}/write'})) OR (@Resource[${local.blobs}:path] StringEquals '${local.host_key}'))"
+  # Rules belong to the resource group of their security group, whose id is /subscriptions/ID/resourceGroups/NAME/...
+  rules_resource_group = local.creates_security_group ? var.resource_group.name : split("/", local.security_group_id)[4]
+
+  name = "${var.name}-jump"
+
+  # The machine publishes its SSH host key in this blob, so that clients can verify it. It may write no other blob.
+  host_key_blob = "${coalesce(var.prefix, var.name)}/public/jump_host.pub"
+  blob_type     = "Microsoft.Storage/storageAccounts/blobServices/containers/blobs"
+  condition     = "((!(ActionMatches{'${local.blob_type}/write'})) OR (@Resource[${local.blob_type}:path] StringEquals '${local.host_key_blob}'))"
 
   ports = [for port in var.targets.ports : tostring(port)]
-  rules = merge({
+
+  basic_rules = {
     from-clients     = { priority = 100, direction = "Inbound", ports = ["22"], from = var.cidrs, to = null, group = null }
     to-brokers       = { priority = 100, direction = "Outbound", ports = local.ports, from = [], to = null, group = var.targets.group_id }
     to-load-balancer = { priority = 110, direction = "Outbound", ports = local.ports, from = [], to = var.targets.load_balancer, group = null }
@@ -21,10 +30,13 @@ locals {
     to-names         = { priority = 130, direction = "Outbound", ports = ["53"], from = [], to = "VirtualNetwork", group = null }
     # Debian's image installs security updates every day, from mirrors without fixed addresses. sshd forwards to neither port.
     to-updates = { priority = 140, direction = "Outbound", ports = ["80", "443"], from = [], to = "Internet", group = null }
-    }, {
-    for target in var.dashboards[*] :
-    "to-dashboards" => { priority = 150, direction = "Outbound", ports = [tostring(target.port)], from = [], to = null, group = target.group_id }
-  })
+  }
+
+  dashboards_rule = var.dashboards == null ? {} : {
+    to-dashboards = { priority = 150, direction = "Outbound", ports = [tostring(var.dashboards.port)], from = [], to = null, group = var.dashboards.group_id }
+  }
+
+  rules = merge(local.basic_rules, local.dashboards_rule)
 }
 
 module "user_data" {
@@ -34,12 +46,12 @@ module "user_data" {
   ports    = concat(var.targets.ports, var.dashboards[*].port)
   publish = join(" ", [
     replace(trimspace(var.request), "CLIENT_ID", local.identity.client_id),
-    "--header 'x-ms-blob-type: BlockBlob' --upload-file \"$1\" '${var.bucket.url}/${local.host_key}'",
+    "--header 'x-ms-blob-type: BlockBlob' --upload-file \"$1\" '${var.bucket.url}/${local.host_key_blob}'",
   ])
 }
 
 resource "azurerm_user_assigned_identity" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identity ? 1 : 0
 
   name                = local.name
   resource_group_name = var.resource_group.name
@@ -48,19 +60,19 @@ resource "azurerm_user_assigned_identity" "this" {
 }
 
 resource "azurerm_role_definition" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identity ? 1 : 0
 
   name        = "Lockgate jump host of ${var.bucket.account}/${var.name}"
   description = "Writes objects"
   scope       = regex("^/subscriptions/[^/]+/resourceGroups/[^/]+", var.bucket.container_id)
 
   permissions {
-    data_actions = ["${local.blobs}/write"]
+    data_actions = ["${local.blob_type}/write"]
   }
 }
 
 resource "azurerm_role_assignment" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identity ? 1 : 0
 
   scope              = var.bucket.container_id
   role_definition_id = azurerm_role_definition.this[0].role_definition_resource_id
@@ -71,14 +83,14 @@ resource "azurerm_role_assignment" "this" {
 }
 
 resource "azurerm_network_security_group" "this" {
-  count = var.security_groups == null ? 1 : 0
+  count = local.creates_security_group ? 1 : 0
 
   name                = local.name
   resource_group_name = var.resource_group.name
   location            = var.resource_group.location
   tags                = var.tags
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` is set later, the machines have to move to that group before Terraform deletes the module's group.
   lifecycle {
     create_before_destroy = true
   }
@@ -89,7 +101,7 @@ resource "azurerm_network_security_rule" "this" {
 
   name                                       = each.key
   resource_group_name                        = local.rules_resource_group
-  network_security_group_name                = basename(local.group_id)
+  network_security_group_name                = basename(local.security_group_id)
   priority                                   = each.value.priority
   direction                                  = each.value.direction
   access                                     = "Allow"
@@ -107,7 +119,7 @@ resource "azurerm_network_security_rule" "rest" {
 
   name                        = "rest-${lower(each.key)}"
   resource_group_name         = local.rules_resource_group
-  network_security_group_name = basename(local.group_id)
+  network_security_group_name = basename(local.security_group_id)
   priority                    = 4096
   direction                   = each.key
   access                      = "Deny"
@@ -125,7 +137,7 @@ resource "azurerm_application_security_group" "this" {
   tags                = var.tags
 }
 
-# It stays the same when the machine is replaced.
+# The address stays the same when the machine is replaced.
 resource "azurerm_public_ip" "this" {
   name                = local.name
   resource_group_name = var.resource_group.name
@@ -153,7 +165,7 @@ resource "azurerm_network_interface" "this" {
 
 resource "azurerm_network_interface_security_group_association" "this" {
   network_interface_id      = azurerm_network_interface.this.id
-  network_security_group_id = local.group_id
+  network_security_group_id = local.security_group_id
 }
 
 resource "azurerm_network_interface_application_security_group_association" "this" {
@@ -174,7 +186,7 @@ resource "azurerm_linux_virtual_machine" "this" {
   allow_extension_operations      = false
   tags                            = var.tags
 
-  # The newest version when the machine is created.
+  # The machine gets the version of the image that is the newest when it is created.
   source_image_reference {
     publisher = var.image.publisher
     offer     = var.image.offer

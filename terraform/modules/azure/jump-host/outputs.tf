@@ -2,7 +2,7 @@ output "address" {
   description = "Public address of the machine."
   value       = azurerm_public_ip.this.ip_address
 
-  # What connects through the machine is destroyed before it.
+  # Resources that connect through the machine have to be destroyed before the machine.
   depends_on = [azurerm_linux_virtual_machine.this]
 }
 
@@ -17,6 +17,6 @@ output "user_data" {
 }
 
 output "policy" {
-  description = "What its identity needs."
-  value       = { scope = var.bucket.container_id, data_actions = ["${local.blobs}/write"], condition = local.condition }
+  description = "Permission that the machine's identity needs."
+  value       = { scope = var.bucket.container_id, data_actions = ["${local.blob_type}/write"], condition = local.condition }
 }

@@ -80,7 +80,7 @@ variable "tags" {
 }
 
 variable "disk_key" {
-  description = "Key of the disks; by default the cloud's."
+  description = "Id of a disk encryption set for the disks. By default Azure's own keys."
   type        = string
   default     = null
 }
@@ -92,13 +92,13 @@ variable "prefix" {
 }
 
 variable "identities" {
-  description = "The cluster's."
+  description = "The cluster module's `identities`. The machine uses the entry `jump_host`. If null, this module creates an identity."
   type        = any
   default     = null
 }
 
 variable "security_groups" {
-  description = "The cluster's."
+  description = "The cluster module's `security_groups`. The machine uses the entry `jump_host`. If null, this module creates a security group."
   type        = map(string)
   default     = null
 }

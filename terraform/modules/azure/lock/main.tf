@@ -19,7 +19,8 @@ resource "azurerm_management_lock" "this" {
   notes      = "Keeps Terraform from deleting a Lockgate cluster or its records. To remove it, set deletion_protection = false and apply."
 }
 
-# It stays without the lock, because Azure would refuse to delete both in one apply. Azure's error message contains its name.
+# The rule also exists while the lock is off, because Azure would refuse to delete both in one apply. Its name is a hint for users,
+# since Azure's error message contains it.
 resource "azurerm_network_security_rule" "this" {
   name                        = "restore-the-module-block-or-set-deletion_protection-to-false"
   resource_group_name         = var.resource_group.name

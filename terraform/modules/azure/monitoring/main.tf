@@ -1,19 +1,29 @@
 # A machine that monitors one cluster. Its metrics are on a separate disk, so that the machine can be replaced.
 
 locals {
-  identity = var.identities == null ? { id = azurerm_user_assigned_identity.this[0].id, client_id = azurerm_user_assigned_identity.this[0].client_id } : var.identities.monitoring
+  creates_identity = var.identities == null
+  identity = !local.creates_identity ? var.identities.monitoring : {
+    id        = azurerm_user_assigned_identity.this[0].id
+    client_id = azurerm_user_assigned_identity.this[0].client_id
+  }
 
-  group_id             = var.security_groups == null ? azurerm_network_security_group.this[0].id : var.security_groups.monitoring
-  rules_resource_group = var.security_groups == null ? var.resource_group.name : split("/", local.group_id)[4]
+  creates_security_group = var.security_groups == null
+  security_group_id      = local.creates_security_group ? azurerm_network_security_group.this[0].id : var.security_groups.monitoring
+
+  # Rules belong to the resource group of their security group, whose id is /subscriptions/ID/resourceGroups/NAME/...
+  rules_resource_group = local.creates_security_group ? var.resource_group.name : split("/", local.security_group_id)[4]
 
   name = "${var.name}-monitoring"
   # Logical unit number of the disk on the machine.
   lun = 0
-  # Debian 13 has the second name for SCSI and NVMe disks alike.
+  # The stock image, Debian 13, has the by-lun path for both SCSI and NVMe disks.
   disk = var.stock == null ? "/dev/disk/azure/scsi1/lun${local.lun}" : "/dev/disk/azure/data/by-lun/${local.lun}"
 
-  vaults = "https://vault.azure.net"
-  secret = var.secret == null ? null : regex("(?i:/vaults/)(?P<vault>[^/]+)(?i:/secrets/)(?P<name>[^/]+)$", var.secret.resource_versionless_id)
+  vault_audience  = "https://vault.azure.net"
+  secret_id_parts = var.secret == null ? null : regex("(?i:/vaults/)(?P<vault>[^/]+)(?i:/secrets/)(?P<name>[^/]+)$", var.secret.resource_versionless_id)
+
+  deny_rule  = { rest = { priority = 4096, access = "Deny", from = "*", port = "*" } }
+  shell_rule = var.shell_access ? { shells = { priority = 100, access = "Allow", from = "VirtualNetwork", port = "22" } } : {}
 }
 
 module "user_data" {
@@ -34,8 +44,8 @@ module "user_data" {
   }
 
   secret = var.secret == null ? null : {
-    token_url = "http://169.254.169.254/metadata/identity/oauth2/token?api-version=2018-02-01&resource=${urlencode(local.vaults)}&client_id=${local.identity.client_id}"
-    url       = "https://${local.secret.vault}.vault.azure.net/secrets/${local.secret.name}?api-version=7.4"
+    token_url = "http://169.254.169.254/metadata/identity/oauth2/token?api-version=2018-02-01&resource=${urlencode(local.vault_audience)}&client_id=${local.identity.client_id}"
+    url       = "https://${local.secret_id_parts.vault}.vault.azure.net/secrets/${local.secret_id_parts.name}?api-version=7.4"
   }
 }
 
@@ -46,29 +56,27 @@ resource "azurerm_application_security_group" "this" {
   tags                = var.tags
 }
 
-# Incoming connections. Outgoing ones are not restricted, because receivers of alerts and mirrors of packages may be anywhere.
+# Restricts only incoming connections, because receivers of alerts and mirrors of packages may be anywhere.
 resource "azurerm_network_security_group" "this" {
-  count = var.security_groups == null ? 1 : 0
+  count = local.creates_security_group ? 1 : 0
 
   name                = local.name
   resource_group_name = var.resource_group.name
   location            = var.resource_group.location
   tags                = var.tags
 
-  # With this, its users move to one that is passed in before it is deleted.
+  # When `security_groups` is set later, the machines have to move to that group before Terraform deletes the module's group.
   lifecycle {
     create_before_destroy = true
   }
 }
 
 resource "azurerm_network_security_rule" "this" {
-  for_each = merge({ rest = { priority = 4096, access = "Deny", from = "*", port = "*" } }, var.shell_access ? {
-    shells = { priority = 100, access = "Allow", from = "VirtualNetwork", port = "22" }
-  } : {})
+  for_each = merge(local.deny_rule, local.shell_rule)
 
   name                        = "from-${each.key}"
   resource_group_name         = local.rules_resource_group
-  network_security_group_name = basename(local.group_id)
+  network_security_group_name = basename(local.security_group_id)
   priority                    = each.value.priority
   direction                   = "Inbound"
   access                      = each.value.access
@@ -84,7 +92,7 @@ resource "azurerm_network_security_rule" "dashboards" {
 
   name                                  = "from-jump-host"
   resource_group_name                   = local.rules_resource_group
-  network_security_group_name           = basename(local.group_id)
+  network_security_group_name           = basename(local.security_group_id)
   priority                              = 110
   direction                             = "Inbound"
   access                                = "Allow"
@@ -95,7 +103,7 @@ resource "azurerm_network_security_rule" "dashboards" {
   destination_address_prefix            = "*"
 }
 
-# For outgoing connections. A NAT gateway would cost several times as much.
+# The address is for outgoing connections. A NAT gateway would cost several times as much.
 resource "azurerm_public_ip" "this" {
   count = var.public_address ? 1 : 0
 
@@ -131,7 +139,7 @@ resource "azurerm_network_interface" "this" {
 
 resource "azurerm_network_interface_security_group_association" "this" {
   network_interface_id      = azurerm_network_interface.this.id
-  network_security_group_id = local.group_id
+  network_security_group_id = local.security_group_id
 }
 
 resource "azurerm_network_interface_application_security_group_association" "this" {
@@ -140,7 +148,7 @@ resource "azurerm_network_interface_application_security_group_association" "thi
 }
 
 resource "azurerm_user_assigned_identity" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identity ? 1 : 0
 
   name                = local.name
   resource_group_name = var.resource_group.name
@@ -149,7 +157,7 @@ resource "azurerm_user_assigned_identity" "this" {
 }
 
 resource "azurerm_role_assignment" "this" {
-  count = var.identities == null ? 1 : 0
+  count = local.creates_identity ? 1 : 0
 
   scope                = var.policy.scope
   role_definition_name = var.policy.role_definition_name
@@ -160,7 +168,7 @@ resource "azurerm_role_assignment" "this" {
 }
 
 resource "azurerm_role_assignment" "package" {
-  count = var.stock == null || var.identities != null ? 0 : 1
+  count = var.stock != null && local.creates_identity ? 1 : 0
 
   scope                = var.stock.package.container_id
   role_definition_name = "Storage Blob Data Reader"
@@ -169,7 +177,7 @@ resource "azurerm_role_assignment" "package" {
 }
 
 resource "azurerm_role_assignment" "secret" {
-  count = var.secret == null || var.identities != null ? 0 : 1
+  count = var.secret != null && local.creates_identity ? 1 : 0
 
   scope                = var.secret.resource_versionless_id
   role_definition_name = "Key Vault Secrets User"
@@ -196,7 +204,7 @@ resource "azurerm_linux_virtual_machine" "this" {
   allow_extension_operations = var.shell_access
   tags                       = var.tags
 
-  # The newest version when the machine is created.
+  # The machine gets the version of the image that is the newest when it is created.
   dynamic "source_image_reference" {
     for_each = var.stock[*].image
 

@@ -14,7 +14,7 @@ variable "image" {
 }
 
 variable "stock" {
-  description = "Without `image`: Debian's image, and the broker's package, with a command that downloads it as the identity with the client id CLIENT_ID."
+  description = "Used instead of `image`: Debian's image and the broker's package. `package.download` is a command that downloads the package, with CLIENT_ID as a placeholder for the client id of the machine's identity."
   type = object({
     image   = object({ publisher = string, offer = string, sku = string, version = string })
     package = object({ download = string, sha256 = string, container_id = string })
@@ -123,19 +123,19 @@ variable "tags" {
 }
 
 variable "disk_key" {
-  description = "Key of the disks; by default the cloud's."
+  description = "Id of a disk encryption set for the disks. By default Azure's own keys."
   type        = string
   default     = null
 }
 
 variable "identities" {
-  description = "The cluster's."
+  description = "The cluster module's `identities`. The machine uses the entry `monitoring`. If null, this module creates an identity."
   type        = any
   default     = null
 }
 
 variable "security_groups" {
-  description = "The cluster's."
+  description = "The cluster module's `security_groups`. The machine uses the entry `monitoring`. If null, this module creates a security group."
   type        = map(string)
   default     = null
 }
