@@ -38,7 +38,7 @@
         key: "lockgate_{{ 'members' if broker_service.active and broker_service.enabled else 'new' }}"
       changed_when: false
 
-    # They keep their settings, but know whether the inventory still describes their cluster.
+    # The running brokers keep their settings. They only check whether the inventory still describes their cluster.
     - name: Check the inventory with the running brokers
       ansible.builtin.import_role:
         name: lockgate.cluster.broker
@@ -82,7 +82,7 @@
         name: lockgate.cluster.broker
         tasks_from: run
 
-# On all machines, so that another run completes an interrupted one.
+# This play runs on all brokers, not only the new ones, so that a second run completes an interrupted one.
 - name: Wait for the shards of all brokers
   hosts: lockgate_brokers
   become: true

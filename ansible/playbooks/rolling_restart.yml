@@ -1,6 +1,6 @@
 ---
-# Restarts one broker at a time, the controller last. If a broker does not come back, the playbook stops, and continues
-# there in the next run.
+# Restarts one broker at a time, the controller last. If a broker does not come back, the playbook stops. The next run
+# continues with that broker.
 - name: Check the inventory
   ansible.builtin.import_playbook: check_inventory.yml
 
@@ -9,6 +9,7 @@
   become: true
   any_errors_fatal: true
   tasks:
+    # lockgate-restart marks a broker that still has to be restarted. lockgate-roll records that all brokers have been marked.
     - name: Check for marker files of an interrupted run
       ansible.builtin.stat:
         path: "/run/lockgate-{{ item }}"
@@ -25,6 +26,7 @@
       when: not broker_interrupted
       vars: &interrupted
         broker_all_marks: "{{ ansible_play_hosts | map('extract', hostvars, ['broker_marks', 'results']) | flatten | selectattr('stat.exists') }}"
+        # A run was interrupted if both kinds of marker file exist among the brokers.
         broker_interrupted: "{{ broker_all_marks | map(attribute='item') | unique | length == 2 }}"
       block:
         - name: Remove the marker files of the last run
@@ -48,6 +50,8 @@
             group: root
             mode: "0600"
 
+    # Turn 1 is for stopped brokers, which have the id -1, turn 3 for controllers, and turn 2 for the rest. A broker is done if an
+    # interrupted run has already restarted it and its settings have not changed since.
     - name: Group brokers by order, stopped ones first and controllers last
       ansible.builtin.group_by:
         key: >-
@@ -59,7 +63,7 @@
       throttle: 1
 
 - name: Restart the brokers one at a time
-  # Ansible would warn of a group that has no broker.
+  # Only the groups that exist are named, because Ansible would warn about the others.
   hosts: "{{ groups | select('match', 'lockgate_turn_[123]$') | sort or '!all' }}"
   become: true
   serial: 1

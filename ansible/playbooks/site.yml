@@ -36,7 +36,7 @@
         name: lockgate.cluster.broker
         tasks_from: preflight
 
-    # Before the firewall, so that refused settings change no rules.
+    # This comes before the firewall, so that no rules change if the broker refuses its settings.
     - name: Install and configure the broker
       ansible.builtin.import_role:
         name: lockgate.cluster.broker

@@ -1,7 +1,7 @@
 ---
 # Installs the package in `broker_package`, or the newest version in the machines' package repositories, on one broker after the
-# other, the controller last. If a broker does not come back, the playbook stops, and continues there in the next run. Upgraded
-# brokers are not restarted again. An older package is a downgrade.
+# other, the controller last. If a broker does not come back, the playbook stops. The next run continues with that broker, and
+# does not restart the upgraded ones again. An older package is a downgrade.
 - name: Check the inventory
   ansible.builtin.import_playbook: check_inventory.yml
 
@@ -15,6 +15,7 @@
         name: lockgate.cluster.broker
         tasks_from: look
 
+    # Turn 1 is for stopped brokers, which have the id -1, turn 3 for controllers, and turn 2 for the rest.
     - name: Group brokers by order, stopped ones first and controllers last
       ansible.builtin.group_by:
         key: "lockgate_turn_{{ 1 if broker_id | int < 0 else 3 if broker_leads else 2 }}"
@@ -23,7 +24,7 @@
       throttle: 1
 
 - name: Upgrade the brokers one at a time
-  # Ansible would warn of a group that has no broker.
+  # Only the groups that exist are named, because Ansible would warn about the others.
   hosts: "{{ groups | select('match', 'lockgate_turn_[123]$') | sort or '!all' }}"
   become: true
   serial: 1

@@ -12,19 +12,21 @@ SETTING = re.compile(r"\s*([\w.]+)\s*=(.*)")
 
 
 def with_extra_config(own: str, extra: Any) -> str:
-    """`own` has lines such as `cluster.url = …`. TOML allows no `[cluster]` after them, so they move into the user's table."""
+    """Appends the user's TOML to `own`, the role's settings, which are lines such as `cluster.url = …`."""
     if not extra:
         return own
 
     values = dict(line.split(" = ", 1) for line in own.splitlines())
-    at_top = dict(values)
+    top_level = dict(values)
     lines = []
     prefix = ""
     for line in str(extra).lstrip("\ufeff").split("\n"):
         setting = SETTING.match(line)
         if setting and prefix + setting[1] in values:
             name = prefix + setting[1]
-            if setting[2].split(" #")[0].strip().strip("'\"") != values[name].strip('"'):
+            # The user may repeat a setting of the role, but may not change it.
+            users_value = setting[2].split(" #")[0].strip().strip("'\"")
+            if users_value != values[name].strip('"'):
                 raise AnsibleFilterError(
                     f"broker_extra_config sets {name}, for which the role writes {values[name]}. Remove it there, and use the role's "
                     "variable: see `ansible-doc --type role lockgate.cluster.broker`."
@@ -35,10 +37,12 @@ def with_extra_config(own: str, extra: Any) -> str:
         table = TABLE.match(line)
         if table:
             prefix = table[1] + "."
-            for name in [name for name in at_top if name.startswith(prefix)]:
-                lines.append(f"{name[len(prefix):]} = {at_top.pop(name)}")
+            # TOML allows no `[cluster]` after a line such as `cluster.url = …`, so the role's settings move into the user's table.
+            moved = [name for name in top_level if name.startswith(prefix)]
+            for name in moved:
+                lines.append(f"{name[len(prefix):]} = {top_level.pop(name)}")
 
-    return "".join(f"{name} = {value}\n" for name, value in at_top.items()) + "\n".join(lines) + "\n"
+    return "".join(f"{name} = {value}\n" for name, value in top_level.items()) + "\n".join(lines) + "\n"
 
 
 class FilterModule:

@@ -9,17 +9,27 @@ from typing import Any
 
 
 def to_toml(value: Any) -> str:
-    """A value of TOML. Unlike JSON it has no surrogate pairs, no raw DEL, and `=` in tables."""
+    """Writes a value as TOML. Unlike JSON, TOML allows neither surrogate pairs nor a raw DEL character, and has `=` in tables."""
     if isinstance(value, Mapping):
         return "{" + ", ".join(f"{toml_key(key)} = {to_toml(item)}" for key, item in value.items() if item is not None) + "}"
     if isinstance(value, (list, tuple)):
         return "[" + ", ".join(map(to_toml, value)) + "]"
-    return json.dumps(value if isinstance(value, (int, float)) else str(value), ensure_ascii=False).replace("\x7f", "\\u007f")
+
+    scalar = value if isinstance(value, (int, float)) else str(value)
+    return json.dumps(scalar, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
 def to_ascii_toml(value: Any) -> str:
-    """The same in ASCII, as `lockgate fleet` writes it."""
-    return "".join(it if it.isascii() else (f"\\u{ord(it):04x}" if it <= "\uffff" else f"\\U{ord(it):08x}") for it in to_toml(value))
+    """Writes a value as TOML with only ASCII characters, as `lockgate fleet` does."""
+    return "".join(map(ascii_toml_character, to_toml(value)))
+
+
+def ascii_toml_character(character: str) -> str:
+    if character.isascii():
+        return character
+    if character <= "\uffff":
+        return f"\\u{ord(character):04x}"
+    return f"\\U{ord(character):08x}"
 
 
 def toml_key(key: Any) -> str:
@@ -27,15 +37,23 @@ def toml_key(key: Any) -> str:
 
 
 def to_flow_yaml(value: Any) -> str:
-    """JSON that is valid YAML. YAML's parsers refuse surrogate pairs and raw control characters, and fold further line breaks."""
+    """Writes a value as JSON that is also valid YAML."""
+    # YAML parsers refuse surrogate pairs and raw control characters, and they fold Unicode's line separators like line breaks.
     text = json.dumps(value, ensure_ascii=False, default=str)
     return re.sub("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]", lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 def to_systemd(value: Any) -> str:
-    """A quoted value for EnvironmentFile=, in which line breaks stay as they are. Ansible may have parsed JSON text."""
+    """A quoted value for EnvironmentFile=, in which line breaks stay as they are."""
+    # Ansible may have turned JSON text into a mapping or a list, which has to become JSON again.
     text = json.dumps(value) if isinstance(value, (Mapping, list)) else str(value)
     return '"' + re.sub(r'(["\\])', r"\\\1", text) + '"'
+
+
+def java_escapes(found: re.Match[str]) -> str:
+    """Writes the matched text with one Unicode escape for each of its UTF-16 code units, which have four hex digits."""
+    digits = found[0].encode("utf-16-be").hex()
+    return re.sub("(....)", r"\\u\1", digits)
 
 
 def to_properties(values: Mapping[str, Any]) -> str:
@@ -46,8 +64,10 @@ def to_properties(values: Mapping[str, Any]) -> str:
             return ",".join(escape(item, special) for item in value)
         if isinstance(value, float) and value.is_integer():
             return str(int(value))
+
         text = str(value).lower() if isinstance(value, bool) else str(value)
-        return re.sub(special + r"|^ |[^ -~]|\\", lambda found: re.sub("(....)", r"\\u\1", found[0].encode("utf-16-be").hex()), text)
+        # A leading space, a backslash and anything but printable ASCII are always escaped.
+        return re.sub(special + r"|^ |[^ -~]|\\", java_escapes, text)
 
     return "".join(f"{escape(key, '[ =:#!]')}={escape(value, '^ ')}\n" for key, value in sorted(values.items()))
 
@@ -58,4 +78,4 @@ def jaas_escape(value: Any) -> str:
 
 class FilterModule:
     def filters(self) -> dict[str, Any]:
-        return {it.__name__: it for it in (jaas_escape, to_ascii_toml, to_properties, to_systemd, to_toml, to_flow_yaml, toml_key)}
+        return {function.__name__: function for function in (jaas_escape, to_ascii_toml, to_properties, to_systemd, to_toml, to_flow_yaml, toml_key)}

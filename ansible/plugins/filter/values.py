@@ -5,6 +5,8 @@ import re
 
 from ansible_collections.lockgate.cluster.plugins.module_utils.addresses import bare_host, with_port
 
+HIGHEST_PORT = 65535
+
 
 def as_list(value):
     """The list that a value means. Values of `-e name=value` are strings, such as `a`, `a,b` or `["a", "b"]`."""
@@ -22,18 +24,18 @@ def admits(sources, *addresses):
             if any(ipaddress.ip_address(address) in ipaddress.ip_network(source, strict=False) for address in addresses):
                 return True
         except ValueError:
-            # nft reports it.
+            # A source that is not a valid network is skipped here, because nft reports the error.
             continue
     return False
 
 
 def is_port(value):
     """Whether the value is a port, written in a way that all programs read as the same number."""
-    return re.fullmatch(r"[1-9][0-9]{0,4}", str(value)) is not None and int(value) < 65536
+    return re.fullmatch(r"[1-9][0-9]{0,4}", str(value)) is not None and int(value) <= HIGHEST_PORT
 
 
 def is_boolean(value):
-    """Whether the filter `bool` knows the value. It takes all others for false."""
+    """Whether the filter `bool` knows the value. That filter silently treats an unknown value as false."""
     return str(value).lower() in ("true", "yes", "on", "1", "false", "no", "off", "0")
 
 

@@ -12,6 +12,8 @@ def with_port(host, port):
 
 
 def split(address):
-    """Host and port, or None for both if this is no `host:port`."""
+    """Returns the host and the port, or None for both if the address is not a `host:port`."""
     host, dummy, port = (address or "").rpartition(":")
-    return (bare_host(host), int(port)) if host and port.isdecimal() else (None, None)
+    if not host or not port.isdecimal():
+        return None, None
+    return bare_host(host), int(port)

@@ -7,12 +7,12 @@ import re
 from .addresses import split, with_port
 
 CONFIG = "/etc/lockgate/lockgate.toml"
-# The settings of the running process. They are noted before the configuration is replaced.
+# This file keeps the settings of the running process. It is written before the configuration is replaced.
 STARTED = "/run/lockgate-started.json"
-# The broker reads these only at its start. The last one is written when another is removed.
+# The broker reads these files only at its start. The last one is a marker that the role touches when it removes the environment file.
 READ_AT_START = [CONFIG, "/etc/lockgate/environment", "/etc/systemd/system/lockgate.service.d/data.conf", "/run/lockgate-removed"]
 PROPERTIES = "ActiveState,ExecMainStatus,InvocationID,Job,MainPID,StatusText,UnitFileState"
-# How the status of a broker begins that stays up without its bucket, for the sake of its journal files.
+# A broker that cannot use its bucket stays up for the sake of its journal files. Its status then begins with this text.
 WAITS_FOR_BUCKET = "the broker cannot use its bucket"
 SECTION = re.compile(r"\s*\[\[?\s*([\w.]+)\s*\]")
 SETTING = re.compile(r"""\s*([\w.]+)\s*=\s*("(?:[^"\\]|\\.)*"|'[^']*'|true)""")
@@ -34,46 +34,76 @@ def parse_value(text):
         return None
 
 
-def parse_settings(text):
-    """The addresses in a configuration, or None if it has no listener `clients`. Python has a TOML parser only from 3.11."""
-    settings, listeners = {}, []
-    table, prefix = settings, ""
+def parse_tables(text):
+    """Returns the settings by their dotted names, and a list of the listeners' tables. Python has a TOML parser only from 3.11."""
+    settings = {}
+    listeners = []
+    table = settings
+    prefix = ""
     for line in text.splitlines():
-        section, setting = SECTION.match(line), SETTING.match(line)
+        section = SECTION.match(line)
+        setting = SETTING.match(line)
         if section and section.group(1) == "listeners":
-            table, prefix = {}, ""
+            table = {}
+            prefix = ""
             listeners.append(table)
         elif section:
-            table, prefix = settings, section.group(1) + "."
+            table = settings
+            prefix = section.group(1) + "."
         elif setting:
             table[prefix + setting.group(1)] = parse_value(setting.group(2))
+    return settings, listeners
+
+
+def string_setting(table, name):
+    value = table.get(name)
+    return value if isinstance(value, str) else None
+
+
+def cluster_url(settings):
+    """The URL of the cluster, which for a single broker is that of its data folder."""
+    url = string_setting(settings, "cluster.url")
+    if url:
+        return url
+
+    data = string_setting(settings, "data")
+    return "file://" + data if data else data
+
+
+def parse_settings(text):
+    """The addresses in a configuration, or None if it has no listener `clients`."""
+    settings, listeners = parse_tables(text)
     clients = next((listener for listener in listeners if listener.get("name") == "clients"), None)
     if clients is None:
         return None
 
-    def text_of(values, name):
-        return values[name] if isinstance(values.get(name), str) else None
-
-    host = split(text_of(clients, "advertised"))[0]
-    http_port = split(text_of(settings, "http.bind"))[1]
+    host, dummy = split(string_setting(clients, "advertised"))
+    dummy, port = split(string_setting(clients, "bind"))
+    dummy, peer_port = split(string_setting(settings, "cluster.bind"))
+    dummy, http_port = split(string_setting(settings, "http.bind"))
     tls = settings.get("http.tls") is True
-    cluster_url, data = text_of(settings, "cluster.url"), text_of(settings, "data")
     return {
-        "url": cluster_url or (data and "file://" + data),
+        "url": cluster_url(settings),
         "host": host,
-        "port": split(text_of(clients, "bind"))[1],
-        "peer_port": split(text_of(settings, "cluster.bind"))[1],
-        "peer_address": text_of(settings, "cluster.advertised"),
+        "port": port,
+        "peer_port": peer_port,
+        "peer_address": string_setting(settings, "cluster.advertised"),
         "http_port": http_port,
         "http_tls": tls,
         "metrics_address": with_port(host, http_port) if tls and host and http_port else None,
     }
 
 
+def has_process(unit):
+    """systemd reports the process id 0 for a service that does not run."""
+    return unit.get("MainPID", "0") != "0"
+
+
 def running_settings(module, unit):
     """The settings of the broker's process. Empty if there is none, or if its configuration is not of this collection's kind."""
-    if unit.get("MainPID", "0") == "0":
+    if not has_process(unit):
         return {}
+
     try:
         with open(STARTED, encoding="utf-8") as file:
             noted = json.load(file)
@@ -81,11 +111,14 @@ def running_settings(module, unit):
             return noted["settings"]
     except (OSError, ValueError):
         pass
+
+    # Nothing is noted for this process yet, so the role has not replaced the configuration since the process started.
     try:
         with open(CONFIG, encoding="utf-8", errors="replace") as file:
             settings = parse_settings(file.read()) or {}
     except FileNotFoundError:
         return {}
+
     if not module.check_mode:
         with open(STARTED, "w", encoding="utf-8") as file:
             json.dump({"invocation": unit["InvocationID"], "settings": settings}, file)
@@ -93,11 +126,13 @@ def running_settings(module, unit):
 
 
 def has_unread_settings(module, unit):
-    if unit.get("MainPID", "0") == "0":
+    if not has_process(unit):
         return False
-    dummy, began, dummy = module.run_command("systemctl show --timestamp=us+utc --property ExecMainStartTimestamp --value lockgate")
-    dummy, newer, dummy = module.run_command(["find", *READ_AT_START, "-newermt", began.strip()])
-    return bool(began.strip() and newer)
+
+    dummy, output, dummy = module.run_command("systemctl show --timestamp=us+utc --property ExecMainStartTimestamp --value lockgate")
+    start_time = output.strip()
+    dummy, newer_files, dummy = module.run_command(["find", *READ_AT_START, "-newermt", start_time])
+    return bool(start_time and newer_files)
 
 
 def runs_replaced_program(unit):

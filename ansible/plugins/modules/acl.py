@@ -68,9 +68,10 @@ CHOICES = {"resource_type": [*FLAGS, "Cluster"], "pattern_type": ["Literal", "Pr
 
 
 def kafka_name(cli: CommandLine, option: str, value: str) -> str:
-    """Kafka's spelling of a value that has any case and separators. `prefix` is Strimzi's word."""
+    """Returns Kafka's spelling of a value, which may be written in any case and with underscores or hyphens."""
     names = {name.lower(): name for name in CHOICES[option]}
     if option == "pattern_type":
+        # Strimzi writes Prefixed as `prefix`.
         names["prefix"] = "Prefixed"
 
     plain = str(value).lower().replace("_", "").replace("-", "")
@@ -85,6 +86,43 @@ def use_kafka_names(cli: CommandLine, entry: dict[str, Any]) -> None:
             entry[option] = [kafka_name(cli, option, value) for value in entry[option]]
         elif entry[option] is not None:
             entry[option] = kafka_name(cli, option, entry[option])
+
+
+def resource_option(acl: dict[str, Any]) -> str:
+    if acl["resource_type"] in FLAGS:
+        return f"{FLAGS[acl['resource_type']]}={acl['resource_name']}"
+    return "--cluster-resource"
+
+
+def apply_single(cli: CommandLine) -> None:
+    acl = cli.params
+    operations = set(acl["operations"])
+
+    # `acl list` and `acl delete` take the pattern type and the permission as values, whereas `acl create` has flags for them.
+    scope = [resource_option(acl), "--principal=" + acl["principal"], "--host=" + acl["host"]]
+    filter_options = [*scope, "--pattern-type=" + acl["pattern_type"], "--permission=" + acl["permission"]]
+    create_options = list(scope)
+    if acl["pattern_type"] == "Prefixed":
+        create_options.append("--prefixed")
+    if acl["permission"] == "Deny":
+        create_options.append("--deny")
+
+    before = {existing["operation"] for existing in cli.run("acl", "list", *filter_options)}
+    if acl["state"] == "present":
+        after = before | operations
+        # The dry run only collects warnings, which also apply in check mode and to an ACL that already exists.
+        cli.attempt("acl", "create", "--dry-run", *create_options, "--operation=" + ",".join(sorted(operations)))
+    else:
+        after = before - operations
+        if "All" in operations and after:
+            cli.warnings.append(f"All is an operation of its own, so {acl['principal']} keeps {', '.join(sorted(after))} on {acl['resource_name']}.")
+
+    added = sorted(after - before)
+    if added:
+        cli.change("acl create", *create_options, "--operation=" + ",".join(added))
+    for operation in sorted(before - after):
+        cli.change("acl delete", "--yes", *filter_options, "--operation=" + operation)
+    cli.finish({"operations": sorted(before)}, {"operations": sorted(after)})
 
 
 def main() -> None:
@@ -109,25 +147,11 @@ def main() -> None:
         missing = [key for key in options if entry[key] is None]
         if missing:
             cli.fail(f"ACL {number} of the task needs {', '.join(missing)}.")
-    if cli.params["acls"] is not None:
+
+    if cli.params["acls"] is None:
+        apply_single(cli)
+    else:
         cli.finish_list("acls", [{**entry, "operation": operation} for entry in entries for operation in entry["operations"]])
-    given = cli.params
-    resource = f"{FLAGS[given['resource_type']]}={given['resource_name']}" if given["resource_type"] in FLAGS else "--cluster-resource"
-    scope = [resource, "--principal=" + given["principal"], "--host=" + given["host"]]
-    exactly = [*scope, "--pattern-type=" + given["pattern_type"], "--permission=" + given["permission"]]
-    before = {acl["operation"] for acl in cli.run("acl", "list", *exactly)}
-    after = before | set(given["operations"]) if given["state"] == "present" else before - set(given["operations"])
-    flags = ["--prefixed"] * (given["pattern_type"] == "Prefixed") + ["--deny"] * (given["permission"] == "Deny")
-    if given["state"] == "present":
-        # For its warnings, which also apply in check mode and to an ACL that exists.
-        cli.attempt("acl", "create", "--dry-run", *scope, *flags, "--operation=" + ",".join(sorted(given["operations"])))
-    elif "All" in given["operations"] and after:
-        cli.warnings.append(f"All is an operation of its own, so {given['principal']} keeps {', '.join(sorted(after))} on {given['resource_name']}.")
-    if after - before:
-        cli.change("acl create", *scope, *flags, "--operation=" + ",".join(sorted(after - before)))
-    for operation in sorted(before - after):
-        cli.change("acl delete", "--yes", *exactly, "--operation=" + operation)
-    cli.finish({"operations": sorted(before)}, {"operations": sorted(after)})
 
 
 if __name__ == "__main__":

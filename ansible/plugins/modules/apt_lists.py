@@ -26,9 +26,11 @@ from ansible.module_utils.basic import AnsibleModule
 def are_installed(module, packages):
     """Whether each is installed, in its version if it is written as NAME=VERSION."""
     names = [package.split("=")[0] for package in packages]
-    listed = module.run_command(["dpkg-query", "--show", "--showformat", "${db:Status-Status} ${Package}=${Version}\n", *names])[1]
-    installed = [line.split()[1] for line in listed.splitlines() if line.startswith("installed ")]
-    return set(packages) <= {*installed, *(package.split("=")[0] for package in installed)}
+    dummy, listed, dummy = module.run_command(["dpkg-query", "--show", "--showformat", "${db:Status-Status} ${Package}=${Version}\n", *names])
+
+    with_versions = {line.split()[1] for line in listed.splitlines() if line.startswith("installed ")}
+    without_versions = {package.split("=")[0] for package in with_versions}
+    return all(package in with_versions or package in without_versions for package in packages)
 
 
 def are_installable(module, packages):
@@ -44,7 +46,7 @@ def main():
     installed = are_installed(module, module.params["packages"])
     if module.params["force"] or not (installed or are_installable(module, module.params["packages"])):
         status, dummy, errors = module.run_command(["apt-get", "update", "--quiet"])
-        # One repository may fail while another has the packages.
+        # This is only a warning, because one repository may fail while another has the packages.
         if status != 0:
             module.warn(f"apt-get update failed: {errors.strip()}")
     module.exit_json(installed=installed)

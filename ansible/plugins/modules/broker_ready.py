@@ -30,17 +30,22 @@ def readyz(settings):
     """The text of /readyz, or None if there is no answer."""
     if not settings.get("http_port"):
         return None
+
     if settings["http_tls"]:
-        # The certificate contains the advertised addresses, not this one.
+        # The certificate is not verified, because it names the advertised addresses and not the loopback address.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
         connection = http.client.HTTPSConnection("127.0.0.1", settings["http_port"], timeout=REQUEST_SECONDS, context=context)
     else:
         connection = http.client.HTTPConnection("127.0.0.1", settings["http_port"], timeout=REQUEST_SECONDS)
+
     try:
         connection.request("GET", "/readyz")
         response = connection.getresponse()
-        return response.read().decode(errors="replace").strip() if response.status in (200, 503) else None
+        if response.status not in (http.client.OK, http.client.SERVICE_UNAVAILABLE):
+            return None
+        return response.read().decode(errors="replace").strip()
     except (OSError, http.client.HTTPException):
         return None
     finally:
@@ -49,10 +54,11 @@ def readyz(settings):
 
 def not_ready(module, unit):
     """Why the broker is not ready, or None."""
-    # systemd also has the text, which helps if the configuration was changed by hand.
+    # The broker also gives its status to systemd. That helps if /readyz cannot be reached because the configuration was changed by hand.
     status = readyz(running_settings(module, unit)) or unit["StatusText"]
     if status not in ("", "ready"):
         return status
+
     # As long as a restart is pending, the answer may be that of the old process.
     if unit["ActiveState"] != "active" or unit.get("Job"):
         return f"its service is {unit['ActiveState']}, and its last exit status was {unit['ExecMainStatus']}"
@@ -67,10 +73,12 @@ def main():
         reason = not_ready(module, unit)
         if reason is None:
             module.exit_json(**service_facts(module, unit))
+
         gave_up = unit["ActiveState"] == "failed" and not unit.get("Job")
         if gave_up or time.monotonic() >= deadline:
             break
         time.sleep(INTERVAL_SECONDS)
+
     dummy, log, dummy = module.run_command(["journalctl", "--unit", "lockgate", "--output", "cat", "--lines", str(LOG_LINES)])
     event = "failed to start" if gave_up else f"is not ready after {module.params['timeout']} s"
     module.fail_json(msg=f"The broker {event}: {reason}. See `journalctl --unit lockgate`.", log=log.splitlines())

@@ -40,6 +40,7 @@ def data_problems(data, overridden):
     if not os.path.isabs(data):
         yield f"broker_data is {data}: set it to an absolute path."
         return
+
     for folder, setting in HIDDEN.items():
         if (os.path.realpath(data) + "/").startswith(folder + "/") and setting not in overridden:
             yield (
@@ -49,8 +50,10 @@ def data_problems(data, overridden):
 
 
 def port_problems(ports, overridden):
+    # A drop-in with one of these settings may allow low ports.
     if overridden & {"AmbientCapabilities", "User"}:
         return
+
     with open("/proc/sys/net/ipv4/ip_unprivileged_port_start", encoding="ascii") as file:
         lowest = int(file.read())
     for name, port in sorted(ports.items()):
@@ -62,9 +65,11 @@ def port_problems(ports, overridden):
 
 
 def host_warning(host):
-    """Only a warning, because clients may resolve names differently."""
+    """Returns a problem with resolving the host. It is only a warning, because clients may resolve names differently."""
+    # An IPv6 address needs no resolving.
     if ":" in host:
         return None
+
     try:
         families = {found[0] for found in socket.getaddrinfo(host, None)}
     except (OSError, UnicodeError):
@@ -79,6 +84,7 @@ def main():
         argument_spec={"host": {"type": "str", "required": True}, "ports": {"type": "dict", "required": True}, "data": {"type": "str"}},
         supports_check_mode=True,
     )
+
     # A unit that replaces the package's may allow anything.
     if not os.path.isfile(UNIT):
         overridden = overridden_settings()
@@ -87,6 +93,7 @@ def main():
             problems.extend(data_problems(module.params["data"], overridden))
         if problems:
             module.fail_json(msg=" ".join(problems))
+
     warning = host_warning(module.params["host"])
     if warning:
         module.warn(warning)

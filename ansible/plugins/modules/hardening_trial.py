@@ -27,6 +27,11 @@ from ansible.module_utils.basic import AnsibleModule
 
 FOLDER = "/run/lockgate-hardening"
 REVERT = FOLDER + "/revert"
+OLD_RULES = FOLDER + "/old.nft"
+OLD_SYSCTLS = FOLDER + "/old.sysctl"
+OLD_SSHD = FOLDER + "/old.sshd"
+NEW_RULES = FOLDER + "/new.nft"
+NEW_SYSCTLS = FOLDER + "/new.sysctl"
 TIMER = "lockgate-hardening-revert"
 TRIAL_SECONDS = 120
 
@@ -42,7 +47,6 @@ def read(path):
 def write(path, content):
     with open(path, "w", encoding="utf-8") as file:
         file.write(content)
-    return path
 
 
 def stop_timer(module):
@@ -55,45 +59,86 @@ def revert(module):
         module.run_command(["sh", REVERT])
 
 
+def run_or_revert(module, command):
+    status, dummy, errors = module.run_command(command)
+    if status != 0:
+        revert(module)
+        module.fail_json(msg=f"`{shlex.join(command)}` failed, so the earlier settings were restored: {errors.strip()}")
+
+
 def current_sysctls(content):
-    values = ((name, read("/proc/sys/" + name.replace(".", "/"))) for name in re.findall(r"(?m)^([\w.]+) *=", content))
-    return "".join(f"{name} = {value}" for name, value in values if value)
+    """The kernel's current values of the settings that `content` names, in the format of a sysctl file."""
+    lines = []
+    for name in re.findall(r"(?m)^([\w.]+) *=", content):
+        value = read("/proc/sys/" + name.replace(".", "/"))
+        if value:
+            # The kernel ends each value with a line break.
+            lines.append(f"{name} = {value}")
+    return "".join(lines)
+
+
+def is_up_to_date(file):
+    current = read(file["path"]) or ""
+    return current.strip() == file["content"].strip()
+
+
+def reload_sshd_command(module):
+    return ["systemctl", "try-reload-or-restart", module.params["ssh_unit"]]
+
+
+def write_revert_script(module, loaded_rules):
+    """Saves the current settings, and writes the script that restores them."""
+    # The table is declared before it is deleted, because nft refuses to delete a table that does not exist.
+    write(OLD_RULES, "table inet lockgate\ndelete table inet lockgate\n" + loaded_rules)
+    write(OLD_SYSCTLS, current_sysctls(module.params["sysctl"]["content"]))
+    steps = [["nft", "--file", OLD_RULES], ["sysctl", "--ignore", "--load=" + OLD_SYSCTLS]]
+
+    sshd = module.params["sshd"]
+    if sshd:
+        old_content = read(sshd["path"])
+        if old_content is None:
+            steps.append(["rm", "-f", sshd["path"]])
+        else:
+            write(OLD_SSHD, old_content)
+            steps.append(["cp", OLD_SSHD, sshd["path"]])
+        steps.append(reload_sshd_command(module))
+
+    steps.append(["rm", "-rf", FOLDER])
+    write(REVERT, "".join(shlex.join(step) + "\n" for step in steps))
+
+
+def apply_settings(module):
+    write(NEW_RULES, module.params["rules"]["content"])
+    run_or_revert(module, ["nft", "--file", NEW_RULES])
+
+    # A failure is ignored, because in containers some settings belong to the host and cannot be changed.
+    write(NEW_SYSCTLS, module.params["sysctl"]["content"])
+    module.run_command(["sysctl", "--ignore", "--load=" + NEW_SYSCTLS])
+
+    sshd = module.params["sshd"]
+    if sshd:
+        write(sshd["path"], sshd["content"])
+        run_or_revert(module, reload_sshd_command(module))
 
 
 def start(module):
+    """Starts a trial unless the machine has these settings already. Returns whether one was started."""
     # An interrupted run may have left its trial.
     revert(module)
-    rules, sysctl, sshd = (module.params[name] for name in ("rules", "sysctl", "sshd"))
-    dummy, table, dummy = module.run_command(["nft", "list", "table", "inet", "lockgate"])
-    if table and all((read(file["path"]) or "").strip() == file["content"].strip() for file in (rules, sysctl, sshd) if file):
+
+    files = [module.params[name] for name in ("rules", "sysctl", "sshd") if module.params[name]]
+    dummy, loaded_rules, dummy = module.run_command(["nft", "list", "table", "inet", "lockgate"])
+    if loaded_rules and all(is_up_to_date(file) for file in files):
         return False
 
     os.umask(0o077)
     os.makedirs(FOLDER, exist_ok=True)
-    old_rules = write(FOLDER + "/old.nft", "table inet lockgate\ndelete table inet lockgate\n" + table)
-    old_sysctls = write(FOLDER + "/old.sysctl", current_sysctls(sysctl["content"]))
-    reload_sshd = ["systemctl", "try-reload-or-restart", module.params["ssh_unit"]]
-    steps = [["nft", "--file", old_rules], ["sysctl", "--ignore", "--load=" + old_sysctls]]
-    if sshd:
-        old = read(sshd["path"])
-        steps.append(["rm", "-f", sshd["path"]] if old is None else ["cp", write(FOLDER + "/old.sshd", old), sshd["path"]])
-        steps.append(reload_sshd)
-    steps.append(["rm", "-rf", FOLDER])
-    write(REVERT, "".join(shlex.join(step) + "\n" for step in steps))
+    write_revert_script(module, loaded_rules)
 
-    def run(command):
-        status, dummy, errors = module.run_command(command)
-        if status != 0:
-            revert(module)
-            module.fail_json(msg=f"`{shlex.join(command)}` failed, so the earlier settings were restored: {errors.strip()}")
-
-    run(["systemd-run", "--collect", "--unit", TIMER, f"--on-active={TRIAL_SECONDS}", "--timer-property=AccuracySec=1", "/bin/sh", REVERT])
-    run(["nft", "--file", write(FOLDER + "/new.nft", rules["content"])])
-    # In containers, some settings belong to the host and cannot be changed.
-    module.run_command(["sysctl", "--ignore", "--load=" + write(FOLDER + "/new.sysctl", sysctl["content"])])
-    if sshd:
-        write(sshd["path"], sshd["content"])
-        run(reload_sshd)
+    # The timer is started first, because the new settings may lock Ansible out.
+    start_timer = ["systemd-run", "--collect", "--unit", TIMER, f"--on-active={TRIAL_SECONDS}", "--timer-property=AccuracySec=1", "/bin/sh", REVERT]
+    run_or_revert(module, start_timer)
+    apply_settings(module)
     return True
 
 
@@ -115,8 +160,15 @@ def main():
         },
         required_if=[("state", "started", ("rules", "sysctl", "ssh_unit"))],
     )
-    step = {"started": start, "confirmed": confirm, "reverted": revert}[module.params["state"]]
-    module.exit_json(changed=bool(step(module)))
+
+    changed = False
+    if module.params["state"] == "started":
+        changed = start(module)
+    elif module.params["state"] == "confirmed":
+        confirm(module)
+    else:
+        revert(module)
+    module.exit_json(changed=changed)
 
 
 if __name__ == "__main__":

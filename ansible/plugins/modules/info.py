@@ -51,7 +51,9 @@ COMMANDS = {
     "groups": "group list",
     "mirrors": "mirror list",
 }
-# Names in one command, whose length the system limits.
+# Apache Kafka does not support the requests behind these.
+LOCKGATE_ONLY = ("status", "subjects", "namespaces", "mirrors")
+# One command describes at most this many names, because the system limits the length of a command line.
 BATCH_SIZE = 500
 
 
@@ -60,7 +62,7 @@ def describe_all(cli: CommandLine, kind: str, name_field: str) -> list[dict[str,
     described = []
     for start in range(0, len(names), BATCH_SIZE):
         found, error = cli.attempt(kind, "describe", "--", *names[start : start + BATCH_SIZE])
-        # One that was deleted meanwhile, or that this login may only list, must not hide the others.
+        # An object may have been deleted meanwhile, or this login may not describe it. That must not hide the other objects.
         if error and not found:
             cli.fail(error)
         if error:
@@ -77,7 +79,8 @@ def lag(cli: CommandLine) -> dict[str, Any]:
     groups = {}
     for group in describe_all(cli, "group", "group"):
         partitions = group["offsets"] + group.get("uncommitted", [])
-        groups[group["group"]] = {"total": sum(partition.get("lag") or 0 for partition in partitions), "offsets": group["offsets"]}
+        total = sum(partition.get("lag") or 0 for partition in partitions)
+        groups[group["group"]] = {"total": total, "offsets": group["offsets"]}
     return groups
 
 
@@ -86,9 +89,12 @@ def gather(cli: CommandLine, name: str) -> Any:
         return topic_configs(cli)
     if name == "lag":
         return lag(cli)
-    if name not in ("status", "subjects", "namespaces", "mirrors"):
-        return cli.run(*COMMANDS[name].split())
-    found = cli.find("does not support the request", *COMMANDS[name].split())
+
+    command = COMMANDS[name].split()
+    if name not in LOCKGATE_ONLY:
+        return cli.run(*command)
+
+    found = cli.find("does not support the request", *command)
     if found is not None:
         return found
     cli.warnings.append(f"The cluster does not support {name}, so that result is empty.")
@@ -100,6 +106,7 @@ def main() -> None:
         "gather": {"type": "list", "elements": "str", "choices": [*COMMANDS, "topic_configs", "lag"], "default": ["status"]},
         "client_config_for": {"type": "str"},
     })
+
     results = {name: gather(cli, name) for name in cli.params["gather"]}
     if cli.params["client_config_for"]:
         results["client_config"] = cli.run("client-config", "--user=" + cli.params["client_config_for"])["properties"]

@@ -39,21 +39,38 @@ NOTES = {"taken_over": "The owners take over", "violations": "Violation", "remai
 
 
 def options_of(given: dict[str, Any], before: dict[str, Any]) -> list[str]:
+    # A limit or rule that the task does not name gets an empty value, which removes it.
     limits = {**dict.fromkeys(before.get("limits", [])), **given["limits"]}
     rules = {**dict.fromkeys(before.get("topics", {}).get("configs", [])), **given["rules"]}
+    # An empty pattern removes all exemptions.
+    exempt = given["exempt"] or [""]
+
     options = [
         *("--owner=" + owner for owner in given["owners"]),
         *("--remove-owner=" + owner for owner in before.get("owners", []) if owner not in given["owners"]),
         *(f"--limit={key}={text_of(value)}" for key, value in limits.items()),
         *(f"--rule={key}={text_of(value, '|')}" for key, value in rules.items()),
-        *("--exempt=" + pattern for pattern in given["exempt"] or [""]),
+        *("--exempt=" + pattern for pattern in exempt),
         "--name-pattern=" + (given["name_pattern"] or ""),
         "--report-only=" + str(given["report_only"]).lower(),
     ]
-    # Release 0.3.0 refuses the flag.
+
+    # Release 0.3.0 refuses this flag, so it is passed only if the setting is or was on.
     if given["owners_may_purge"] or before.get("owners_may_purge"):
         options.append("--owners-may-purge=" + text_of(given["owners_may_purge"]))
     return options
+
+
+def settings_of(namespace: dict[str, Any]) -> dict[str, Any]:
+    return {key: namespace.get(key, False) for key in SETTINGS}
+
+
+def current_settings(cli: CommandLine, prefix: str) -> dict[str, Any]:
+    """The settings of the namespace, which are empty if it does not exist."""
+    for namespace in cli.run("namespace", "list"):
+        if namespace["prefix"] == prefix:
+            return settings_of(namespace)
+    return {}
 
 
 def main() -> None:
@@ -69,16 +86,20 @@ def main() -> None:
         "state": STATE,
     })
     prefix = cli.params["prefix"]
-    before = {key: it.get(key, False) for it in cli.run("namespace", "list") if it["prefix"] == prefix for key in SETTINGS}
+    before = current_settings(cli, prefix)
+
     if cli.params["state"] == "present":
-        command, arguments = "alter" if before else "create", options_of(cli.params, before)
+        command = "alter" if before else "create"
+        arguments = options_of(cli.params, before)
     elif before:
-        command, arguments = "delete", ["--yes"]
+        command = "delete"
+        arguments = ["--yes"]
     else:
         cli.finish({}, {})
-    # The cluster says what the namespace would be, in its own spelling.
+
+    # A dry run returns the new settings in the cluster's own spelling, so that they can be compared with the current ones.
     planned = cli.run("namespace", command, "--dry-run", *arguments, "--", prefix)
-    after = {key: planned.get(key, False) for key in SETTINGS if command != "delete"}
+    after = {} if command == "delete" else settings_of(planned)
     if after != before:
         cli.warnings += [f"{note}: {line}" for key, note in NOTES.items() for line in planned[key]]
         cli.change("namespace " + command, *arguments, "--", prefix)

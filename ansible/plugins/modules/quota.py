@@ -25,9 +25,24 @@ EXAMPLES = """
     rates: {producer_byte_rate: 1048576}
 """
 
+from typing import Any
+
 from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import STATE, CommandLine
 
 PARTS = ("user", "client_id", "ip")
+
+
+def entity_options(cli: CommandLine) -> list[str]:
+    """The options that name whose quota this is."""
+    options = []
+    for part in PARTS:
+        flag = part.replace("_", "-")
+        name = cli.params[part]
+        if name == "<default>":
+            options.append(f"--default-{flag}")
+        elif name is not None:
+            options.append(f"--{flag}={name}")
+    return options
 
 
 def main() -> None:
@@ -40,20 +55,29 @@ def main() -> None:
         "state": STATE,
     }
     cli = CommandLine(options, required_one_of=[PARTS], mutually_exclusive=[("ip", "user"), ("ip", "client_id")])
-    named = {part.replace("_", "-"): cli.params[part] for part in PARTS if cli.params[part] is not None}
-    entity = [f"--default-{part}" if name == "<default>" else f"--{part}={name}" for part, name in named.items()]
+    entity = entity_options(cli)
     before = {key: rate for quota in cli.run("quota", "list", "--strict", *entity) for key, rate in quota["values"].items()}
-    kept = {} if cli.params["reset_unlisted"] else before
-    rates = {**kept, **cli.params["rates"]} if cli.params["state"] == "present" else {}
+
+    rates: dict[str, Any]
+    if cli.params["state"] == "absent":
+        rates = {}
+    elif cli.params["reset_unlisted"]:
+        rates = cli.params["rates"]
+    else:
+        rates = {**before, **cli.params["rates"]}
+
     try:
         after = {key: float(rate) for key, rate in rates.items() if rate is not None}
     except (TypeError, ValueError):
         cli.fail(f"rates is {cli.params['rates']}: each has to be a number or null.")
+
     changed = [f"{key}={rates[key]}" for key in after if after[key] != before.get(key)]
     if changed:
         cli.change("quota set", *entity, "--", *changed, can_validate=True)
-    if set(before) - set(after):
-        cli.change("quota remove", *entity, "--", *sorted(set(before) - set(after)))
+
+    removed = sorted(set(before) - set(after))
+    if removed:
+        cli.change("quota remove", *entity, "--", *removed)
     cli.finish(before, after)
 
 

@@ -25,6 +25,9 @@ import re
 
 from ansible.module_utils.basic import AnsibleModule
 
+# The state of an open connection in /proc/net/tcp.
+ESTABLISHED = "01"
+
 
 def read(path):
     try:
@@ -41,8 +44,11 @@ def inherited_variable():
         found = re.search(r"(?:^|\0)SSH_CONNECTION=([^\0]*)", read(f"/proc/{process}/environ"))
         if found:
             return found.group(1)
+
         parent = re.search(r"(?m)^PPid:\s*(\d+)", read(f"/proc/{process}/status"))
-        process = int(parent.group(1)) if parent else 0
+        if not parent:
+            break
+        process = int(parent.group(1))
     return ""
 
 
@@ -62,15 +68,20 @@ def parse_connection(text):
 
 
 def is_established(connection):
-    """A terminal multiplexer keeps the variable of a closed connection, and some SSH servers do not use the kernel's sockets."""
-    socket = f":{connection['port']:04X} [0-9A-F]+:{connection['client_port']:04X} 01 "
+    """Whether the kernel has an open socket for the connection."""
+    # SSH_CONNECTION alone does not prove that: a terminal multiplexer keeps the variable after the connection is closed, and some
+    # SSH servers do not use the kernel's sockets.
+    socket = f":{connection['port']:04X} [0-9A-F]+:{connection['client_port']:04X} {ESTABLISHED} "
     return re.search(socket, read("/proc/net/tcp") + read("/proc/net/tcp6")) is not None
 
 
 def main():
     module = AnsibleModule(argument_spec={}, supports_check_mode=True)
     connection = parse_connection(inherited_variable())
-    module.exit_json(**(connection if connection and is_established(connection) else {}))
+    if connection and is_established(connection):
+        module.exit_json(**connection)
+    else:
+        module.exit_json()
 
 
 if __name__ == "__main__":

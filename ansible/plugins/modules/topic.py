@@ -35,7 +35,7 @@ options:
     description: Deletes the other topics with the O(prefix), except internal, Streams, retry, dead letter and mirrored ones.
     type: bool
     default: false
-  prefix: {description: How the names begin that O(remove_unlisted) deletes., type: str}
+  prefix: {description: O(remove_unlisted) deletes only topics whose names begin with this prefix., type: str}
 extends_documentation_fragment: [lockgate.cluster.connection]
 author: The Lockgate developers
 """
@@ -60,40 +60,132 @@ from typing import Any
 
 from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import PROTECTION, REMOVAL, STATE, CommandLine, list_of, own_configs, text_of
 
+# Resetting one of these configs can make the broker delete records.
+RETENTION_CONFIGS = {"cleanup.policy", "retention.ms", "retention.bytes"}
+# In Kafka, this replication factor stands for the broker's default.
+DEFAULT_FACTOR = -1
 
-def meaning(text: str) -> Any:
-    """Equal for the spellings that a broker takes for the same value."""
-    for number in (int, float):
+
+def normalized(text: str) -> Any:
+    """Returns equal values for all spellings that a broker takes for the same config value."""
+    for number_type in (int, float):
         try:
-            return number(text)
+            return number_type(text)
         except ValueError:
             continue
-    return text.strip().lower() if text.strip().lower() in ("true", "false") else {item.strip() for item in text.split(",")} - {""}
+
+    word = text.strip().lower()
+    if word in ("true", "false"):
+        return word
+
+    # Anything else is compared as a list whose order does not matter.
+    return {item.strip() for item in text.split(",") if item.strip()}
+
+
+def wanted_factor(cli: CommandLine) -> Any:
+    """The task's replication factor, or None for the broker's default."""
+    factor = cli.params["replication_factor"]
+    return None if factor == DEFAULT_FACTOR else factor
+
+
+def describe(cli: CommandLine) -> dict[str, Any] | None:
+    """Returns the topic's partition count and own configs, or None if the topic does not exist."""
+    name = cli.params["name"]
+    topics = cli.find("UNKNOWN_TOPIC_OR_PARTITION", "topic", "describe", "--", name)
+    if not topics:
+        return None
+
+    topic = topics[0]
+    factor = wanted_factor(cli)
+    current_factor = topic["replication_factor"]
+    if cli.params["state"] == "present" and factor is not None and factor != current_factor:
+        cli.warnings.append(f"Topic {name} keeps its replication factor of {current_factor}: {factor} applies only to new topics of Kafka.")
+    return {"partitions": len(topic["partitions"]), "config": own_configs(topic)}
+
+
+def create(cli: CommandLine) -> dict[str, Any]:
+    name = cli.params["name"]
+    partitions = cli.params["partitions"]
+    factor = wanted_factor(cli)
+    config = {key: text_of(value) for key, value in cli.params["config"].items() if value is not None}
+
+    options = [f"--config={key}={value}" for key, value in config.items()]
+    if partitions is not None:
+        options.append(f"--partitions={partitions}")
+    if factor is not None:
+        options.append(f"--replication-factor={factor}")
+
+    # The list is only needed for a warning, so a failure to get it is ignored.
+    deleted_topics, dummy = cli.attempt("topic", "list", "--deleted")
+    if any(deleted["name"] == name for deleted in deleted_topics or []):
+        cli.warnings.append(f"The new topic is empty. The deleted topic {name} can be restored: lockgate topic restore {name}")
+
+    cli.change("topic create", *options, "--", name, can_validate=True)
+    return {"partitions": partitions, "config": config}
+
+
+def plan_config(cli: CommandLine, current: dict[str, Any]) -> tuple[dict[str, Any], list[str]]:
+    """Returns the configs that the topic will have, and the options of `topic alter` that lead to them."""
+    wanted = cli.params["config"]
+    if cli.params["reset_unlisted"]:
+        # None resets a config.
+        wanted = {**dict.fromkeys(current), **wanted}
+
+    config = dict(current)
+    options = []
+    for key, value in wanted.items():
+        if value is None:
+            if key in config:
+                del config[key]
+                options.append(f"--delete-config={key}")
+        elif key not in config or normalized(config[key]) != normalized(text_of(value)):
+            config[key] = text_of(value)
+            options.append(f"--config={key}={config[key]}")
+    return config, options
+
+
+def reset_loses_records(cli: CommandLine, options: list[str], reset_keys: set[str]) -> bool:
+    planned = cli.run("topic", "alter", "--dry-run", *options, "--", cli.params["name"])
+    if "reset_loses_records" in planned:
+        return bool(planned["reset_loses_records"])
+
+    # An older program lacks that field, and only prints a warning.
+    has_warned = any(warning.startswith("With retention.") for warning in cli.warnings)
+    return has_warned and bool(reset_keys & RETENTION_CONFIGS)
 
 
 def alter(cli: CommandLine, before: dict[str, Any]) -> dict[str, Any]:
-    name, partitions, config = cli.params["name"], cli.params["partitions"] or before["partitions"], dict(before["config"])
+    name = cli.params["name"]
+    partitions = cli.params["partitions"] or before["partitions"]
     if partitions < before["partitions"]:
         cli.fail(f"Topic {name} has {before['partitions']} partitions, which cannot be reduced to {partitions}.")
-    options = []
-    unlisted = dict.fromkeys(config) if cli.params["reset_unlisted"] else {}
-    for key, value in {**unlisted, **cli.params["config"]}.items():
-        if value is None and key in config:
-            del config[key]
-            options.append(f"--delete-config={key}")
-        elif value is not None and (key not in config or meaning(config[key]) != meaning(text_of(value))):
-            config[key] = text_of(value)
-            options.append(f"--config={key}={config[key]}")
-    if cli.params["deletion_protection"] and set(before["config"]) - set(config):
-        planned = cli.run("topic", "alter", "--dry-run", *options, "--", name)
-        # An older program only warns.
-        is_reset = (set(before["config"]) - set(config)) & {"cleanup.policy", "retention.ms", "retention.bytes"}
-        if planned.get("reset_loses_records", is_reset and any(it.startswith("With retention.") for it in cli.warnings)):
-            cli.fail(f"Topic {name} is protected from losing records. Keep the value, or write the new one out.")
-    options += [f"--partitions={partitions}"] if partitions > before["partitions"] else []
+
+    config, options = plan_config(cli, before["config"])
+    reset_keys = set(before["config"]) - set(config)
+    if cli.params["deletion_protection"] and reset_keys and reset_loses_records(cli, options, reset_keys):
+        cli.fail(f"Topic {name} is protected from losing records. Keep the value, or write the new one out.")
+
+    if partitions > before["partitions"]:
+        options.append(f"--partitions={partitions}")
     if options:
         cli.change("topic alter", *options, "--", name, can_validate=True)
     return {"partitions": partitions, "config": config}
+
+
+def apply_single(cli: CommandLine) -> None:
+    name = cli.params["name"]
+    before = describe(cli)
+
+    after = None
+    if cli.params["state"] == "absent":
+        if before:
+            cli.refuse_if_protected(f"Topic {name}")
+            cli.change("topic delete", "--yes", "--", name)
+    elif before:
+        after = alter(cli, before)
+    else:
+        after = create(cli)
+    cli.finish(before, after)
 
 
 def apply_list(cli: CommandLine, entries: list[dict[str, Any]]) -> None:
@@ -102,12 +194,14 @@ def apply_list(cli: CommandLine, entries: list[dict[str, Any]]) -> None:
     for option in ("replication_factor", "reset_unlisted"):
         if any(entry[option] for entry in entries):
             cli.require_release([0, 5], f"{option} in a list")
+
     for entry, given in zip(entries, cli.params["topics"]):
         config = {**cli.params["config"], **entry["config"]}
         entry["config"] = {key: None if value is None else text_of(value) for key, value in config.items()}
-        # The task's false is meant for the topics that it deletes.
+        # The task turns deletion_protection off in order to delete unlisted topics. A listed topic stays protected unless its entry says otherwise.
         if cli.params["remove_unlisted"] and entry["state"] == "present":
             entry["deletion_protection"] = given["deletion_protection"] is not False
+
     cli.finish_list("topics", entries)
 
 
@@ -122,36 +216,15 @@ def main() -> None:
         "deletion_protection": PROTECTION,
     }
     cli = CommandLine({**single, **REMOVAL, "topics": list_of(single)}, mutually_exclusive=[("name", "topics")])
+
     entries = cli.entries("topics")
     if not all(entry["name"] for entry in entries):
         cli.fail("Each topic needs a name.")
-    if cli.params["topics"] is not None:
-        apply_list(cli, entries)
-    name, partitions = cli.params["name"], cli.params["partitions"]
-    # In Kafka, -1 stands for the default.
-    factor = None if cli.params["replication_factor"] == -1 else cli.params["replication_factor"]
-    before = after = None
-    for topic in cli.find("UNKNOWN_TOPIC_OR_PARTITION", "topic", "describe", "--", name) or []:
-        before = {"partitions": len(topic["partitions"]), "config": own_configs(topic)}
-        present = topic["replication_factor"]
-        if factor not in (None, present) and cli.params["state"] == "present":
-            cli.warnings.append(f"Topic {name} keeps its replication factor of {present}: {factor} applies only to new topics of Kafka.")
-    if cli.params["state"] == "absent":
-        if before:
-            cli.refuse_if_protected(f"Topic {name}")
-            cli.change("topic delete", "--yes", "--", name)
-    elif before:
-        after = alter(cli, before)
+
+    if cli.params["topics"] is None:
+        apply_single(cli)
     else:
-        config = {key: text_of(value) for key, value in cli.params["config"].items() if value is not None}
-        options = [f"--config={key}={value}" for key, value in config.items()] + ([] if partitions is None else [f"--partitions={partitions}"])
-        if factor is not None:
-            options.append(f"--replication-factor={factor}")
-        if any(deleted["name"] == name for deleted in cli.attempt("topic", "list", "--deleted")[0] or []):
-            cli.warnings.append(f"The new topic is empty. The deleted topic {name} can be restored: lockgate topic restore {name}")
-        cli.change("topic create", *options, "--", name, can_validate=True)
-        after = {"partitions": partitions, "config": config}
-    cli.finish(before, after)
+        apply_list(cli, entries)
 
 
 if __name__ == "__main__":

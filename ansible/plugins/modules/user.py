@@ -38,29 +38,73 @@ EXAMPLES = """
 """
 
 import re
+from enum import Enum, auto
 
 from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import PROTECTION, STATE, CommandLine
 
 FIRST_USERS = ("admin", "terraform")
 NOT_OFFERED = "the server offers only|ILLEGAL_SASL_STATE|UNSUPPORTED_SASL_MECHANISM"
+DEFAULT_MECHANISM = "SCRAM-SHA-512"
+# A new mechanism hashes its password with this many iterations. An existing one keeps its number.
+DEFAULT_ITERATIONS = 8192
 
 
-def has_password(cli: CommandLine, mechanism: str) -> bool | None:
-    """None if the listener does not offer the mechanism."""
+class Password(Enum):
+    """What the task has to do about the password of one mechanism."""
+
+    KEEP = auto()
+    SET = auto()
+    # The password cannot be compared, so it is set in each run without a report of a change.
+    SET_SILENTLY = auto()
+
+
+def compare_password(cli: CommandLine, mechanism: str) -> Password:
+    """Compares the task's password with the user's by logging in with it."""
     login = ["client-config", "--user=" + cli.params["name"], "--mechanism=" + mechanism, "--password-file=-"]
-    earlier = cli.warnings
+
+    # Only the warning about an unchecked password is kept. The command's other warnings are about the config that it prints.
+    earlier_warnings = cli.warnings
     cli.warnings = []
-    error = cli.attempt(*login, data=cli.params["password"])[1]
-    # Other warnings are about the config that the command prints.
-    unchecked = [warning for warning in cli.warnings if "the password is not checked" in warning]
-    cli.warnings = earlier
+    dummy, error = cli.attempt(*login, data=cli.params["password"])
+    unchecked_warnings = [warning for warning in cli.warnings if "the password is not checked" in warning]
+    cli.warnings = earlier_warnings
+
     if error and re.search(NOT_OFFERED, error):
         cli.warnings.append(f"The listener has no {mechanism} to compare passwords with, so they are set without a report of a change.")
-        return None
-    cli.warnings += unchecked
+        return Password.SET_SILENTLY
+
+    cli.warnings += unchecked_warnings
     if error and "refused to authenticate" not in error:
         cli.fail(error)
-    return not unchecked and not error
+    if error or unchecked_warnings:
+        return Password.SET
+    return Password.KEEP
+
+
+def plan_password(cli: CommandLine, mechanism: str, existing: dict[str, int]) -> Password:
+    if mechanism not in existing:
+        return Password.SET
+    if cli.params["password"] and cli.params["update_password"] == "always":
+        return compare_password(cli, mechanism)
+    return Password.KEEP
+
+
+def existing_mechanisms(cli: CommandLine) -> dict[str, int]:
+    """The mechanisms that the user has, each with its number of iterations."""
+    for user in cli.run("user", "list"):
+        if user["user"] == cli.params["name"]:
+            return {credential["mechanism"]: credential["iterations"] for credential in user["credentials"]}
+    return {}
+
+
+def wanted_mechanisms(cli: CommandLine, existing: dict[str, int]) -> list[str]:
+    if cli.params["state"] == "absent":
+        return []
+    if cli.params["mechanisms"]:
+        return sorted(set(cli.params["mechanisms"]))
+    if existing:
+        return sorted(existing)
+    return [DEFAULT_MECHANISM]
 
 
 def main() -> None:
@@ -72,28 +116,37 @@ def main() -> None:
         "state": STATE,
         "deletion_protection": PROTECTION,
     })
-    name, password = cli.params["name"], cli.params["password"]
-    users = [user for user in cli.run("user", "list") if user["user"] == name]
-    iterations = {it["mechanism"]: it["iterations"] for user in users for it in user["credentials"]}
-    wanted = sorted(set(cli.params["mechanisms"] or iterations or ["SCRAM-SHA-512"])) if cli.params["state"] == "present" else []
-    removed = [mechanism for mechanism in iterations if mechanism not in wanted]
+    name = cli.params["name"]
+    password = cli.params["password"]
+
+    existing = existing_mechanisms(cli)
+    wanted = wanted_mechanisms(cli, existing)
+    removed = [mechanism for mechanism in existing if mechanism not in wanted]
     if removed and name in FIRST_USERS:
         cli.refuse_if_protected(f"User {name}")
-    is_compared = password and cli.params["update_password"] == "always"
-    matches = {it: it in iterations and (not is_compared or has_password(cli, it)) for it in wanted}
-    outdated = [it for it in wanted if not matches[it]]
+
+    plan = {mechanism: plan_password(cli, mechanism, existing) for mechanism in wanted}
+    outdated = [mechanism for mechanism in wanted if plan[mechanism] is not Password.KEEP]
     if outdated and not password:
         cli.fail(f"User {name} needs a password for {', '.join(outdated)}.")
+
     for mechanism in outdated:
-        options = ["--mechanism=" + mechanism, f"--iterations={iterations.get(mechanism, 8192)}", "--password-file=-"]
+        iterations = existing.get(mechanism, DEFAULT_ITERATIONS)
+        options = ["--mechanism=" + mechanism, f"--iterations={iterations}", "--password-file=-"]
         cli.change("user create", *options, "--", name, data=password)
-    if removed and cli.module.check_mode:
-        cli.attempt("user", "delete", "--dry-run", "--first-users", "--", name)
-    # In one request, because the user may be the one that logs in.
+
     if removed:
+        if cli.module.check_mode:
+            # The dry run only collects warnings.
+            cli.attempt("user", "delete", "--dry-run", "--first-users", "--", name)
+        # One request deletes everything, because the module may be logged in as this user and could not send a second one.
+        # There are only two mechanisms, so if one is wanted, only the other can be removed.
         selection = ["--mechanism=" + removed[0]] if wanted else []
         cli.change("user delete", "--yes", "--first-users", *selection, "--", name)
-    cli.finish({it: "set" for it in iterations}, {it: "new password" if matches[it] is False else "set" for it in wanted})
+
+    before = {mechanism: "set" for mechanism in existing}
+    after = {mechanism: "new password" if plan[mechanism] is Password.SET else "set" for mechanism in wanted}
+    cli.finish(before, after)
 
 
 if __name__ == "__main__":

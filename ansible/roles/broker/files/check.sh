@@ -1,14 +1,18 @@
 # shellcheck shell=sh disable=SC2154
-# Lets the program that is going to run check a change of this host, for the role and for `lockgate fleet`. That is the one in $package,
-# or else $program. $folder has the new files; without them, the present ones are checked. With may_move=yes, the URL may change.
-# Prints lines that begin with "problem: " or "warning: ", and "another program" if the installed one differs.
+# Checks a change of this host with the program that is going to run. Both the role and `lockgate fleet` use this script.
+#   $package   The package that contains the program. If it is empty, $program is the path of the program.
+#   $folder    The folder with the new files. If it has no configuration, the present files are checked.
+#   $may_move  With "yes", the URL of the cluster may change.
+# Prints lines that begin with "problem: " or "warning: ", and "another program" if the installed program differs from the new one.
 set -u
 root=${root:-}
 present=$root/etc/lockgate
 new=$root$folder
 program=$root$program
 unpacked=$root/usr/bin/.lockgate-check
-copy=lockgate-scheduled-copy.env
+copy_environment=lockgate-scheduled-copy.env
+# A release exits with this status for a command or a flag that it lacks.
+usage_error=2
 trap 'rm -rf "$root$folder" "$unpacked"' EXIT
 
 if [ -n "$package" ]; then
@@ -24,6 +28,7 @@ if [ -n "$package" ]; then
         program=$root/usr/bin/lockgate
     fi
 fi
+
 if [ ! -s "$program" ]; then
     echo "warning: the settings are not checked, because lockgate is not installed yet"
     exit 0
@@ -33,20 +38,25 @@ if ! output=$("$program" --version 2>&1); then
     exit 0
 fi
 
-# An outage of the backup must not hold up other changes.
+# If the credentials of the copy stay the same, its failure is only a warning: an outage of the backup must not hold up other changes.
 copy_failure=problem
-if [ -f "$new/$copy" ] && [ -f "$present/$copy" ] && [ "$(sha256sum <"$new/$copy")" = "$(sha256sum <"$present/$copy")" ]; then
+if [ -f "$new/$copy_environment" ] && [ -f "$present/$copy_environment" ] &&
+    [ "$(sha256sum <"$new/$copy_environment")" = "$(sha256sum <"$present/$copy_environment")" ]; then
     copy_failure=warning
 fi
 
 if [ -f "$new/lockgate.toml" ]; then
-    # The settings name the paths that the files will have.
-    paths="s|/etc/lockgate/files/|$new/files/|g"
+    # The settings name the paths at which the files will be installed. For the check, they have to name the new files instead.
+    rewrite_paths="s|/etc/lockgate/files/|$new/files/|g"
     for secret in broker.keytab metrics.token; do
-        [ ! -f "$new/$secret" ] || paths="$paths; s|/etc/lockgate/secrets/$secret|$new/$secret|g"
+        if [ -f "$new/$secret" ]; then
+            rewrite_paths="$rewrite_paths; s|/etc/lockgate/secrets/$secret|$new/$secret|g"
+        fi
     done
-    for file in lockgate.toml environment $copy; do
-        [ ! -f "$new/$file" ] || sed -i "$paths" "$new/$file"
+    for file in lockgate.toml environment $copy_environment; do
+        if [ -f "$new/$file" ]; then
+            sed -i "$rewrite_paths" "$new/$file"
+        fi
     done
 else
     new=$present
@@ -56,53 +66,77 @@ fi
 config=$new/lockgate.toml
 [ -f "$config" ] || exit 0
 
-run() { # file with variables, arguments
+# run FILE ARGUMENT...: runs the program with the environment variables in FILE, and sets $output and $status.
+run() {
     variables=$new/$1
     shift
     output=$(systemd-run --quiet --pipe --wait --collect --property "EnvironmentFile=-$variables" "$program" "$@" 2>&1 </dev/null)
     status=$?
 }
 
-report() { # kind of a failure
+# report SEVERITY: prints the result of the last run. If it has failed, its errors begin with SEVERITY, "problem" or "warning".
+report() {
+    severity=$1
+
+    # A failure that has printed nothing but warnings needs a line of its own.
     if [ "$status" != 0 ] && ! printf '%s\n' "$output" | grep -qv -e '^warning: ' -e '^$'; then
-        echo "$1: the check exited with status $status"
+        echo "$severity: the check exited with status $status"
     fi
+
     printf '%s\n' "$output" | sed "s/^lockgate: //; s|$folder|/etc/lockgate|g" | while IFS= read -r line; do
         case $line in
             '') ;;
             'warning: '* | 'another program') printf '%s\n' "$line" ;;
             *'.toml line '*': invalid TOML'*)
-                # The user cannot look at the new file.
+                # The user cannot look at the new file, so the line is quoted, without its value.
                 number=${line#*.toml line }
-                printf '%s: %s. That line begins with: %s\n' "$1" "$line" "$(sed -n "${number%%:*}{s/ *=.*//;p}" "$config")"
+                number=${number%%:*}
+                beginning=$(sed -n "${number}{s/ *=.*//;p}" "$config")
+                printf '%s: %s. That line begins with: %s\n' "$severity" "$line" "$beginning"
                 ;;
-            *) [ "$status" = 0 ] || printf '%s: %s\n' "$1" "$line" ;;
+            *)
+                if [ "$status" != 0 ]; then
+                    printf '%s: %s\n' "$severity" "$line"
+                fi
+                ;;
         esac
     done
 }
 
+# The positional parameters collect the arguments of the check, because sh has no arrays.
 set -- "$config" --installed "$root/usr/bin/lockgate"
-[ "${may_move:-no}" = yes ] || set -- "$@" --replaces "$present/lockgate.toml"
-! systemctl --quiet is-active lockgate 2>/dev/null || set -- "$@" --active
-! systemctl --quiet is-enabled lockgate 2>/dev/null || set -- "$@" --enabled
+if [ "${may_move:-no}" != yes ]; then
+    set -- "$@" --replaces "$present/lockgate.toml"
+fi
+if systemctl --quiet is-active lockgate 2>/dev/null; then
+    set -- "$@" --active
+fi
+if systemctl --quiet is-enabled lockgate 2>/dev/null; then
+    set -- "$@" --enabled
+fi
 unit=$root/etc/systemd/system/lockgate.service
-! grep -qs '^ *Environment' "$unit" "$unit".d/*.conf || set -- "$@" --partial-environment
+if grep -qs '^ *Environment' "$unit" "$unit".d/*.conf; then
+    set -- "$@" --partial-environment
+fi
 run environment check-change broker "$@"
 
-# Earlier releases exit with this status for a command or a flag that they lack.
-if [ "$status" = 2 ]; then
+# An earlier release lacks `check-change`, so it gets the simpler checks that it knows.
+if [ "$status" = "$usage_error" ]; then
     echo "warning: this release of lockgate checks only the settings and the bucket, but no keys and no change of the cluster's URL"
     case $* in
+        # The unit sets variables that this check does not have, and the bucket may need them.
         *--partial-environment) ;;
         *) run environment check-config --bucket "$config" ;;
     esac
-    [ "$status" != 2 ] || run environment check-config "$config"
+    if [ "$status" = "$usage_error" ]; then
+        run environment check-config "$config"
+    fi
     report problem
     exit 0
 fi
 report problem
 
-if [ -f "$new/$copy" ]; then
-    run $copy check-change copy
+if [ -f "$new/$copy_environment" ]; then
+    run $copy_environment check-change copy
     report $copy_failure
 fi

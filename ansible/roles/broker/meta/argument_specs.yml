@@ -14,7 +14,7 @@ argument_specs:
         type: str
         default: ""
       broker_package_version:
-        description: Version to install from the machine's package repositories. By default the newest one, if none is installed.
+        description: Version to install from the machine's package repositories. By default an installed version stays, and a new machine gets the newest.
         type: str
         default: ""
       broker_cluster_url:
@@ -30,11 +30,11 @@ argument_specs:
         type: bool
         default: false
       broker_topic_deletion_grace_ms:
-        description: Time for which a deleted topic can be restored, in milliseconds. With 0 the setting is not written, which means none.
+        description: Time for which a deleted topic can be restored, in milliseconds. With 0 the setting is not written, which means no time at all.
         type: int
         default: 0
       broker_alert_without_members:
-        description: Whether a group without members raises an alert when its lag grows. If false, it needs the config C(alert.max.lag.ms).
+        description: Whether a group without members raises an alert when its lag grows. If false, only groups with the config C(alert.max.lag.ms) do.
         type: bool
         default: true
       broker_acknowledge:
@@ -51,7 +51,9 @@ argument_specs:
         type: int
         default: 0
       broker_backup_interval_ms:
-        description: Time between two restore points of a cluster, in milliseconds. 0 means no schedule, or an hour with C(broker_backup_url).
+        description:
+          - Time between two restore points of a cluster, in milliseconds.
+          - With 0 the time is an hour if C(broker_backup_url) is set. Otherwise no restore points are scheduled.
         type: int
         default: 0
       broker_backup_retention_ms:
@@ -79,7 +81,9 @@ argument_specs:
         type: int
         default: 48
       broker_backup_copy_max_age_ms:
-        description: Age of the newest copy at which the alert fires. With 0 and a backup, twice the sum of both intervals.
+        description:
+          - Age of the newest copy at which the alert fires, in milliseconds.
+          - With 0 and a backup, it is twice the sum of the time between restore points and the time between copies.
         type: int
         default: 0
       broker_cluster_create:

@@ -2,7 +2,7 @@
 # Lets the program check a change before it is made, also in check mode. `lockgate fleet` runs the same script.
 - name: Check the change
   vars:
-    # It is in memory, since it gets secrets.
+    # The folder is in memory, because secrets are written to it.
     broker_check_folder: /run/lockgate-check
   check_mode: false
   diff: false
@@ -56,7 +56,7 @@
         may_move: "{{ 'yes' if broker_allow_move | bool else 'no' }}"
       register: broker_check
       changed_when: false
-      # Ansible's own report would show the whole script.
+      # verdict.yml reports a failure, because Ansible's own report would show the whole script.
       failed_when: false
   always:
     - name: Remove the folder for the new settings

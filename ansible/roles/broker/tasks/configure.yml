@@ -56,7 +56,7 @@
   no_log: true
   register: broker_secrets
 
-# It comes after the files that it names, so that a broker can start at any moment.
+# The configuration is written after the files that it names, so that a broker can start at any moment.
 - name: Write the configuration
   ansible.builtin.template:
     src: lockgate.toml.j2
@@ -81,7 +81,8 @@
   no_log: true
   register: broker_removed_secrets
 
-# A missing file has no time that shows a restart to be due.
+# A restart is due when a file is newer than the broker's process. A removed file has no time, so this marker stands in for it.
+# The first of `broker_secret_files` is the file with the environment variables.
 - name: Note when the broker's variables were removed  # noqa: no-handler
   ansible.builtin.file:
     path: /run/lockgate-removed
@@ -128,6 +129,7 @@
         group: root
         mode: "0755"
 
+    # The path is quoted only if it contains a space, a quote or a backslash. Each % is doubled, because systemd would expand it.
     - name: Add the data folder to the service's writable paths
       ansible.builtin.copy:
         content: |
@@ -138,6 +140,7 @@
         group: root
         mode: "0644"
 
+# Of the secrets, only the first one counts: the broker reads its environment variables only at its start.
 - name: Note whether the settings change
   ansible.builtin.set_fact:
     broker_settings_change: "{{ [broker_config, broker_secrets.results[0], broker_removed_secrets.results[0]] | select('changed') | list | length > 0 }}"

@@ -22,7 +22,7 @@
 
 - name: Look at the package before it is installed
   vars:
-    # In check mode, the package has not been copied.
+    # In check mode, the package has not been copied above, so the check needs a temporary copy.
     broker_needs_copy: "{{ ansible_check_mode and broker_copied is changed }}"
     broker_checked_package: >-
       {{ ('/var/cache/' ~ ('lockgate-check-' if broker_needs_copy else '') ~ broker_package | basename) if broker_package else '' }}
@@ -43,7 +43,8 @@
       ansible.builtin.import_tasks: versions.yml
       when: broker_package is truthy or broker_package_version is truthy
 
-    # A new machine may lack what the program needs, such as CA certificates. A repository's program is not here yet.
+    # In two cases the check has to wait until after the installation. A new machine may lack what the program needs, such as
+    # CA certificates. And a program from a repository is not on the machine yet.
     - name: Note whether the change is checked before the installation
       ansible.builtin.set_fact:
         broker_was_checked: "{{ broker_package is truthy and (broker_old_program.stat.exists or ansible_check_mode) }}"
@@ -78,10 +79,11 @@
   lockgate.cluster.apt_lists:
     packages:
       - "{{ ('/var/cache/' ~ (broker_package | basename)) if broker_package else broker_apt_name }}"
-    # In check mode, the next task does not look for new versions.
+    # In check mode, the next task does not download the lists, so an upgrade would not see new versions.
     force: "{{ ansible_check_mode and broker_is_upgrade }}"
   register: broker_lists
   when: &debian
+    # The status 0 means that the program was installed without a package. A skipped check has no status.
     - broker_unpackaged.rc | default(1) != 0
     - ansible_facts.os_family == "Debian"
     - not ansible_check_mode or not broker_package
@@ -115,7 +117,7 @@
     - ansible_facts.os_family == "RedHat"
     - not ansible_check_mode or not broker_package
 
-# Ansible's modules for packages compare only versions.
+# Ansible's modules for packages compare only versions, so they would skip another build.
 - name: Install another build of the same version  # noqa: command-instead-of-shell
   ansible.builtin.shell:
     cmd: "{{ lookup('ansible.builtin.file', 'install_package.sh') }}"
@@ -127,6 +129,7 @@
     - broker_is_other_build
     - not ansible_check_mode
 
+# The three lines of `broker_versions` are the installed version, the wanted version, and how the two compare.
 - name: Show the package that would be installed
   ansible.builtin.debug:
     msg: >-

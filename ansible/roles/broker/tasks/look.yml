@@ -14,6 +14,7 @@
 - name: Find this broker in the status
   ansible.builtin.set_fact:
     broker_count: "{{ broker_answer.brokers | default([]) | length }}"
+    # The id is -1 if the status does not list this broker, as when it is stopped.
     broker_id: "{{ broker_own.id | default(-1) }}"
     broker_leads: "{{ broker_own.id is defined and broker_own.id == broker_answer.controller }}"
     broker_is_awaited: >-

@@ -27,7 +27,7 @@
   ansible.builtin.include_tasks: settled.yml
   when: not ansible_check_mode
 
-# Only this address, because the run may lack variables with which monitoring was set up.
+# Only this address is replaced, not the whole configuration, because this run may lack variables with which monitoring was set up.
 - name: Give Prometheus the broker's new address
   when:
     - broker_old_metrics | length > 0

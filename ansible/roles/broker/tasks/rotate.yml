@@ -8,7 +8,7 @@
 - name: Get the state of the broker's service
   ansible.builtin.import_tasks: service.yml
 
-# Once per cluster, on its first reachable broker in this run.
+# This runs once per cluster, on the cluster's first reachable broker in this run.
 - name: Run the steps of the CA rotation
   ansible.builtin.command: "{{ broker_lockgate }} cluster rotate-ca {{ item }}"
   loop: "{{ broker_steps | select('in', broker_chosen_steps) }}"

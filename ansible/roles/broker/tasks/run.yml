@@ -13,7 +13,7 @@
 - name: Start the broker and wait for it
   when: broker_program.stat.exists or not ansible_check_mode
   block:
-    # Without waiting, because a broker in a cluster becomes ready only after the others have started.
+    # The task does not wait, because a broker in a cluster becomes ready only after the others have started.
     - name: Start the broker
       ansible.builtin.systemd_service:
         name: lockgate
@@ -26,7 +26,7 @@
       ansible.builtin.import_tasks: ready.yml
       when: not ansible_check_mode
 
-    # Last, so that a broker counts as new until it has been ready.
+    # The service is enabled last, so that a broker counts as new until it has been ready.
     - name: Start the broker at boot
       ansible.builtin.systemd_service:
         name: lockgate

@@ -1,7 +1,7 @@
 ---
 - name: Give the workers access to the cluster
   delegate_to: "{{ connect_broker }}"
-  # Workers of one run would create the same topics at once.
+  # The workers take turns, because they would otherwise create the same topics at the same time.
   throttle: 1
   block:
     - name: Create the user
@@ -9,7 +9,7 @@
         name: "{{ connect_user }}"
         password: "{{ connect_password }}"
 
-    # So that the workers need no right to create topics.
+    # The role creates these topics, so that the workers need no right to create topics.
     - name: Create the workers' topics
       lockgate.cluster.topic:
         name: "{{ connect_group }}-{{ item }}"
@@ -32,6 +32,7 @@
         resource_name: "{{ connect_group }}"
         operations: [Read]
 
+    # Each item is a list of a name prefix, a resource type and an operation.
     - name: Allow the connectors' topics and groups
       lockgate.cluster.acl:
         principal: User:{{ connect_user }}

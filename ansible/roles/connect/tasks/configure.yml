@@ -26,7 +26,7 @@
     group: lockgate-connect
     mode: "0640"
   loop: [worker.properties, logins.properties, status.json]
-  # They contain passwords.
+  # These files contain passwords.
   diff: false
 
 - name: Write the files without secrets
@@ -47,7 +47,7 @@
     mode: "0644"
   loop: [lockgate-connect.service, lockgate-connect-status.service]
 
-# Not a handler, which an interrupted run would forget.
+# Checksums decide about a restart, because a handler would be forgotten if the run were interrupted.
 - name: Check whether the worker has been healthy with these files
   ansible.builtin.command: sha256sum --check --status /var/cache/lockgate-connect.started
   register: connect_started

@@ -8,7 +8,7 @@
     packages: &packages "{{ ['default-jre-headless', 'openssl'] + (['unzip'] if connect_archives | selectattr('file', 'search', '[.]zip$') | list else []) }}"
   register: connect_lists
 
-# The JRE's package fails without it, on images that leave out manual pages.
+# Some images leave out manual pages, but the JRE's package fails to install without this folder.
 - name: Create the folder for manual pages
   ansible.builtin.file:
     path: /usr/share/man/man1

@@ -81,7 +81,7 @@
     mode: "0600"
   when: hardening_sshd.stat.exists
 
-# Always, because an earlier run may have been interrupted after it wrote the file.
+# This task always runs, because an earlier run may have been interrupted after it wrote the file.
 - name: Load the firewall rules
   ansible.builtin.command: nft --file {{ hardening_rules }}
   changed_when: false

@@ -23,7 +23,7 @@
   changed_when: false
   check_mode: false
 
-# Before they are masked, because systemd does not run the stop command of a masked unit.
+# The firewalls are stopped before they are masked, because systemd does not run the stop command of a masked unit.
 - name: Stop other firewalls
   ansible.builtin.systemd_service:
     name: "{{ item.item }}"

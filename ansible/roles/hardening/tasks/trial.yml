@@ -1,5 +1,5 @@
 ---
-# Open connections survive any of these settings, so only a new one shows that they lock no one out.
+# Open connections survive any of these settings, so only a new connection shows that the settings lock no one out.
 - name: Apply the settings until a timer reverts them
   lockgate.cluster.hardening_trial:
     state: started

@@ -11,7 +11,7 @@
     systemd-run --quiet --pipe --wait --collect --property EnvironmentFile=-/etc/lockgate/environment /usr/bin/lockgate
     --cluster {{ item.url | quote }} cluster ca
   delegate_to: "{{ item.host }}"
-  # Sorted, so that the file does not depend on which brokers run.
+  # The clusters are sorted, so that the file does not depend on which brokers run.
   loop: "{{ monitoring_asked | sort(attribute='cluster') }}"
   loop_control:
     label: "{{ item.cluster }}"
@@ -28,7 +28,7 @@
       ansible.builtin.slurp:
         src: /etc/prometheus/lockgate-ca.pem
       register: monitoring_trusted
-      # The first run has none.
+      # In the first run, the file does not exist yet.
       failed_when: false
 
     - name: Warn about clusters without a reachable machine

@@ -49,7 +49,8 @@
     validate: promtool check rules %s
   tags: [install]
 
-# Debian and Ubuntu always have one. Facts are missing for hosts that are not part of this run.
+# Machines with Debian or Ubuntu always have a node exporter, so only the others are checked. A host that is not part of this run
+# has no facts, so it is checked too.
 - name: Check whether the other machines have a node exporter
   ansible.builtin.stat:
     path: /usr/bin/prometheus-node-exporter
@@ -138,8 +139,8 @@
       grafana-server: [/etc/grafana/provisioning, /etc/systemd/system/grafana-server.service.d]
   tags: [install]
 
-# Always, because an earlier run may have been interrupted after it wrote the files. Reloading also removes targets with old
-# labels, which a restarted Prometheus would still report as alive.
+# This task always runs, because an earlier run may have been interrupted after it wrote the files. Reloading also removes targets
+# with old labels, which a restarted Prometheus would still report as alive.
 - name: Reload the configurations
   ansible.builtin.systemd_service:
     name: "{{ item }}"

@@ -1,48 +1,83 @@
 // Opens records in their list, continues long searches, follows a live tail, and shows local times.
 {
-  const TAIL_MS = 1000;
+  const POLL_MS = 1000;
   const RETRY_MS = 5000;
-  const TAIL_ROWS = 500;
+  // Rows beyond this number are removed, unless they are open.
+  const MAX_ROWS = 500;
+  // A search continues by itself until it has found this many records.
   const PAGE_ROWS = 50;
+  const MINUTE_MS = 60000;
+  // toISOString writes later years in another format.
+  const LAST_YEAR = 9999;
+
   const list = document.getElementById("record-list");
   const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-  const isLocal = () => document.querySelector("select.zone")?.value === "local" || (!list && storedZone() === "local");
 
-  // Browsers may refuse access to localStorage.
-  const storedZone = (zone) => {
+  const storedZone = () => {
     try {
-      if (zone) localStorage.setItem("zone", zone);
       return localStorage.getItem("zone");
     } catch {
+      // Browsers may refuse access to localStorage.
       return null;
     }
+  };
+
+  const storeZone = (zone) => {
+    try {
+      localStorage.setItem("zone", zone);
+    } catch {
+      // Without localStorage, the choice applies to this page only.
+    }
+  };
+
+  // Only a list has a menu for the time zone. The page of a single record uses the stored choice.
+  const isLocal = () => {
+    const zone = list ? document.querySelector("select.zone")?.value : storedZone();
+    return zone === "local";
   };
 
   const showTimes = () => {
     const local = isLocal();
     for (const cell of document.querySelectorAll("[data-ms]")) {
+      // toISOString always writes UTC, so a local time is shifted by its offset first, and the final "Z" is cut off.
       const ms = Number(cell.dataset.ms);
-      const shifted = new Date(ms - (local ? new Date(ms).getTimezoneOffset() * 60000 : 0));
-      if (ms >= 0 && shifted.getUTCFullYear() <= 9999) cell.textContent = shifted.toISOString().slice(0, -1).replace("T", " ");
+      const offsetMs = local ? new Date(ms).getTimezoneOffset() * MINUTE_MS : 0;
+      const shifted = new Date(ms - offsetMs);
+      if (ms >= 0 && shifted.getUTCFullYear() <= LAST_YEAR) cell.textContent = shifted.toISOString().slice(0, -1).replace("T", " ");
     }
     for (const label of document.querySelectorAll("span.zone")) label.textContent = local ? "local" : "UTC";
   };
 
-  // The fragment behind a link or a form.
-  const load = async (control) => {
-    const isForm = control instanceof HTMLFormElement;
-    const body = isForm ? new URLSearchParams([...new FormData(control), ["fragment", "1"]]) : undefined;
-    const response = await fetch(isForm ? control.action : `${control.href}&fragment=1`, { method: isForm ? "POST" : "GET", body });
-    const page = new DOMParser().parseFromString(await response.text(), "text/html");
-    if (response.ok) return page.body.firstElementChild;
-    throw new Error(response.status === 401 ? "Log in again." : (page.querySelector("[role=alert]")?.textContent ?? `Status ${response.status}`));
+  const requestFragment = (linkOrForm) => {
+    if (linkOrForm instanceof HTMLFormElement) {
+      const body = new URLSearchParams([...new FormData(linkOrForm), ["fragment", "1"]]);
+      return fetch(linkOrForm.action, { method: "POST", body });
+    }
+    return fetch(`${linkOrForm.href}&fragment=1`, { method: "GET" });
   };
 
-  const open = async ({ target }) => {
-    const link = target.matches(".record[open]") && target.querySelector(".record-body > a");
+  // Loads what a link or a form leads to, as a fragment without the rest of its page.
+  const loadFragment = async (linkOrForm) => {
+    const response = await requestFragment(linkOrForm);
+    const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    if (response.ok) return page.body.firstElementChild;
+
+    if (response.status === 401) throw new Error("Log in again.");
+    throw new Error(page.querySelector("[role=alert]")?.textContent ?? `Status ${response.status}`);
+  };
+
+  const openRecord = async ({ target }) => {
+    if (!target.matches(".record[open]")) return;
+    // The body holds a link until the record has been loaded.
+    const link = target.querySelector(".record-body > a");
     if (!link) return;
+
     const body = link.parentElement;
-    await load(link).then((record) => body.replaceChildren(record), (error) => body.replaceChildren(link, ` ${error.message}`));
+    try {
+      body.replaceChildren(await loadFragment(link));
+    } catch (error) {
+      body.replaceChildren(link, ` ${error.message}`);
+    }
     showTimes();
   };
 
@@ -50,11 +85,12 @@
     const select = Object.assign(document.createElement("select"), { className: "zone", ariaLabel: "Time zone" });
     select.append(new Option("UTC", "UTC"), new Option("local", "local", false, storedZone() === "local"));
     select.addEventListener("change", () => {
-      storedZone(select.value);
+      storeZone(select.value);
       showTimes();
     });
     list.querySelector(".zone").replaceWith(select);
-    // The broker takes a time without a zone as UTC.
+
+    // The broker takes a time without a zone as UTC, so a local time is converted before the search is sent.
     document.querySelector(".record-search").addEventListener("formdata", ({ formData }) => {
       const [, date, time] = formData.get("at").trim().match(/^(\d{4}-\d\d-\d\d)(?:[ T]([\d:.]+))?$/) ?? [];
       const at = new Date(`${date}T${time ?? "00:00"}`);
@@ -62,30 +98,49 @@
     });
   };
 
-  const add = (fresh, isTail) => {
+  const isTail = () => "tail" in list.dataset;
+  const continues = () => "continues" in list.dataset;
+
+  const addRecords = (fresh) => {
     const rows = list.querySelector(".record-rows");
-    rows[isTail ? "prepend" : "append"](...fresh.querySelectorAll(".record"));
-    for (const old of [...rows.children].slice(TAIL_ROWS)) if (!old.open) old.remove();
-    if (rows.children.length) fresh.querySelector(".record-none")?.remove();
+    const records = fresh.querySelectorAll(".record");
+    if (isTail()) rows.prepend(...records);
+    else rows.append(...records);
+
+    for (const old of [...rows.children].slice(MAX_ROWS)) {
+      if (!old.open) old.remove();
+    }
+
+    if (rows.children.length > 0) fresh.querySelector(".record-none")?.remove();
     for (const part of [".record-notes", ".record-status", ".record-next"]) {
-      const [shown, next] = [list.querySelector(part), fresh.querySelector(part)];
+      const shown = list.querySelector(part);
+      const next = fresh.querySelector(part);
       if (!shown.isEqualNode(next)) shown.replaceChildren(...next.childNodes);
     }
-    list.toggleAttribute("data-continues", "continues" in fresh.dataset && (isTail || rows.children.length < PAGE_ROWS));
+
+    const wantsMore = isTail() || rows.children.length < PAGE_ROWS;
+    list.toggleAttribute("data-continues", "continues" in fresh.dataset && wantsMore);
     showTimes();
   };
 
   const follow = async () => {
-    const isTail = "tail" in list.dataset;
+    let isPaused = false;
     const pause = Object.assign(document.createElement("button"), { textContent: "Pause" });
-    const isPaused = () => pause.textContent !== "Pause";
-    pause.addEventListener("click", () => (pause.textContent = isPaused() ? "Pause" : "Resume"));
+    pause.addEventListener("click", () => {
+      isPaused = !isPaused;
+      pause.textContent = isPaused ? "Resume" : "Pause";
+    });
     list.querySelector(".record-state").append(pause);
-    while (isTail || "continues" in list.dataset) {
-      if (isPaused() || (isTail && document.hidden) || !("continues" in list.dataset)) await sleep(TAIL_MS);
-      if (isPaused() || (isTail && document.hidden)) continue;
+
+    // A tail also rests while its tab is hidden, whereas a search goes on.
+    const isResting = () => isPaused || (isTail() && document.hidden);
+    while (isTail() || continues()) {
+      // While the broker has more records to read, the next request follows at once.
+      if (isResting() || !continues()) await sleep(POLL_MS);
+      if (isResting()) continue;
+
       try {
-        add(await load(list.querySelector(".record-next :is(a, form)")), isTail);
+        addRecords(await loadFragment(list.querySelector(".record-next :is(a, form)")));
       } catch (error) {
         list.querySelector(".record-status").textContent = `Not up to date: ${error.message}`;
         await sleep(RETRY_MS);
@@ -96,8 +151,8 @@
 
   if (list) {
     offerZones();
-    list.addEventListener("toggle", open, true);
-    if ("tail" in list.dataset || "continues" in list.dataset) follow();
+    list.addEventListener("toggle", openRecord, true);
+    if (isTail() || continues()) follow();
   }
   if (list || document.querySelector(".record-detail")) showTimes();
 }
