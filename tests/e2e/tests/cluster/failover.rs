@@ -146,6 +146,9 @@ fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
         if round < 2 {
             continue;
         }
+
+        // A record without an acknowledgement is not sent again, so a hand-over of its shard would lose it.
+        cluster.settled()?;
         let kcat = cluster.kcat(&cluster.bootstrap())?;
         let lines = tempfile::NamedTempFile::new()?;
         std::fs::write(&lines, "one\ntwo\nthree\nfour\n")?;
