@@ -51,9 +51,9 @@ impl ClassicGroup {
         let (reply, receiver) = oneshot::channel();
         if let Err(code) = self.check_join(&join, room) {
             if code == ResponseError::GroupMaxSizeReached {
-                // An existing member that exceeds a limit loses its place.
-                self.remove(&join.member);
+                // An existing member that exceeds a limit loses its place, and the others take over its partitions.
                 self.pending_join.remove(&join.member);
+                self.remove_and_rebalance(&join.member, now);
             }
             refuse(reply, code, &join.member);
             return receiver;

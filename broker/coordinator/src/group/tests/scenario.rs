@@ -10,7 +10,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
 use crate::group::classic::ClassicGroup;
-use crate::group::limits::{MAX_OFFSET_BYTES_PER_GROUP, MAX_OFFSETS_PER_GROUP, OFFSET_BYTES};
+use crate::group::limits::{MAX_GROUP_BYTES, MAX_OFFSET_BYTES_PER_GROUP, MAX_OFFSETS_PER_GROUP, OFFSET_BYTES};
 use crate::group::member::{
     GroupProtocol, JoinRequest, JoinResponse, JoinResult, MemberIdentity, SyncRequest, SyncResult,
 };
@@ -408,6 +408,20 @@ fn full_group_refuses_members() {
     let joined = fixture.stable(2);
     assert_eq!(refused(fixture.join(member(""))).0, ResponseError::GroupMaxSizeReached);
     assert_eq!(fixture.heartbeat(&joined[0].member, 1), Ok(()));
+}
+
+#[test]
+fn others_rebalance_when_a_member_rejoins_with_too_much_metadata() {
+    let mut fixture = ClassicGroupFixture::new();
+    let joined = fixture.stable(2);
+
+    let mut oversized = member(&joined[1].member);
+    oversized.protocols[0].metadata = Bytes::from(vec![0; MAX_GROUP_BYTES]);
+    assert_eq!(refused(fixture.join(oversized)).0, ResponseError::GroupMaxSizeReached);
+
+    assert_eq!(fixture.heartbeat(&joined[0].member, 1), Err(ResponseError::RebalanceInProgress));
+    let rejoined = answered(fixture.join(member(&joined[0].member)));
+    assert_eq!((rejoined.generation, rejoined.members.len()), (2, 1));
 }
 
 /// A stable group with two static members. The first one is the leader.
