@@ -4,6 +4,7 @@
 //! acknowledgements. The first record that fails stops the sending.
 
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueEnum};
@@ -311,12 +312,14 @@ impl LineSender<'_> {
         let args = self.args;
         let format = args.line_format();
         let mut warnings = LineWarnings::default();
+        // One listener serves all lines, so that it also notices a signal that comes while the producer's queue is full.
+        let mut interrupt = pin!(tokio::signal::ctrl_c());
 
         for line_number in 1.. {
             let next_line = tokio::select! {
                 line = lines.recv() => line,
                 () = self.delivery_failed.notified() => return Ok(SendEnd::DeliveryFailed),
-                _ = tokio::signal::ctrl_c() => return Err(CliError::Interrupted),
+                _ = &mut interrupt => return Err(CliError::Interrupted),
             };
             let Some(read_result) = next_line else { break };
             let line = read_result?;

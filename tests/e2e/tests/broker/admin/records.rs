@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,7 @@ use lockgate_harness::requests::{
 };
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check, tls_config};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Fixture, PASSWORD};
 
@@ -273,5 +275,33 @@ fn produce_reports_exactly_the_lines_that_the_topic_lacks() -> Result<()> {
             "{report}"
         );
     }
+    Ok(())
+}
+
+#[test]
+fn produce_notices_ctrl_c_while_its_queue_is_full() -> Result<()> {
+    let broker = Broker::start(&Options::default())?;
+    Operator::of(&broker)?.topic("endless", 1, &[])?;
+    let mut command = as_admin(&broker, &["produce", "endless"])?;
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+
+    let mut stdin = child.stdin.take().context("piped")?;
+    let (line_written, written_lines) = mpsc::channel();
+    thread::spawn(move || {
+        let line = "x".repeat(4096) + "\n";
+        while stdin.write_all(line.as_bytes()).is_ok() && line_written.send(()).is_ok() {}
+    });
+    until(RECORD_TIMEOUT, "a record is appended", || {
+        broker.metrics().ok()?.contains("lockgate_topic_produced_bytes_total{topic=\"endless\"}").then_some(())
+    })?;
+
+    // Without acknowledgements the queue fills, and the command stops reading.
+    broker.pause()?;
+    while written_lines.recv_timeout(Duration::from_secs(1)).is_ok() {}
+    kill_process(Pid::from_child(&child), Signal::INT)?;
+    broker.resume()?;
+
+    let output = end(child)?;
+    ensure!(output.status.code() == Some(130), "{output:?}");
     Ok(())
 }
