@@ -1,5 +1,5 @@
 locals {
-  # New machines also install updates at their first start, and questions of packages cannot be answered.
+  # apt waits for its lock, because a new machine installs updates at its first start. It asks no questions, since nobody can answer.
   apt = "sudo DEBIAN_FRONTEND=noninteractive apt-get --yes -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold"
 }
 
@@ -21,24 +21,25 @@ build {
     environment_vars = ["ARCHITECTURE=${local.architecture}"]
   }
 
-  # In AWS the machine's security group does this. In a network of yours, other rules may allow more.
+  # Restricts SSH on the build machine itself, because the rules of an existing network may allow more than access_cidrs. In AWS, the
+  # machine's security group restricts it.
   provisioner "shell" {
     only             = ["azure-arm.lockgate", "googlecompute.lockgate"]
     script           = "${path.root}/restrict-ssh"
     environment_vars = ["NETWORKS=${join(" ", var.access_cidrs)}"]
   }
 
-  # Installs security updates. Cloud images come without package lists.
+  # Installs security updates. The package lists are fetched first, because cloud images come without them.
   provisioner "shell" {
     only = ["amazon-ebs.lockgate", "azure-arm.lockgate", "googlecompute.lockgate"]
     inline = [
-      "cloud-init status --wait || [ $? = 2 ]", # with warnings
+      "cloud-init status --wait || [ $? = 2 ]", # 2 means that it finished with warnings
       "for _ in $(seq 60); do ${local.apt} update && break; sleep 5; done",
       "${local.apt} upgrade",
     ]
   }
 
-  # For shells without SSH. It does nothing on machines whose role does not allow them.
+  # Installs the SSM agent, which offers shells without SSH. The agent does nothing on machines whose role does not allow such shells.
   provisioner "shell" {
     only             = ["amazon-ebs.lockgate"]
     script           = "${path.root}/ssm-agent"
@@ -56,7 +57,7 @@ build {
     ]
   }
 
-  # The same steps as on existing machines, except for the broker's configuration.
+  # Runs the same steps as on existing machines, except for the broker's configuration.
   provisioner "ansible" {
     playbook_file = "${path.root}/image.yml"
     groups        = var.monitoring ? ["lockgate_brokers", "lockgate_monitoring"] : ["lockgate_brokers"]
@@ -68,7 +69,7 @@ build {
     use_proxy        = false
   }
 
-  # One connection for both steps, since no login is possible after the first one.
+  # Both scripts share one connection, because nobody can log in once `clean` has run.
   provisioner "shell" {
     scripts         = ["${path.root}/clean", "${path.root}/check"]
     execute_command = "sudo {{ .Path }}"

@@ -1,28 +1,39 @@
+# The machines on which the image is built: one for each cloud, one in qemu, and an existing machine. build.pkr.hcl has the steps.
+
 locals {
-  version = split("_", basename(var.package))[1]
-  # As in the names of packages: amd64 or arm64.
+  # The package's file name is lockgate_VERSION_ARCHITECTURE.deb, where the architecture is amd64 or arm64.
+  version      = split("_", basename(var.package))[1]
   architecture = trimsuffix(split("_", basename(var.package))[2], ".deb")
   arm          = local.architecture == "arm64"
-  family       = "${var.monitoring ? "lockgate-monitoring" : "lockgate"}${local.arm ? "-arm64" : ""}"
-  # The image has the same name in each cloud. Google allows no dots.
-  name = "${local.family}-${replace(local.version, ".", "-")}-${formatdate("YYYYMMDDhhmm", timestamp())}"
+
+  # The image has the same name in each cloud. The name has no dots, because Google does not allow them.
+  family = "${var.monitoring ? "lockgate-monitoring" : "lockgate"}${local.arm ? "-arm64" : ""}"
+  name   = "${local.family}-${replace(local.version, ".", "-")}-${formatdate("YYYYMMDDhhmm", timestamp())}"
   tags = {
     Name          = local.name
     Version       = local.version
     PackageSHA256 = var.package_sha256
   }
 
-  # The build machine has only a private address, so Packer's public one does not matter.
+  # If the build machine in AWS has only a private address, Packer connects from a private range and not from its public address.
   aws_private    = var.aws_subnet_id != "" && !var.public_ip
   private_ranges = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"]
 
-  # An id of Azure has 9 parts for a managed image, and more in a gallery.
-  base      = split("/", var.base_image)
-  by_filter = var.base_image == ""
+  # Without base_image, a filter selects the newest base image.
+  base_by_filter = var.base_image == ""
 
-  azure_subnet  = split("/", var.azure_subnet_id)
-  azure_gallery = split("/", var.azure_gallery_image_id)
-  # Those of the public cloud: https://learn.microsoft.com/azure/reliability/regions-list
+  # Azure's ids are paths. After the split, [2] is the subscription, [4] the resource group, [8] the resource, and [10] its child.
+  # The id of a managed image has 9 parts, and that of an image in a gallery has more.
+  base_image_parts    = split("/", var.base_image)
+  azure_subnet_parts  = split("/", var.azure_subnet_id)
+  azure_gallery_parts = split("/", var.azure_gallery_image_id)
+
+  azure_base_is_managed    = length(split("/", var.base_image)) == 9
+  azure_base_is_in_gallery = length(split("/", var.base_image)) > 9
+  azure_has_subnet         = var.azure_subnet_id != ""
+  azure_has_gallery        = var.azure_gallery_image_id != ""
+
+  # This list covers Azure's public cloud: https://learn.microsoft.com/azure/reliability/regions-list
   azure_regions_without_zones = [
     "australiacentral", "australiacentral2", "australiasoutheast", "brazilsoutheast", "canadaeast", "francesouth", "germanynorth",
     "koreasouth", "northcentralus", "norwaywest", "southafricawest", "southindia", "swedensouth", "switzerlandwest", "uaecentral",
@@ -47,7 +58,7 @@ source "amazon-ebs" "lockgate" {
   source_ami = var.base_image
 
   dynamic "source_ami_filter" {
-    for_each = local.by_filter ? [1] : []
+    for_each = local.base_by_filter ? [1] : []
     content {
       owners      = [lookup(var.base_filter, "owner", "136693071363")] # Debian
       most_recent = true
@@ -62,6 +73,7 @@ source "amazon-ebs" "lockgate" {
   subnet_id                   = var.aws_subnet_id
   associate_public_ip_address = var.aws_subnet_id == "" ? null : var.public_ip
 
+  # Without access_cidrs, SSH is allowed from the private ranges if the machine is private, and otherwise from Packer's public address.
   temporary_security_group_source_cidrs     = length(var.access_cidrs) == 0 && local.aws_private ? local.private_ranges : var.access_cidrs
   temporary_security_group_source_public_ip = length(var.access_cidrs) == 0 && !local.aws_private
 
@@ -78,22 +90,22 @@ source "azure-arm" "lockgate" {
   use_azure_cli_auth = true
   vm_size            = var.azure_machine_type != "" ? var.azure_machine_type : local.arm ? "Standard_D2ps_v5" : "Standard_D2as_v5"
   os_type            = "Linux"
-  image_publisher    = local.by_filter ? lookup(var.base_filter, "publisher", "Debian") : null
-  image_offer        = local.by_filter ? lookup(var.base_filter, "offer", "debian-13") : null
-  image_sku          = local.by_filter ? lookup(var.base_filter, "sku", local.arm ? "13-arm64" : "13-gen2") : null
+  image_publisher    = local.base_by_filter ? lookup(var.base_filter, "publisher", "Debian") : null
+  image_offer        = local.base_by_filter ? lookup(var.base_filter, "offer", "debian-13") : null
+  image_sku          = local.base_by_filter ? lookup(var.base_filter, "sku", local.arm ? "13-arm64" : "13-gen2") : null
   azure_tags         = local.tags
 
-  custom_managed_image_resource_group_name = length(local.base) == 9 ? local.base[4] : null
-  custom_managed_image_name                = length(local.base) == 9 ? local.base[8] : null
+  custom_managed_image_resource_group_name = local.azure_base_is_managed ? local.base_image_parts[4] : null
+  custom_managed_image_name                = local.azure_base_is_managed ? local.base_image_parts[8] : null
 
   dynamic "shared_image_gallery" {
-    for_each = length(local.base) > 9 ? [1] : []
+    for_each = local.azure_base_is_in_gallery ? [1] : []
     content {
-      subscription   = local.base[2]
-      resource_group = local.base[4]
-      gallery_name   = local.base[8]
-      image_name     = local.base[10]
-      image_version  = try(local.base[12], null)
+      subscription   = local.base_image_parts[2]
+      resource_group = local.base_image_parts[4]
+      gallery_name   = local.base_image_parts[8]
+      image_name     = local.base_image_parts[10]
+      image_version  = try(local.base_image_parts[12], null)
     }
   }
 
@@ -101,29 +113,29 @@ source "azure-arm" "lockgate" {
   secure_boot_enabled = var.azure_trusted_launch
   vtpm_enabled        = var.azure_trusted_launch
 
-  # An existing group has a location.
+  # An existing resource group determines the location.
   location                  = var.azure_build_resource_group == "" ? var.azure_location : null
   build_resource_group_name = var.azure_build_resource_group
 
-  virtual_network_resource_group_name    = var.azure_subnet_id == "" ? null : local.azure_subnet[4]
-  virtual_network_name                   = var.azure_subnet_id == "" ? null : local.azure_subnet[8]
-  virtual_network_subnet_name            = var.azure_subnet_id == "" ? null : local.azure_subnet[10]
-  private_virtual_network_with_public_ip = var.azure_subnet_id != "" && var.public_ip
-  # In an existing network, its own security group decides.
-  allowed_inbound_ip_addresses = var.azure_subnet_id == "" ? var.access_cidrs : null
+  virtual_network_resource_group_name    = local.azure_has_subnet ? local.azure_subnet_parts[4] : null
+  virtual_network_name                   = local.azure_has_subnet ? local.azure_subnet_parts[8] : null
+  virtual_network_subnet_name            = local.azure_has_subnet ? local.azure_subnet_parts[10] : null
+  private_virtual_network_with_public_ip = local.azure_has_subnet && var.public_ip
+  # In an existing subnet, the subnet's own security group decides who may connect.
+  allowed_inbound_ip_addresses = local.azure_has_subnet ? null : var.access_cidrs
 
-  # Azure has no managed images for Arm.
-  managed_image_name                = local.arm || var.azure_gallery_image_id != "" ? null : local.name
-  managed_image_resource_group_name = local.arm || var.azure_gallery_image_id != "" ? null : var.azure_resource_group
+  # The result is a managed image unless it goes into a gallery. Azure has no managed images for Arm.
+  managed_image_name                = local.arm || local.azure_has_gallery ? null : local.name
+  managed_image_resource_group_name = local.arm || local.azure_has_gallery ? null : var.azure_resource_group
   managed_image_zone_resilient      = local.azure_zone_redundant
 
   dynamic "shared_image_gallery_destination" {
-    for_each = var.azure_gallery_image_id == "" ? [] : [local.azure_gallery]
+    for_each = local.azure_has_gallery ? [1] : []
     content {
-      subscription         = shared_image_gallery_destination.value[2]
-      resource_group       = shared_image_gallery_destination.value[4]
-      gallery_name         = shared_image_gallery_destination.value[8]
-      image_name           = shared_image_gallery_destination.value[10]
+      subscription         = local.azure_gallery_parts[2]
+      resource_group       = local.azure_gallery_parts[4]
+      gallery_name         = local.azure_gallery_parts[8]
+      image_name           = local.azure_gallery_parts[10]
       image_version        = formatdate("YYYY.M.Dhhmm", timestamp())
       storage_account_type = local.azure_zone_redundant ? "Standard_ZRS" : "Standard_LRS"
     }
@@ -138,15 +150,15 @@ source "googlecompute" "lockgate" {
   image_description = "Lockgate ${local.version}, package ${var.package_sha256}"
   image_labels      = { version = replace(local.version, ".", "-") }
   ssh_username      = coalesce(var.base_user, "ubuntu")
-  # Google's Debian images do not read user data.
-  source_image            = local.by_filter ? null : basename(var.base_image)
-  source_image_family     = local.by_filter ? lookup(var.base_filter, "family", "ubuntu-2404-lts-${local.architecture}") : null
-  source_image_project_id = [local.by_filter ? lookup(var.base_filter, "project", "ubuntu-os-cloud") : local.base[1]]
+  # The default base image is Ubuntu, because Google's Debian images do not read user data.
+  source_image            = local.base_by_filter ? null : basename(var.base_image)
+  source_image_family     = local.base_by_filter ? lookup(var.base_filter, "family", "ubuntu-2404-lts-${local.architecture}") : null
+  source_image_project_id = [local.base_by_filter ? lookup(var.base_filter, "project", "ubuntu-os-cloud") : local.base_image_parts[1]]
 
   machine_type = local.google_machine_type
-  # Machines of the fourth generation, such as c4a, support no other disks than Hyperdisk.
+  # Machines of the fourth generation, such as c4a, support only Hyperdisk.
   disk_type = can(regex("^[a-z]+4", local.google_machine_type)) ? "hyperdisk-balanced" : "pd-standard"
-  # As large as the source image. Machines refuse disks that are smaller than their image.
+  # The disk is no larger than the base image, because machines cannot have a disk that is smaller than their image.
   disk_size = var.google_disk_gib
 
   subnetwork       = var.google_subnet_id

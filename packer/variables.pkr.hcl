@@ -41,6 +41,7 @@ variable "base_filter" {
   description = "Selects the newest base image, unless base_image is set."
   default     = {}
 
+  # keys() is sorted, so each string is the exact set of keys for one cloud. The empty string allows an empty filter.
   validation {
     condition     = contains(["", "name owner", "offer publisher sku", "family project"], join(" ", keys(var.base_filter)))
     error_message = "The base_filter needs owner and name (AWS), publisher, offer and sku (Azure), or project and family (Google)."
@@ -73,7 +74,7 @@ variable "aws_region" {
 
 variable "aws_subnet_id" {
   type        = string
-  description = "Id of the subnet for the build machine. By default one of the region's default VPC."
+  description = "Id of the subnet for the build machine. By default a subnet of the region's default VPC."
   default     = ""
 }
 
@@ -103,7 +104,7 @@ variable "azure_resource_group" {
 
 variable "azure_build_resource_group" {
   type        = string
-  description = "Existing resource group for the build machine, which then also determines its location. By default a temporary one."
+  description = "Existing resource group for the build machine, which then runs in the group's location. By default Packer creates a temporary group."
   default     = ""
 }
 
@@ -161,7 +162,7 @@ variable "google_zone" {
 
 variable "google_subnet_id" {
   type        = string
-  description = "Id of the subnet for the build machine, such as projects/acme/regions/europe-west1/subnetworks/private. By default that of the project's default network."
+  description = "Id of the subnet for the build machine, such as projects/acme/regions/europe-west1/subnetworks/private. By default the subnet of the project's default network."
   default     = ""
 }
 
@@ -179,13 +180,13 @@ variable "google_machine_type" {
 
 variable "google_disk_gib" {
   type        = number
-  description = "Size of the base image in Google Cloud."
+  description = "Size of the base image in Google Cloud, in GiB."
   default     = 10
 }
 
 variable "qemu_folder" {
   type        = string
-  description = "Folder with base.qcow2, a disk image of Debian 13 with cloud-init, and user-data and meta-data that allow a key of your SSH agent. The new image is written there."
+  description = "Folder with three files: base.qcow2, a disk image of Debian 13 with cloud-init, and user-data and meta-data, which allow logins with a key of your SSH agent. The new image is written to the same folder."
   default     = "qemu"
 }
 
@@ -202,6 +203,6 @@ variable "qemu_accelerator" {
 
 variable "machine" {
   type        = string
-  description = "Address of a disposable machine for the null source, which allows root logins with a key of your SSH agent."
+  description = "Address of a disposable machine for the null source. The machine must allow root logins with a key of your SSH agent."
   default     = "localhost"
 }

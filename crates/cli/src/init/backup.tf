@@ -7,7 +7,7 @@ variable "backup" {
 }
 
 variable "restore_number" {
-  description = "Raise it in terraform.tfvars for each restore, and keep it: it is part of the cluster's URL."
+  description = "Number of the restore. Raise it in terraform.tfvars for each restore, and keep the new value afterwards, because it is part of the cluster's URL."
   type        = number
   default     = 0
 }

@@ -4,7 +4,7 @@ resource "lockgate_rollout" "cluster" {
   version  = module.cluster.rollout.version
   brokers  = module.cluster.rollout.brokers
 
-  # While the module has deletion_protection, a plan that would delete the cluster fails, also if its block is removed or renamed.
+  # While the module has deletion_protection, a plan that would delete the cluster fails, even if the module's block is removed or renamed.
   protection = module.cluster.protection
 }
 
@@ -36,8 +36,8 @@ resource "lockgate_acl" "orders_groups" {
   operations    = ["Describe", "Read"]
 }
 
-# An alert fires if the group's oldest unread record is older than this, also when its service has crashed. Give each group one that fits
-# it, such as 26 hours for a nightly job.
+# An alert fires if the group's oldest unread record is older than alert.max.lag.ms, even if the group's service has crashed.
+# Give each group a limit that suits it, such as 26 hours for a nightly job.
 resource "lockgate_group_config" "orders" {
   group  = "orders"
   config = { "alert.max.lag.ms" = 15 * 60 * 1000 }

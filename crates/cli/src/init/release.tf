@@ -3,7 +3,8 @@ locals {
   release = jsondecode(file("${path.module}/lockgate-release.json"))
 }
 
-# Another package would replace every broker. Unlike a precondition, a validation also runs with -target.
+# The checksum is verified because a different package would replace every broker. The check is a validation, since a precondition
+# can be skipped with -target.
 variable "package" {
   description = "File name of the broker's package in this folder. It must have the checksum in lockgate-release.json."
   type        = string

@@ -4,6 +4,6 @@ output "user_data" {
 }
 
 output "max_age_seconds" {
-  description = "Threshold of the alarm."
+  description = "Age of the newest copied restore point, in seconds, above which the alarm should fire."
   value       = local.max_age_seconds
 }

@@ -1,15 +1,15 @@
 variable "cluster_url" {
-  description = "Source of the copies."
+  description = "URL of the cluster whose restore points are copied."
   type        = string
 }
 
 variable "backup_url" {
-  description = "Target of the copies."
+  description = "URL of the backup to which the restore points are copied."
   type        = string
 }
 
 variable "backup" {
-  description = "The schedule."
+  description = "How many restore points the backup keeps, whether its bucket is immutable, and the minutes between two copies."
   type        = object({ keep = number, immutable = optional(bool, false), interval_minutes = optional(number) })
 
   validation {
@@ -19,7 +19,7 @@ variable "backup" {
 }
 
 variable "settings" {
-  description = "Settings of the brokers."
+  description = "Settings of the brokers, from which the module reads the interval between restore points."
   type        = any
 
   validation {
@@ -29,18 +29,18 @@ variable "settings" {
 }
 
 variable "report" {
-  description = "Shell commands that report the age \"$1\" in seconds. \"$max_age\" is its limit."
+  description = "Shell commands that report the backup's age. They get the age in seconds as \"$1\", and the alarm's threshold as \"$max_age\"."
   type        = string
 }
 
 variable "before" {
-  description = "Shell commands that run first."
+  description = "Shell commands that run at the start of the copy script."
   type        = list(string)
   default     = []
 }
 
 variable "package" {
-  description = "Package to install, unless the image has the program."
+  description = "Lockgate's package, which the machine installs. Leave it null if the image already contains Lockgate."
   type        = object({ download = string, sha256 = string })
   default     = null
 }

@@ -1,9 +1,9 @@
 # User data that makes a machine part of a cluster. It is the same for all clouds and brokers: each broker
-# finds its own address and zone, so adding one does not change the others. It contains no secrets; these are in the bucket.
+# finds its own address and zone, so adding one does not change the others. It contains no secrets, which are in the bucket.
 
 locals {
-  registry = { "schema_registry.enabled" = true, "schema_registry.bind" = "0.0.0.0:8081" }
-  settings = merge(var.settings, var.schema_registry ? local.registry : null, local.login_settings, {
+  registry_settings = var.schema_registry ? { "schema_registry.enabled" = true, "schema_registry.bind" = "0.0.0.0:8081" } : null
+  fixed_settings = {
     "cluster.url"               = var.cluster_url
     "cluster.bind"              = "0.0.0.0:9094"
     "cluster.advertised"        = "auto"
@@ -11,27 +11,29 @@ locals {
     "cluster.zone"              = "auto"
     "http.bind"                 = "0.0.0.0:9644"
     "http.tls"                  = true
-  })
+  }
+  settings = merge(var.settings, local.registry_settings, local.kerberos_settings, local.fixed_settings)
 
-  # Strings, numbers and lists have the same format in JSON and TOML. Names of topic configs contain dots.
-  lines = [
+  # jsonencode() writes valid TOML for strings, numbers and lists. Names of topic configs contain dots, so they are put in quotes.
+  # hold_features is passed as an environment variable instead: see below.
+  setting_lines = [
     for key, value in local.settings :
     "${replace(key, "/^topic_defaults\\.(.*)$/", "topic_defaults.\"$1\"")} = ${jsonencode(value)}"
     if key != "hold_features"
   ]
 
   config = <<-EOT
-    ${join("\n", local.lines)}
+    ${join("\n", local.setting_lines)}
 
     [[listeners]]
     name = "clients"
     bind = "0.0.0.0:9093"
-    advertised = "auto"${local.logins}
+    advertised = "auto"${local.login_config}
   EOT
 
-  # All clouds show a machine's serial console. It gets the end of the log when the broker fails, and while it waits for its cluster.
+  # The end of the log is copied to the serial console, which all clouds show, when the broker fails and while it waits for its cluster.
   show_log = "{ journalctl --sync; journalctl --unit lockgate --lines 20 --output cat --no-pager; } >>/dev/console"
-  report = {
+  report_files = {
     "/etc/systemd/system/lockgate.service.d/report.conf" = templatefile("${path.module}/templates/report.conf.tftpl", {
       show_log = local.show_log
     })
@@ -41,9 +43,9 @@ locals {
     })
   }
 
-  # It is started, not enabled, so it runs once. The shell runs a file without "#!" itself.
+  # The start script runs only once, because its unit is started but not enabled. A script without "#!" is run by the shell.
   start_script_path = "/etc/lockgate/start-script"
-  start_script = var.start_script == null ? {} : {
+  start_script_files = var.start_script == null ? {} : {
     (local.start_script_path) = var.start_script
 
     "/etc/systemd/system/lockgate-start-script.service" = templatefile("${path.module}/templates/lockgate-start-script.service.tftpl", {
@@ -51,61 +53,76 @@ locals {
     })
   }
 
-  # Without waiting, because a broker is ready only when its cluster is. The script runs after the installation, so that it does not
-  # find the package manager locked.
-  start = concat(
+  # These commands do not wait, because a broker is ready only when its cluster is. They run after the package is installed, so that
+  # the start script does not find the package manager locked.
+  start_commands = concat(
     [["systemctl", "enable", "--now", "--no-block", "lockgate.service"]],
     var.start_script == null ? [] : [["systemctl", "start", "--no-block", "lockgate-start-script.service"]],
   )
 
-  # A broker does not start with an unknown setting, and Terraform does not know its release. So the machine asks the broker first.
-  zone_subnets = sort(distinct(concat(var.zone_subnets, try(tolist(var.settings["cluster.zone_subnets"]), []))))
-  zones = length(var.zone_subnets) == 0 ? {} : {
+  # The machine sets cluster.zone_subnets only if `lockgate check-config` accepts it. A broker does not start with an unknown setting,
+  # and Terraform does not know which release the machine runs.
+  zone_subnets_in_settings = try(tolist(var.settings["cluster.zone_subnets"]), [])
+  zone_subnets             = sort(distinct(concat(var.zone_subnets, local.zone_subnets_in_settings)))
+  zone_files = length(var.zone_subnets) == 0 ? {} : {
     "/etc/lockgate/zones" = "LOCKGATE_CLUSTER__ZONE_SUBNETS=${join(",", local.zone_subnets)}\n"
 
     "/etc/systemd/system/lockgate.service.d/zones.conf" = file("${path.module}/templates/zones.conf")
   }
 
-  # Release 0.3.0 refuses this key in its file and ignores the variable, so a rollback needs no other settings.
-  hold_features = { for key, value in var.settings : "LOCKGATE_HOLD_FEATURES" => tostring(value) if key == "hold_features" }
-  restored      = var.restored ? { LOCKGATE_CLUSTER__CREATE = "false" } : {}
+  # Release 0.3.0 refuses hold_features in its configuration file, but ignores the environment variable. Passing the setting as a
+  # variable lets a cluster roll back to that release without changing its settings.
+  has_hold_features         = contains(keys(var.settings), "hold_features")
+  hold_features_environment = local.has_hold_features ? { LOCKGATE_HOLD_FEATURES = tostring(var.settings["hold_features"]) } : {}
 
-  environment = merge(var.environment, local.hold_features, local.restored, var.http_proxy == null ? {} : {
+  restore_environment = var.restored ? { LOCKGATE_CLUSTER__CREATE = "false" } : {}
+  proxy_environment = var.http_proxy == null ? {} : {
     HTTPS_PROXY = var.http_proxy.url
     NO_PROXY    = join(",", concat(["localhost", "127.0.0.1", "169.254.169.254", "metadata.google.internal"], var.http_proxy.no_proxy))
-  })
+  }
 
-  units = merge(var.units, !var.power_off ? {} : {
-    "lockgate-health.service" = file("${path.module}/templates/lockgate-health.service")
-  })
+  environment = merge(var.environment, local.hold_features_environment, local.restore_environment, local.proxy_environment)
+  environment_files = length(local.environment) == 0 ? {} : {
+    "/etc/lockgate/environment" = join("", [for name, value in local.environment : "${name}=${value}\n"])
+  }
+
+  health_units = var.power_off ? { "lockgate-health.service" = file("${path.module}/templates/lockgate-health.service") } : {}
+  extra_units  = merge(var.units, local.health_units)
+  unit_files   = { for name, text in local.extra_units : "/etc/systemd/system/${name}" => text }
+
+  package_files = one(module.package[*].files) # null without a package
 
   files = merge(
     { "/etc/lockgate/lockgate.toml" = local.config },
-    local.report,
-    local.start_script,
-    one(module.package[*].files),
-    local.zones,
+    local.report_files,
+    local.start_script_files,
+    local.package_files,
+    local.zone_files,
     local.permit_files,
-    local.login_files,
+    local.client_ca_files,
     local.secret_files,
-    { for name, text in local.units : "/etc/systemd/system/${name}" => text },
-    length(local.environment) == 0 ? {} : {
-      "/etc/lockgate/environment" = join("", [for name, value in local.environment : "${name}=${value}\n"])
-    },
+    local.unit_files,
+    local.environment_files,
   )
 
-  # The firewall of a Packer image drops the ports of further listeners. Rules in its file outlast a reload and a reboot.
-  open_ports = [for listener in var.listeners : ["sh", "-c", templatefile("${path.module}/templates/open-port.sh.tftpl", {
-    port = listener.port
-  })] if var.own_image]
+  # Opens the ports of additional listeners in the firewall of a Packer image. The rules go into its file, to outlast reloads and reboots.
+  # Unlike `? :`, the filter keeps an empty list known during the plan when own_image is still unknown.
+  open_port_commands = [
+    for listener in var.listeners : ["sh", "-c", templatefile("${path.module}/templates/open-port.sh.tftpl", { port = listener.port })]
+    if var.own_image
+  ]
+
+  units_to_enable = concat(module.package[*].unit, keys(local.extra_units), local.secret_units)
 
   commands = concat(
-    local.open_ports,
-    var.package == null ? local.start : [],
-    [for unit in concat(module.package[*].unit, keys(local.units), local.secret_units) : ["systemctl", "enable", "--now", "--no-block", unit]],
+    local.open_port_commands,
+    # With a package, the installation runs the start commands when it has finished.
+    var.package == null ? local.start_commands : [],
+    [for unit in local.units_to_enable : ["systemctl", "enable", "--now", "--no-block", unit]],
   )
 
-  # Brokers report it, so that a rollout can tell new machines from old ones. Releases without the setting ignore the variable.
+  # Brokers report the revision, so that a rollout can tell new machines from old ones. Releases without this setting ignore the
+  # environment variable.
   revision = substr(sha256(jsonencode([local.files, local.commands, var.machine])), 0, 12)
   revision_file = {
     "/etc/systemd/system/lockgate.service.d/revision.conf" = "[Service]\nEnvironment=LOCKGATE_REVISION=${local.revision}\n"
@@ -120,11 +137,21 @@ locals {
   }
   user_data = "#cloud-config\n${yamlencode(local.cloud_init)}"
 
-  # Base64 counts bytes instead of characters. What fits stays uncompressed, because a change replaces the machines.
-  fits      = length(base64encode(local.user_data)) / 4 * 3 <= var.limit.bytes
-  base64    = local.fits || !var.limit.gzip ? base64encode(local.user_data) : base64gzip(local.user_data)
-  own_text  = yamlencode({ files = [merge(local.start_script, local.login_files)] })
-  too_large = "The machines' user data exceeds the cloud's limit of ${var.limit.bytes} bytes. Shorten start_script and let it download the rest, or put fewer certificates into client_ca_pem."
+  # length() counts characters, so sizes in bytes are calculated from base64, which has four characters for three bytes.
+  user_data_bytes = length(base64encode(local.user_data)) / 4 * 3
+
+  # User data that fits stays uncompressed, because compressing it would replace the machines of existing clusters.
+  fits_uncompressed = local.user_data_bytes <= var.limit.bytes
+  user_data_base64  = local.fits_uncompressed || !var.limit.gzip ? base64encode(local.user_data) : base64gzip(local.user_data)
+  final_bytes       = length(local.user_data_base64) / 4 * 3
+
+  # The whole user data is unknown during the first plan, but the caller's start script and client CAs can already be measured.
+  # reserved_bytes leaves room for the rest.
+  caller_files_yaml  = yamlencode({ files = [merge(local.start_script_files, local.client_ca_files)] })
+  caller_files_bytes = length(var.limit.gzip ? base64gzip(local.caller_files_yaml) : base64encode(local.caller_files_yaml)) / 4 * 3
+  reserved_bytes     = var.limit.gzip ? 4608 : 16384
+
+  too_large_message = "The machines' user data exceeds the cloud's limit of ${var.limit.bytes} bytes. Shorten start_script and let it download the rest, or put fewer certificates into client_ca_pem."
 }
 
 module "package" {
@@ -132,5 +159,5 @@ module "package" {
   count  = var.package == null ? 0 : 1
 
   package = var.package
-  after   = [for command in local.start : join(" ", command)]
+  after   = [for command in local.start_commands : join(" ", command)]
 }

@@ -7,21 +7,21 @@ output "user_data" {
   description = "User data for cloud-init."
   value       = local.user_data
 
-  # The rest of the user data is unknown during the first plan, so room is left for it.
+  # This estimate can fail during the first plan, when the exact size below is still unknown.
   precondition {
-    condition     = length(var.limit.gzip ? base64gzip(local.own_text) : base64encode(local.own_text)) / 4 * 3 <= var.limit.bytes - (var.limit.gzip ? 4608 : 16384)
-    error_message = local.too_large
+    condition     = local.caller_files_bytes <= var.limit.bytes - local.reserved_bytes
+    error_message = local.too_large_message
   }
 
   precondition {
-    condition     = length(local.base64) / 4 * 3 <= var.limit.bytes
-    error_message = local.too_large
+    condition     = local.final_bytes <= var.limit.bytes
+    error_message = local.too_large_message
   }
 }
 
 output "base64" {
   description = "The user data in base64, compressed if it would not fit otherwise."
-  value       = local.base64
+  value       = local.user_data_base64
 }
 
 output "revision" {

@@ -1,5 +1,6 @@
-# Brokers may create a cluster only while the bucket has a permit with the stamp in their user data. The first broker that is ready
-# removes the stamp. If Terraform replaces a lost permit, the new one has another stamp, while the state keeps the first.
+# Brokers may create a cluster only while the bucket holds a permit whose stamp matches the stamp in their user data. The first broker
+# that is ready removes the stamp from the permit. If Terraform replaces a lost permit, the new permit gets another stamp. The user
+# data keeps the first stamp, so the new permit does not let brokers create a cluster again.
 
 resource "terraform_data" "first_stamp" {
   count = var.permit == null ? 0 : 1

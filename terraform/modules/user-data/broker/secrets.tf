@@ -3,10 +3,11 @@
 
 locals {
   secrets_folder = "/run/lockgate-secrets"
-  secret_units   = length(var.secrets) == 0 ? [] : ["lockgate-secrets.timer"]
   read_secrets   = "/usr/bin/python3 /etc/lockgate/read_secrets.py /etc/lockgate/secrets.json ${local.secrets_folder}"
 
-  secret_files = length(var.secrets) == 0 ? {} : {
+  has_secrets  = length(var.secrets) > 0
+  secret_units = local.has_secrets ? ["lockgate-secrets.timer"] : []
+  secret_files = !local.has_secrets ? {} : {
     "/etc/lockgate/read_secrets.py" = file("${path.module}/read_secrets.py")
     "/etc/lockgate/secrets.json"    = jsonencode({ command = var.secret_command, secrets = var.secrets })
 

@@ -19,6 +19,7 @@ variable "settings" {
   type        = any
   default     = {}
 
+  # tostring() accepts strings, numbers and booleans, and tolist() accepts lists.
   validation {
     condition = alltrue([
       for key, value in var.settings :
@@ -50,6 +51,8 @@ variable "settings" {
     error_message = "settings must not contain kerberos.keytab and mirror_credentials. Set the variables keytab_secret and mirror_credentials."
   }
 
+  # Unless all three of jwks, issuer and audiences are set, some oauthbearer settings are refused: all of them if there are issuers,
+  # and otherwise jwks and console_client_id.
   validation {
     condition = length(setintersection(keys(var.settings), ["oauthbearer.jwks", "oauthbearer.issuer", "oauthbearer.audiences"])) == 3 || !anytrue([
       for key in keys(var.settings) : can(regex(length(var.issuers) > 0 ? "^oauthbearer\\." : "^oauthbearer\\.(jwks|console_client_id)$", key))
@@ -74,10 +77,12 @@ variable "issuers" {
   type        = any
   default     = []
 
+  # concat() fails unless the value is a list, and try() turns any such error into a refusal. can() tests whether a key is present.
   validation {
     condition = try(alltrue([
       for issuer in concat(var.issuers, []) :
-      length(setsubtract(keys(issuer), local.known_issuer_settings)) + length(setsubtract(["issuer", "audiences", "required_claims"], keys(issuer))) == 0 &&
+      length(setsubtract(keys(issuer), local.known_issuer_settings)) == 0 &&
+      length(setsubtract(["issuer", "audiences", "required_claims"], keys(issuer))) == 0 &&
       (can(issuer.prefix) || can(issuer.principal_mapping_rules))
     ]), false)
     error_message = "issuers must be a list of objects with issuer, audiences, required_claims and prefix. They may have: ${join(", ", local.known_issuer_settings)}."
@@ -85,21 +90,24 @@ variable "issuers" {
 }
 
 variable "mirror_credentials" {
-  description = "Logins at the sources of mirrors by name, as the sections [mirror_credentials.NAME] in docs/configuration.md."
+  description = "Credentials with which mirrors log in to their source clusters, by name, as the sections [mirror_credentials.NAME] in docs/configuration.md."
   type        = any
   default     = {}
 
+  # merge() fails on a list, and try() turns any such error into a refusal. Each credential needs at least one bootstrap server.
   validation {
     condition = try(alltrue([
       for name, credential in merge(var.mirror_credentials, {}) :
-      can(regex("^[a-z0-9_-]+$", name)) && can(credential.bootstrap_servers[0]) && length(setsubtract(keys(credential), local.known_credential_settings)) == 0
+      can(regex("^[a-z0-9_-]+$", name)) &&
+      can(credential.bootstrap_servers[0]) &&
+      length(setsubtract(keys(credential), local.known_credential_settings)) == 0
     ]), false)
     error_message = "mirror_credentials must map names of a-z, 0-9, - and _ to objects with a list of bootstrap_servers. They may have: ${join(", ", local.known_credential_settings)}."
   }
 }
 
 variable "listeners" {
-  description = "Listeners through which clients reach all brokers at one address, by name. With `client_ca_pem`, certificates are the login."
+  description = "Listeners through which clients reach all brokers at one address, by name. On a listener with `client_ca_pem`, clients log in with certificates."
   type = map(object({
     port                    = number
     domain                  = string
@@ -125,14 +133,15 @@ variable "listeners" {
 
   validation {
     condition = alltrue([
-      for listener in var.listeners : listener.client_ca_pem != null && contains(keys(var.secrets), listener.client_crl_secret) if listener.client_crl_secret != null
+      for listener in var.listeners : listener.client_ca_pem != null && contains(keys(var.secrets), listener.client_crl_secret)
+      if listener.client_crl_secret != null
     ])
     error_message = "client_crl_secret must be a key of secrets, and needs client_ca_pem."
   }
 }
 
 variable "secrets" {
-  description = "Secrets in the cloud's store, by the names of their files in /run/lockgate-secrets. Each is the argument of `secret_command`."
+  description = "Secrets in the cloud's store, by the names of their files in /run/lockgate-secrets. Each value is passed to `secret_command` to read that secret."
   type        = map(string)
   default     = {}
 
@@ -141,6 +150,7 @@ variable "secrets" {
     error_message = "The keys of secrets must be file names of letters, digits, dots, hyphens and underscores."
   }
 
+  # Searches the JSON text of three variables, to find paths of secrets at any depth.
   validation {
     condition = length(setsubtract(
       flatten(regexall("/run/lockgate-secrets/([A-Za-z0-9._-]+)", jsonencode([var.settings, var.issuers, var.mirror_credentials]))), keys(var.secrets)
@@ -156,7 +166,7 @@ variable "secret_command" {
 }
 
 variable "keytab_secret" {
-  description = "Key of `secrets` with the Kerberos keytab of `listeners`."
+  description = "Key in `secrets` of the Kerberos keytab that `listeners` use."
   type        = string
   default     = null
 
@@ -172,7 +182,7 @@ variable "keytab_secret" {
 }
 
 variable "certificate_secret" {
-  description = "Key of `secrets` with the certificate chain and private key of `listeners`."
+  description = "Key in `secrets` of the certificate chain and private key that `listeners` use."
   type        = string
   default     = null
 
@@ -194,13 +204,13 @@ variable "http_proxy" {
 }
 
 variable "zone_subnets" {
-  description = "Entries for cluster.zone_subnets, each as CIDR=zone, in addition to those in `settings`. Releases without this setting start without them."
+  description = "Entries for cluster.zone_subnets, each as CIDR=zone, in addition to those in `settings`. Releases that do not know this setting start without these entries."
   type        = list(string)
   default     = []
 }
 
 variable "package" {
-  description = "Package that the machine installs on first boot: a shell command that downloads it to the file \"$1\", its SHA-256 checksum, and its file name. Without it, the image must contain the broker."
+  description = "Package that the machine installs on first boot: a shell command that downloads it to the file \"$1\", its SHA-256 checksum, and its file name. Without a package, the image must contain the broker."
   type        = object({ download = string, sha256 = string, file = optional(string) })
   default     = null
 }
@@ -222,6 +232,7 @@ variable "start_script" {
   type        = string
   default     = null
 
+  # length() counts characters, so the size in bytes is calculated from base64 without its padding.
   validation {
     condition     = var.start_script == null ? true : floor(length(replace(base64encode(var.start_script), "=", "")) * 3 / 4) <= 8192
     error_message = "start_script must not have more than 8,192 bytes, because it is part of the machines' user data. Let it download the rest."
@@ -229,13 +240,13 @@ variable "start_script" {
 }
 
 variable "machine" {
-  description = "What else makes a new machine differ from an old one, such as image and type. It is part of the revision."
+  description = "Properties of the machine outside the user data, such as its image and type. Changing them changes the revision."
   type        = any
   default     = null
 }
 
 variable "permit" {
-  description = "Permit to create the cluster: the stamp in its metadata, its content, and a curl command for its URL. By default brokers need none."
+  description = "Permit to create the cluster: the stamp in its metadata, its content, and a curl command for its URL. By default brokers need no permit."
   type        = object({ stamp = string, content = string, request = string })
   default     = null
 }
@@ -247,19 +258,19 @@ variable "restored" {
 }
 
 variable "own_image" {
-  description = "Whether the image may be one of Packer, with its firewall."
+  description = "Whether the image may have been built with Packer. Such an image has a firewall, in which the ports of `listeners` are opened."
   type        = bool
   default     = false
 }
 
 variable "limit" {
-  description = "The cloud's limit for user data, and whether it may be compressed. By default those of AWS."
+  description = "The cloud's size limit for user data, and whether the user data may be compressed. The defaults are those of AWS."
   type        = object({ bytes = number, gzip = optional(bool, false) })
   default     = { bytes = 16384, gzip = true }
 }
 
 variable "power_off" {
-  description = "Whether an unhealthy machine shuts down."
+  description = "Whether the machine shuts itself down when its broker stays unhealthy."
   type        = bool
   default     = false
 }

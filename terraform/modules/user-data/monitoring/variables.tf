@@ -25,7 +25,7 @@ variable "receiver" {
 }
 
 variable "secret" {
-  description = "Secret for the receiver: its URL in the cloud's store and the URL of the machine's access tokens for it, or a shell command that prints the answer of AWS's GetSecretValue. The machine stores it in /etc/prometheus/receiver.secret."
+  description = "Where the machine reads the receiver's secret. Set either `url` (the secret in the cloud's store) and `token_url` (where the machine gets access tokens), or `command` (a shell command that prints the answer of AWS's GetSecretValue). The machine stores the secret in /etc/prometheus/receiver.secret."
   type        = object({ url = optional(string), token_url = optional(string), command = optional(string) })
   default     = null
 }
@@ -37,7 +37,7 @@ variable "environment" {
 }
 
 variable "package" {
-  description = "Lockgate's Debian package for a stock image: a shell command that downloads it to the file \"$1\", and its SHA-256 checksum. Without it, the machine needs the monitoring image."
+  description = "Lockgate's Debian package for a stock image: a shell command that downloads it to the file \"$1\", and its SHA-256 checksum. Without a package, the machine needs the monitoring image."
   type        = object({ download = string, sha256 = string })
   default     = null
 }
@@ -49,7 +49,7 @@ variable "node_exporters" {
 }
 
 variable "share_dashboards" {
-  description = "Whether Grafana on a stock image listens on all addresses instead of loopback. It has no login, so the cloud's firewall has to restrict port 3000."
+  description = "Whether Grafana on a stock image listens on all addresses instead of loopback. Grafana has no login, so the cloud's firewall has to restrict port 3000."
   type        = bool
   default     = false
 }

@@ -1,7 +1,7 @@
 # The part of the user data that installs Lockgate's package from the cluster's bucket.
 
 locals {
-  name = "lockgate-install.service"
+  unit_name = "lockgate-install.service"
 
   script = templatefile("${path.module}/templates/install.sh.tftpl", {
     before   = join("\n", var.before)
@@ -10,6 +10,6 @@ locals {
     after    = join("\n", var.after)
   })
 
-  # A unit of its own, because it is repeated until the package is installed, also after a restart of the machine.
-  unit = file("${path.module}/templates/lockgate-install.service")
+  # The installation has its own systemd unit, so that it is retried until it succeeds, even after a reboot.
+  unit_text = file("${path.module}/templates/lockgate-install.service")
 }

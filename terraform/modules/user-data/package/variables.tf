@@ -10,7 +10,7 @@ variable "before" {
 }
 
 variable "after" {
-  description = "Shell commands that run after the package is installed. Exit status 64 ends the attempts."
+  description = "Shell commands that run after the package is installed. If they exit with status 64, the installation is not retried."
   type        = list(string)
   default     = []
 }

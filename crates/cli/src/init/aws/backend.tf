@@ -12,7 +12,7 @@
 #   }
 # }
 {%- else -%}
-# Stores Terraform's state in an existing bucket, so that several people can work with this configuration. Both of these are needed:
+# Stores Terraform's state in an existing bucket, so that several people can work with this configuration. Pass the bucket and its region:
 #
 #   terraform init -backend-config=bucket=my-terraform-states -backend-config=region=eu-central-1
 #

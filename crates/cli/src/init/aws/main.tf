@@ -18,7 +18,7 @@ module "cluster" {
 
   auto_scaling_endpoint = var.auto_scaling_endpoint
 
-  # For clients outside of the network, such as Terraform on a laptop.
+  # The jump host lets in clients from outside the network, such as Terraform on a laptop.
   jump_host = !local.jump_host ? null : {
     ssh_keys     = concat([file("${path.module}/ssh_key.pub")], var.ssh_keys)
     cidrs        = local.access_cidrs

@@ -1,7 +1,8 @@
 # What the variable `monitoring` turns on. The monitoring machine installs its programs from the internet, which the subnets of
-# network.tf reach. In an existing network, the first subnet needs a route there.
+# network.tf can reach. In an existing network, the first subnet needs a route to the internet.
 
 locals {
+  # There is no monitoring machine if var.monitoring is null or its `machine` is false.
   monitoring = !try(var.monitoring.machine, false) ? null : {
     image        = var.monitoring.image
     stock_image  = var.monitoring.image == null
@@ -11,13 +12,13 @@ locals {
   }
 }
 
-# Not encrypted, because CloudWatch cannot use the default key of SNS. Alarms contain no records and no secrets.
+# The topic is not encrypted, because CloudWatch cannot use the default key of SNS. Alarms contain no records and no secrets.
 resource "aws_sns_topic" "alarms" {
   count = var.monitoring == null ? 0 : 1
   name  = "{{ name }}-alarms"
 }
 
-# AWS sends a link to the address, and delivers nothing until it has been opened.
+# AWS sends a link to the address, and delivers nothing until that link has been opened.
 resource "aws_sns_topic_subscription" "email" {
   count = var.monitoring == null ? 0 : 1
 

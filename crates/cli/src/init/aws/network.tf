@@ -16,6 +16,7 @@ locals {
     client_cidrs    = concat(module.network[*].cidr, var.client_cidrs)
   }
 
+  # By default there is a jump host only if this file creates the network.
   jump_host    = var.jump_host == null ? var.network_id == null : var.jump_host
   access_cidrs = var.access_cidrs == null ? [for caller in data.http.caller : "${chomp(caller.response_body)}/32"] : var.access_cidrs
 }

@@ -40,7 +40,7 @@ variable "subnet_ids" {
 }
 
 variable "route_table_ids" {
-  description = "Ids of these subnets' route tables, to which a gateway endpoint for S3 is added. Leave it empty if they have one."
+  description = "Ids of these subnets' route tables, to which a gateway endpoint for S3 is added. Leave it empty if they already have such an endpoint."
   type        = list(string)
   default     = []
 }
@@ -58,7 +58,7 @@ variable "client_cidrs" {
 }
 
 variable "jump_host" {
-  description = "Whether there is a jump host for clients outside of the network. By default only the folder's own network has one: in an existing VPC, the first subnet has to be public."
+  description = "Whether there is a jump host for clients outside of the network. By default there is one only if network.tf creates the network. In an existing VPC, a jump host needs the first subnet to be public."
   type        = bool
   default     = null
 }
@@ -86,6 +86,7 @@ variable "monitoring" {
     error_message = "monitoring.email must be an address such as ops@example.com."
   }
 
+  # try() lets the check pass if var.monitoring is null.
   validation {
     condition     = var.image == null || try(!var.monitoring.machine || var.monitoring.image != null, true)
     error_message = "With image, there is no package that the monitoring machine could install. Set monitoring.image to an image built with Packer, or monitoring.machine to false."

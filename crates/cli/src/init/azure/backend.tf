@@ -11,8 +11,8 @@
 #   }
 # }
 {%- else -%}
-# Stores Terraform's state in an existing storage account, so that several people can work with this configuration. Both of these are
-# needed:
+# Stores Terraform's state in an existing storage account, so that several people can work with this configuration. Pass the account
+# and its container:
 #
 #   terraform init -backend-config=storage_account_name=myterraformstates -backend-config=container_name=states
 #

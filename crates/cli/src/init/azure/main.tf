@@ -1,10 +1,10 @@
 locals {
-  # New subscriptions cannot use the older small sizes, and managed images do not support the disks of the newest.
+  # New subscriptions cannot use the older small sizes, and managed images do not support the disks of the newest sizes.
   default_machine_type = var.image == null ? "{% if size %}{{ size.machine_type }}{% elif arm %}Standard_D2ps_v6{% else %}Standard_F1als_v7{% endif %}" : "Standard_D2{% if arm %}p{% else %}a{% endif %}s_v5"
 }
 
 # The machines, the load balancer, and the bucket for all data. modules/azure/README.md lists all variables.
-# To rename this block, add a `moved` block: see "Deletion protection" there.
+# To rename this block, add a `moved` block: see "Deletion protection" in that README.
 module "cluster" {
   source = "./modules/azure"
 
@@ -22,7 +22,7 @@ module "cluster" {
   zones          = terraform_data.zones.output
   client_cidrs   = local.network.client_cidrs
 
-  # For clients outside of the network, such as Terraform on a laptop.
+  # The jump host lets in clients from outside the network, such as Terraform on a laptop.
   jump_host = !local.jump_host ? null : {
     ssh_keys     = concat([file("${path.module}/ssh_key.pub")], var.ssh_keys)
     cidrs        = local.access_cidrs
@@ -49,7 +49,7 @@ module "cluster" {
 
 data "azurerm_client_config" "this" {}
 
-# Applies and restores of colleagues do not change this.
+# Remembers the identity that created the cluster. It stays the same when a colleague applies or restores.
 resource "terraform_data" "creator" {
   input = data.azurerm_client_config.this.object_id
 
@@ -68,7 +68,7 @@ resource "azurerm_role_assignment" "operator" {
 }
 
 resource "azurerm_role_assignment" "operators" {
-  # Azure refuses a second assignment to the identity that has created the cluster.
+  # The cluster's creator is left out, because it already has the role and Azure refuses a second assignment.
   for_each = setsubtract([for id in var.operators : lower(id)], [azurerm_role_assignment.operator.principal_id])
 
   scope                = module.cluster.policies.operator.scope
@@ -78,7 +78,8 @@ resource "azurerm_role_assignment" "operators" {
   principal_id         = each.key
 }
 
-# Deleting topics, users and ACLs needs the operator's role, so it is revoked after them.
+# The lockgate provider gets the cluster's URL through this resource, so that a destroy revokes the operator's role only after it has
+# deleted topics, users and ACLs. Deleting them needs that role.
 resource "terraform_data" "cluster_url" {
   input      = module.cluster.cluster_url
   depends_on = [azurerm_role_assignment.operator, azurerm_role_assignment.operators, azurerm_network_security_rule.subnet]

@@ -14,13 +14,14 @@ resource "azurerm_monitor_action_group" "this" {
 }
 
 locals {
+  # There is no monitoring machine if var.monitoring is null or its `machine` is false.
   monitoring = !try(var.monitoring.machine, false) ? null : {
     image        = var.monitoring.image
     stock_image  = var.monitoring.image == null
     machine_type = coalesce(var.monitoring.machine_type, var.monitoring.image == null ? "{% if arm %}Standard_D2pls_v6{% else %}Standard_F1als_v7{% endif %}" : "Standard_D2as_v5")
     receiver     = var.monitoring.receiver
     secret       = var.monitoring.secret == null ? null : { resource_versionless_id = var.monitoring.secret }
-    # For packages and receivers. An existing network needs its own way to the internet, such as a NAT gateway.
+    # The machine needs the internet to install packages and send alerts. An existing network must provide that, such as by a NAT gateway.
     public_address = var.network_id == null
   }
 }

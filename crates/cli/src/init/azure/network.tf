@@ -19,8 +19,9 @@ resource "azurerm_virtual_network" "this" {
   location            = local.resource_group.location
   address_space       = ["10.40.0.0/16"]
 
-  # Without internet access: brokers reach the bucket through a private endpoint. A service endpoint would be free, but open all storage
-  # accounts to them. Declared here, a subnet has its security group from the start, as the policy of landing zones demands.
+  # The subnet has no internet access, and brokers reach the bucket through a private endpoint. A service endpoint would be free, but
+  # would let them reach all storage accounts. The subnet is declared inline so that it has its security group from the start, as the
+  # policy of landing zones demands.
   subnet {
     name                            = "brokers"
     address_prefixes                = [local.subnet_cidr]
@@ -42,7 +43,8 @@ resource "azurerm_network_security_group" "subnet" {
   location            = local.resource_group.location
 }
 
-# Ports of the jump host and of `public_access`. The machines' own security groups restrict the sources.
+# Opens the ports of the jump host (22, only if there is one) and of `public_access` (9096) in the subnet. Each key is a rule's priority.
+# The machines' own security groups restrict the sources.
 resource "azurerm_network_security_rule" "subnet" {
   for_each = var.network_id != null ? {} : merge(
     { for index, cidr in local.access_cidrs : 200 + index => { port = 22, from = cidr } if local.jump_host },
@@ -66,7 +68,7 @@ data "azurerm_location" "this" {
   location = var.resource_group == null ? var.region : data.azurerm_resource_group.this[0].location
 }
 
-# The zones of the region when the cluster is created. Later ones do not change it.
+# Remembers the zones that the region had when the cluster was created, so that zones added later do not change the cluster.
 resource "terraform_data" "zones" {
   input = sort(data.azurerm_location.this.zone_mappings[*].logical_zone)
 
@@ -88,6 +90,7 @@ locals {
     client_cidrs = concat(var.network_id == null ? [local.subnet_cidr] : [], var.client_cidrs)
   }
 
+  # By default there is a jump host only if this file creates the network.
   jump_host    = var.jump_host == null ? var.network_id == null : var.jump_host
   access_cidrs = var.access_cidrs == null ? [for caller in data.http.caller : "${chomp(caller.response_body)}/32"] : var.access_cidrs
 }

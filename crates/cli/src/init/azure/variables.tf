@@ -67,13 +67,13 @@ variable "client_cidrs" {
 }
 
 variable "jump_host" {
-  description = "Whether there is a jump host for clients outside of the network. By default only the folder's own network has one."
+  description = "Whether there is a jump host for clients outside of the network. By default there is one only if network.tf creates the network."
   type        = bool
   default     = null
 }
 
 variable "access_cidrs" {
-  description = "Networks from which the jump host and the bucket accept connections: [\"203.0.113.0/24\"]. By default it is the public address of the machine that runs Terraform. After a change of that address, run `terraform apply -refresh=false` once, which opens both again."
+  description = "Networks from which the jump host and the bucket accept connections: [\"203.0.113.0/24\"]. By default it is the public address of the machine that runs Terraform. After a change of that address, run `terraform apply -refresh=false` once, which lets the new address reach the jump host and the bucket."
   type        = list(string)
   default     = null
 }
@@ -106,6 +106,7 @@ variable "monitoring" {
     error_message = "email must be an address such as ops@example.com. It receives Azure's alarms."
   }
 
+  # The next two checks apply only if there is a monitoring machine. try() covers a null var.monitoring or receiver.
   validation {
     condition     = !try(var.monitoring.machine, false) || try(length(keys(var.monitoring.receiver)) > 0, false)
     error_message = "Alertmanager cannot notify Azure's action groups. Set receiver, such as { webhook_configs = [{ url = \"https://...\" }] }, or machine = false for Azure's alarms only."

@@ -12,8 +12,8 @@ terraform {
       version = "~> 3.0"
     }
     lockgate = {
-      # From terraform.d/ in this folder, and never from a registry: this host cannot exist. If `terraform init` tries to reach it, see
-      # "Work with others" in README.md.
+      # The provider comes from terraform.d/ in this folder, never from a registry: the host in its address cannot exist. If
+      # `terraform init` tries to reach that host, see "Work with others" in README.md.
       source = "{{ provider }}"
     }
   }
@@ -27,8 +27,8 @@ provider "azurerm" {
   # The storage account accepts no keys, only identities.
   storage_use_azuread = true
 
-  # Services of Azure that a new subscription does not have yet. If you may not add them, an administrator has to, and this list has to
-  # be empty.
+  # Registers the Azure services that a new subscription does not have yet. If you may not register them, ask an administrator to do
+  # so, and empty the list.
   resource_provider_registrations = "none"
   resource_providers_to_register  = ["Microsoft.Compute", "Microsoft.Insights", "Microsoft.ManagedIdentity", "Microsoft.Network", "Microsoft.Storage"]
 
@@ -40,13 +40,13 @@ provider "azurerm" {
   }
 }
 
-# The provider waits until the cluster is ready, which the same apply may create.
+# The provider waits until the cluster is ready, so one apply can create both the cluster and its topics.
 provider "lockgate" {
   cluster = terraform_data.cluster_url.output
   ssh     = !local.jump_host ? null : { host = module.cluster.ssh_host, private_key_file = local.ssh_key }
 }
 
-# Without this file, the provider uses LOCKGATE_SSH_PRIVATE_KEY, the SSH agent or ~/.ssh.
+# If this folder has no file named ssh_key, the provider uses LOCKGATE_SSH_PRIVATE_KEY, the SSH agent or ~/.ssh.
 locals {
   ssh_key = fileexists("${path.module}/ssh_key") ? "${path.module}/ssh_key" : null
 }

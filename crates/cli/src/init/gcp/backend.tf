@@ -1,6 +1,6 @@
 {% if region -%}
-# Terraform's state is stored in this folder. To work on it with several people, store it in an existing bucket instead: add this
-# with your bucket's name, and run `terraform init -migrate-state`.
+# Terraform's state is stored in this folder. To work on it with several people, store it in an existing bucket instead: remove the #
+# below, set your bucket's name, and run `terraform init -migrate-state`.
 #
 # terraform {
 #   backend "gcs" {

@@ -13,7 +13,7 @@ module "cluster" {
   machine_type = var.machine_type
   start_script = var.start_script
 
-  # For clients outside of the network, such as Terraform on a laptop.
+  # The jump host lets in clients from outside the network, such as Terraform on a laptop.
   jump_host = local.jump_host ? {
     ssh_keys     = concat([file("${path.module}/ssh_key.pub")], var.ssh_keys)
     cidrs        = var.access_cidrs == null ? ["${trimspace(data.http.address[0].response_body)}/32"] : var.access_cidrs
@@ -39,7 +39,8 @@ data "google_client_openid_userinfo" "this" {
   count = var.bucket_admins == null ? 1 : 0
 }
 
-# An editor would lose the bucket during the first apply. Applies of colleagues do not change this.
+# Remembers who ran the first apply, as the default for bucket_admins. Otherwise an editor of the project would lose access to the
+# bucket during that apply. The value stays the same when a colleague applies.
 resource "terraform_data" "creator" {
   count = var.bucket_admins == null ? 1 : 0
   input = [
@@ -66,13 +67,14 @@ resource "google_storage_bucket_iam_member" "operator" {
     expression = module.cluster.policies.operator.condition.expression
   }
 
-  # Another condition replaces the binding while Terraform needs it.
+  # A changed condition replaces the binding. The new binding is created first, because Terraform needs the role during the apply.
   lifecycle {
     create_before_destroy = true
   }
 }
 
-# Deleting topics, users and ACLs needs the operator's role, so it is revoked after them.
+# The lockgate provider gets the cluster's URL through this resource, so that a destroy revokes the operator's role only after it has
+# deleted topics, users and ACLs. Deleting them needs that role.
 resource "terraform_data" "cluster_url" {
   input      = module.cluster.cluster_url
   depends_on = [google_storage_bucket_iam_member.operator]

@@ -8,7 +8,7 @@ resource "google_compute_network" "this" {
   auto_create_subnetworks = false
 }
 
-# It is in all zones of the region.
+# A subnet spans all zones of its region.
 resource "google_compute_subnetwork" "this" {
   count = var.subnet_id == null ? 1 : 0
 
@@ -31,7 +31,8 @@ resource "google_compute_subnetwork" "this" {
 locals {
   jump_host = coalesce(var.jump_host, var.subnet_id == null)
 
-  # The monitoring machine installs packages and sends alerts, and a start script may install an agent.
+  # NAT gives internet access to the monitoring machine, which installs packages and sends alerts, and to a start script, which may
+  # install an agent.
   has_nat = var.subnet_id == null && (local.has_monitoring_machine || var.start_script != null)
 }
 

@@ -53,6 +53,7 @@ variable "monitoring" {
     error_message = "email must be an address such as ops@example.com."
   }
 
+  # The next two checks apply only if there is a monitoring machine. try() covers a null var.monitoring or receiver.
   validation {
     condition     = try(!var.monitoring.machine, true) || try(length(keys(var.monitoring.receiver)) > 0, false)
     error_message = "Set receiver in the format of Alertmanager's configuration, which cannot use Google's notification channels. Or set machine = false for Google's alarms only."
@@ -88,7 +89,7 @@ variable "client_cidrs" {
 }
 
 variable "jump_host" {
-  description = "Whether to create a small machine through which Terraform and `lockgate` reach the brokers from other networks. By default only in the network that this configuration creates."
+  description = "Whether to create a small machine through which Terraform and `lockgate` reach the brokers from other networks. By default there is one only in the network that this configuration creates."
   type        = bool
   default     = null
 }

@@ -9,10 +9,11 @@
     # For a day, `lockgate topic restore` brings a deleted topic back.
     "topic_deletion_grace_ms" = 86400000
 
-    # A job between its runs raises no alert. Neither does a crashed service, unless its group has alert.max.lag.ms: see kafka.tf.
+    # Groups without members, such as a job between its runs, raise no alert. Neither does a crashed service, unless its group has
+    # alert.max.lag.ms: see kafka.tf.
     "groups.alert_without_members" = false
 
-    # A restore point every hour and before each rollout, kept for two days: see `lockgate backup --help`.
+    # A restore point is taken every hour and before each rollout, and is kept for two days: see `lockgate backup --help`.
     "cluster.backup_interval_ms"  = 3600000
     "cluster.backup_retention_ms" = 172800000
 {%- if size %}
