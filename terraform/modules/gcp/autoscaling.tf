@@ -1,18 +1,27 @@
 # Optional scaling by CPU use. Brokers are added as the load needs them, and removed one at a time.
 
 locals {
-  min_brokers = var.autoscaling == null ? var.broker_count : var.autoscaling.min
-  max_brokers = var.autoscaling == null ? var.broker_count : var.autoscaling.max
+  has_autoscaling = var.autoscaling != null
+  runs_autoscaler = local.has_autoscaling && !var.restoring
 
-  # With cluster.journal_wait_ms, each topic can choose the journal.
-  has_journal = contains(["journal", "auto"], try(var.settings["cluster.acknowledge"], "")) || can(var.settings["cluster.journal_wait_ms"])
+  min_brokers = local.has_autoscaling ? var.autoscaling.min : var.broker_count
+  max_brokers = local.has_autoscaling ? var.autoscaling.max : var.broker_count
 
-  # Without balancing, the controller adds no shards for new brokers.
-  max_busy_brokers = try(tobool(var.settings["cluster.balance"]), true) ? 100 : try(var.settings["cluster.shards"], 4)
+  # With a null size, the provider keeps the number that the autoscaler has chosen.
+  fixed_group_size = local.has_autoscaling ? null : var.broker_count
+
+  journal_is_default        = contains(["journal", "auto"], try(var.settings["cluster.acknowledge"], ""))
+  topics_may_choose_journal = can(var.settings["cluster.journal_wait_ms"])
+  has_journal               = local.journal_is_default || local.topics_may_choose_journal
+
+  # Without balancing, the controller adds no shards for new brokers, so each shard keeps at most one broker busy.
+  has_balancing    = try(tobool(var.settings["cluster.balance"]), true)
+  shard_count      = try(var.settings["cluster.shards"], 4)
+  max_busy_brokers = local.has_balancing ? 100 : local.shard_count
 }
 
 resource "google_compute_region_autoscaler" "this" {
-  count = var.autoscaling == null || var.restoring ? 0 : 1
+  count = local.runs_autoscaler ? 1 : 0
 
   name   = var.name
   region = local.subnet.region
@@ -28,8 +37,8 @@ resource "google_compute_region_autoscaler" "this" {
       target = var.autoscaling.cpu_percent / 100
     }
 
-    # Otherwise Google removes all surplus brokers at once. An outage of the bucket looks like low load, and has to last two of
-    # these windows to remove all three copies of a journal.
+    # Removes one broker per window; by default Google removes all surplus brokers at once. An outage of the bucket looks like low
+    # load, and has to last two windows before all three copies of a journal are removed.
     scale_in_control {
       time_window_sec = local.has_journal ? 1800 : 600
 

@@ -1,21 +1,23 @@
 # An optional second bucket, and a machine with its own identity that copies restore points there.
 
 locals {
-  backups        = var.backup == null ? 0 : 1
-  backup_buckets = length([for backup in var.backup[*] : true if backup.bucket == null])
-  backup_bucket  = var.backup == null ? null : var.backup.bucket == null ? module.backup_bucket[0].bucket : var.backup.bucket
-  backup_url     = var.backup == null ? null : "gs://${local.backup_bucket.name}/${var.name}.backup"
-  copier         = [for name, email in local.emails : email if name == "backup"]
+  has_backup            = var.backup != null
+  creates_backup_bucket = local.has_backup ? var.backup.bucket == null : false
+  grants_backup_roles   = local.has_backup && local.creates_identities
 
-  backup_grants = var.backup == null ? {} : merge(
-    { for name in ["copy_source", "copy_target"] : name => { account = "backup", policy = local.bucket_policies[name] } },
-    var.package == null ? {} : { backup_package = { account = "backup", policy = local.package_policy } },
-  )
+  existing_backup_bucket = local.has_backup ? var.backup.bucket : null
+  backup_bucket          = local.creates_backup_bucket ? module.backup_bucket[0].bucket : local.existing_backup_bucket
+  backup_url             = local.has_backup ? "gs://${local.backup_bucket.name}/${var.name}.backup" : null
+
+  backup_grants = local.has_backup ? merge(
+    { for name in ["copy_source", "copy_target"] : name => { account = "backup", policy = local.folder_policies[name] } },
+    local.has_package ? { backup_package = { account = "backup", policy = local.package_policy } } : {},
+  ) : {}
 }
 
 module "backup_bucket" {
   source = "./bucket"
-  count  = local.backup_buckets
+  count  = local.creates_backup_bucket ? 1 : 0
 
   name                   = "${var.name}-${local.project}-backup"
   region                 = coalesce(var.backup.region, local.subnet.region)
@@ -28,7 +30,7 @@ module "backup_bucket" {
 
 module "backup_user_data" {
   source = "../user-data/backup"
-  count  = local.backups
+  count  = local.has_backup ? 1 : 0
 
   cluster_url = local.cluster_url
   backup_url  = local.backup_url
@@ -38,14 +40,14 @@ module "backup_user_data" {
 
   report = templatefile("${path.module}/templates/report-backup-age.sh.tftpl", {
     metric_type = google_monitoring_metric_descriptor.backup[0].type
-    request     = trimspace(local.request)
+    request     = local.authorized_curl
     project     = local.project
   })
 }
 
-# To get 404 for a missing object, as brokers do.
+# Lets the backup machine list both buckets, so that it gets 404 instead of 403 for a missing object (see identity.tf).
 resource "google_storage_bucket_iam_member" "backup_names" {
-  for_each = var.backup == null || var.identities != null ? {} : { source = local.bucket.name, target = local.backup_bucket.name }
+  for_each = local.grants_backup_roles ? { source = local.bucket.name, target = local.backup_bucket.name } : {}
 
   bucket = each.value
   role   = "roles/storage.legacyBucketReader"
@@ -53,7 +55,7 @@ resource "google_storage_bucket_iam_member" "backup_names" {
 }
 
 resource "google_project_iam_member" "backup" {
-  count = var.identities == null ? local.backups : 0
+  count = local.grants_backup_roles ? 1 : 0
 
   project = local.project
   role    = "roles/monitoring.metricWriter"
@@ -61,7 +63,7 @@ resource "google_project_iam_member" "backup" {
 }
 
 resource "google_monitoring_metric_descriptor" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   type        = "custom.googleapis.com/lockgate/${replace(var.name, "-", "_")}/backup_age_seconds"
   metric_kind = "GAUGE"
@@ -69,7 +71,7 @@ resource "google_monitoring_metric_descriptor" "backup" {
 }
 
 resource "google_monitoring_alert_policy" "backup" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   display_name          = "${var.name}: the newest verified backup is too old"
   combiner              = "OR"
@@ -93,19 +95,19 @@ resource "google_monitoring_alert_policy" "backup" {
     }
   }
 
-  # A new metric takes a while to become known.
+  # Google takes a while to recognize a new metric, so the alarm is created after the machine.
   depends_on = [google_compute_instance.backup]
 }
 
-# A machine reads its user data only once.
+# A machine reads its user data only once, so a change here replaces the machine.
 resource "terraform_data" "backup_machine" {
-  count = local.backups
+  count = local.has_backup ? 1 : 0
   input = [module.backup_user_data[0].user_data, var.image, var.image_refresh]
 }
 
 resource "google_compute_instance" "backup" {
   #checkov:skip=CKV_GCP_38:Google's own keys are sufficient for a machine without data.
-  count = local.backups
+  count = local.has_backup ? 1 : 0
 
   name                      = "${var.name}-backup"
   zone                      = "${local.subnet.region}-b"
@@ -134,7 +136,7 @@ resource "google_compute_instance" "backup" {
   }
 
   service_account {
-    email  = one(local.copier)
+    email  = one(local.backup_emails)
     scopes = ["cloud-platform"]
   }
 

@@ -1,20 +1,26 @@
 # Values that the state keeps, so that no plan replaces a running cluster. The other files read them from here.
 #
 # Terraform replaces a resource whose name or place is unknown during the plan. All data sources are unknown while something in the
-# module's `depends_on` changes. The `input` of these resources is known even then, because its changes are ignored.
+# module's `depends_on` changes. The `input` of the resources below is known even then, because its changes are ignored.
 
 locals {
-  # A change of these deletes the bucket, the bootstrap address, all brokers, or their rights. The keys are part of the error message.
+  # The region matters only for a backup bucket that the module creates. It defaults to the subnet's region.
+  wanted_backup_region = local.creates_backup_bucket ? {
+    "backup.region" = lower(coalesce(var.backup.region, regex("/regions/([^/]+)/", var.subnet_id)[0]))
+  } : {}
+
+  # The values that the variables ask for. Changing one deletes the bucket, the bootstrap address, all brokers, or their rights.
+  # The keys are part of the error message.
   wanted = merge(
     {
       name       = var.name
       subnet_id  = var.subnet_id
-      identities = var.identities == null ? "unset" : "set"
+      identities = local.creates_identities ? "unset" : "set"
     },
-    { for backup in var.backup[*] : "backup.region" => lower(coalesce(backup.region, regex("/regions/([^/]+)/", var.subnet_id)[0])) if backup.bucket == null },
+    local.wanted_backup_region,
   )
 
-  # An import or a refresh finds no instances in the state of an earlier release.
+  # The values that the state keeps. The state of an earlier release has none, so an import or a refresh uses the wanted values.
   fixed = { for name, value in local.wanted : name => try(terraform_data.fixed[name].input, value) }
 }
 
@@ -29,13 +35,14 @@ resource "terraform_data" "fixed" {
   }
 }
 
-# A postcondition above would fail the refresh of a state that has no instances yet.
+# Refuses a change of a fixed value. A postcondition on terraform_data.fixed would fail the refresh of a state that has no
+# instances of it yet.
 resource "terraform_data" "unchanged" {
   for_each = local.wanted
 
   lifecycle {
     precondition {
-      # A subnet's link is its id behind a URL.
+      # A subnet may be given by its id or by its link, which is a URL that ends in the id. The comparison ignores the URL's start.
       condition     = replace(local.fixed[each.key], "/^.*projects/", "") == replace(each.value, "/^.*projects/", "")
       error_message = "The cluster is protected: changing ${each.key} from \"${local.fixed[each.key]}\" to \"${each.value}\" would stop all brokers or delete data. Undo the change, or see \"Changes that a plan refuses\" in the module's README.md."
     }
@@ -43,7 +50,7 @@ resource "terraform_data" "unchanged" {
 }
 
 resource "terraform_data" "project" {
-  count = length(data.google_storage_project_service_account.this)
+  count = local.needs_project ? 1 : 0
   input = data.google_storage_project_service_account.this[0].project
 
   lifecycle {
@@ -52,7 +59,7 @@ resource "terraform_data" "project" {
 }
 
 resource "terraform_data" "same_project" {
-  count = length(data.google_storage_project_service_account.this)
+  count = local.needs_project ? 1 : 0
 
   lifecycle {
     precondition {
@@ -72,7 +79,7 @@ resource "terraform_data" "network" {
 }
 
 resource "terraform_data" "image_gib" {
-  count = length(data.google_compute_image.this)
+  count = local.needs_image_size ? 1 : 0
 
   input            = data.google_compute_image.this[0].disk_size_gb
   triggers_replace = var.image
@@ -82,12 +89,12 @@ resource "terraform_data" "image_gib" {
   }
 }
 
-# Another bucket or prefix takes the running brokers' rights on their data. A restore may change both, because it removes the brokers.
+# Changing the bucket or the prefix cuts running brokers off from their data. A restore may change both, because it removes the brokers.
 locals {
   may_move = var.restoring || !var.deletion_protection
 
-  # The first words tell the cases apart while the name of a new bucket is unknown.
-  wanted_bucket = var.bucket == null ? "the module's own" : "the existing ${var.bucket.name}"
+  # The two texts begin differently, so the plan can tell them apart even while the name of a new bucket is unknown.
+  wanted_bucket = local.creates_bucket ? "the module's own" : "the existing ${var.bucket.name}"
 }
 
 resource "terraform_data" "bucket" {
@@ -109,7 +116,7 @@ check "same_bucket" {
 
 resource "terraform_data" "restore_number" {
   input = var.restore_number
-  # To start empty on purpose, the number is reset together with create_once.
+  # A change of create_once also accepts a new number. Users reset both together to start an empty cluster on purpose.
   triggers_replace = [local.may_move ? var.restore_number : null, var.create_once]
 
   lifecycle {
@@ -122,10 +129,10 @@ resource "terraform_data" "restore_number" {
   }
 }
 
-# The backup's bucket refuses its deletion only in the apply, which still deletes the machine and the alarm. So the state keeps when the
-# protection began, and when that bucket was last added or removed.
+# The backup's bucket refuses its deletion only during the apply, which still deletes the machine and the alarm. To warn earlier, the
+# state keeps two times: when the protection began (`protected`), and when that bucket was last added or removed (`changed`).
 resource "terraform_data" "backup_bucket" {
-  for_each = { protected = null, changed = local.backup_buckets }
+  for_each = { protected = null, changed = local.creates_backup_bucket ? 1 : 0 }
 
   input            = plantimestamp()
   triggers_replace = [var.deletion_protection, each.value]
@@ -135,10 +142,16 @@ resource "terraform_data" "backup_bucket" {
   }
 }
 
+locals {
+  # A change of deletion_protection resets both times, so they differ only if the bucket was added or removed since then.
+  backup_bucket_times       = [for time in terraform_data.backup_bucket : time.input]
+  backup_bucket_has_changed = length(distinct(local.backup_bucket_times)) > 1
+}
+
 # A plan cannot see whether the bucket was taken out of the state, so it only warns.
 check "backup_kept" {
   assert {
-    condition     = !var.deletion_protection || local.backup_buckets > 0 || length(distinct([for time in terraform_data.backup_bucket : time.input])) <= 1
+    condition     = !var.deletion_protection || local.creates_backup_bucket || !local.backup_bucket_has_changed
     error_message = "While the backup's bucket is in the state, removing backup or setting backup.bucket fails in mid-apply. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md, which also ends this warning."
   }
 }

@@ -1,28 +1,31 @@
 # A machine that forwards SSH connections to brokers and load balancer, for networks without a connection to the cluster's.
 
 locals {
+  has_jump_host = var.jump_host != null
+
+  # Null without a jump host.
   ssh_host = one([for address in google_compute_address.jump_host : "jump@${address.address}"])
 }
 
 module "jump_host_user_data" {
   source = "../user-data/jump-host"
-  count  = var.jump_host == null ? 0 : 1
+  count  = local.has_jump_host ? 1 : 0
 
   ssh_keys = var.jump_host.ssh_keys
-  ports    = concat(local.forwarded, local.shares_dashboards ? [local.ports.dashboards] : [])
+  ports    = concat(local.forwarded_ports, local.shares_dashboards ? [local.ports.dashboards] : [])
   # At the first start, Google's agent would replace the host key that cloud-init has created and this machine publishes.
   files   = { "/etc/default/instance_configs.cfg" = "[InstanceSetup]\nset_host_keys = false\n" }
-  publish = "${trimspace(local.request)} --upload-file \"$1\" 'https://storage.googleapis.com/${local.bucket.name}/${local.prefix}/public/jump_host.pub'"
+  publish = "${local.authorized_curl} --upload-file \"$1\" 'https://storage.googleapis.com/${local.bucket.name}/${local.prefix}/public/jump_host.pub'"
 }
 
-# A machine reads its user data only once.
+# A machine reads its user data only once, so a change here replaces the machine.
 resource "terraform_data" "jump_host_user_data" {
-  count = var.jump_host == null ? 0 : 1
+  count = local.has_jump_host ? 1 : 0
   input = module.jump_host_user_data[0].user_data
 }
 
 resource "google_compute_address" "jump_host" {
-  count = var.jump_host == null ? 0 : 1
+  count = local.has_jump_host ? 1 : 0
 
   name   = "${var.name}-jump"
   region = local.subnet.region
@@ -32,7 +35,7 @@ resource "google_compute_address" "jump_host" {
 resource "google_compute_instance" "jump_host" {
   #checkov:skip=CKV_GCP_38:Google's own keys are sufficient for a machine without data.
   #checkov:skip=CKV_GCP_40:The machine is there to be reached from other networks.
-  count = var.jump_host == null ? 0 : 1
+  count = local.has_jump_host ? 1 : 0
 
   name = "${var.name}-jump"
   # Every region has a zone b.
@@ -69,7 +72,7 @@ resource "google_compute_instance" "jump_host" {
   }
 
   service_account {
-    email  = one(local.jump_host)
+    email  = one(local.jump_host_emails)
     scopes = ["cloud-platform"]
   }
 

@@ -1,51 +1,88 @@
 # A cluster: stateless machines in a managed instance group, and a load balancer as bootstrap server. All data is
 # in the bucket.
 
-# For the provider's project. google_client_config has it too, but would store the caller's access token in the state.
-data "google_storage_project_service_account" "this" {
-  count = var.bucket == null || var.backup != null ? 1 : 0
+locals {
+  creates_bucket = var.bucket == null
+  needs_project  = local.creates_bucket || local.has_backup
+
+  # The project that the state keeps (see fixed.tf), or else the provider's. Null if nothing needs the project.
+  provider_project = one(data.google_storage_project_service_account.this[*].project)
+  project          = try(terraform_data.project[0].input, local.provider_project)
+
+  bucket      = local.creates_bucket ? module.bucket[0].bucket : var.bucket
+  cluster_url = "gs://${local.bucket.name}/${local.prefix}"
+
+  # The load balancer's address, and the DNS name if there is one.
+  bootstrap_hosts   = concat([google_compute_address.this.address], var.dns[*].name)
+  bootstrap_servers = [for host in local.bootstrap_hosts : "${host}:${local.ports.clients}"]
 }
 
+# Machine types, and the image and disk that each type needs.
 locals {
-  # Only those that are set, so that the revision of other clusters stays.
-  machine_options = { for name, value in {
-    disk_key      = var.disk_key
-    image_refresh = var.image_refresh
-    identity      = try(var.identities.broker, null)
-    fallbacks     = length(var.fallback_machine_types) == 0 ? null : var.fallback_machine_types
-  } : name => value if value != null }
+  arm_series       = "^(c4a|n4a|t2a)-"
+  hyperdisk_series = "^[a-z]4"
+  has_arm_brokers  = can(regex(local.arm_series, var.machine_type))
 
-  project           = try(terraform_data.project[0].input, one(data.google_storage_project_service_account.this[*].project))
-  bucket            = var.bucket == null ? module.bucket[0].bucket : var.bucket
-  cluster_url       = "gs://${local.bucket.name}/${local.prefix}"
-  bootstrap_servers = [for host in concat([google_compute_address.this.address], var.dns[*].name) : "${host}:${local.ports.clients}"]
+  default_backup_type = local.has_arm_brokers ? var.machine_type : "e2-small"
 
-  arm_series      = "^(c4a|n4a|t2a)-"
-  has_arm_brokers = can(regex(local.arm_series, var.machine_type))
-
-  # What a type of machine needs. A family of images stands for its newest one whenever a machine is created, so a newer image
-  # changes no running machine.
   machine_types = {
     broker     = var.machine_type
     jump_host  = try(var.jump_host.machine_type, "e2-micro")
     monitoring = local.monitoring_type
-    backup     = coalesce(try(var.backup.machine_type, null), local.has_arm_brokers ? var.machine_type : "e2-small")
+    backup     = coalesce(try(var.backup.machine_type, null), local.default_backup_type)
   }
+  is_arm          = { for name, type in local.machine_types : name => can(regex(local.arm_series, type)) }
+  needs_hyperdisk = { for name, type in local.machine_types : name => can(regex(local.hyperdisk_series, type)) }
+
   machines = {
     for name, type in local.machine_types : name => {
-      arm       = can(regex(local.arm_series, type))
-      disk_type = can(regex("^[a-z]4", type)) ? "hyperdisk-balanced" : "pd-balanced"
-      image     = "projects/ubuntu-os-cloud/global/images/family/ubuntu-2404-lts-${can(regex(local.arm_series, type)) ? "arm64" : "amd64"}"
+      arm       = local.is_arm[name]
+      disk_type = local.needs_hyperdisk[name] ? "hyperdisk-balanced" : "pd-balanced"
+      # Google picks the family's newest image when it creates a machine, so a newer image changes no running machine.
+      image = "projects/ubuntu-os-cloud/global/images/family/ubuntu-2404-lts-${local.is_arm[name] ? "arm64" : "amd64"}"
     }
   }
 
-  # Google refuses machines whose disk is smaller than their image. Without a size, the disk has the image's.
+  has_fallback_types = length(var.fallback_machine_types) > 0
+
+  # Google refuses a disk that is smaller than its image, so a smaller disk_gib is raised. A null size means the image's size.
+  needs_image_size = var.image != null && var.disk_gib != null
+  image_sizes_gib  = terraform_data.image_gib[*].input
   default_disk_gib = var.image == null ? 16 : null
-  disk_gib         = var.disk_gib == null ? local.default_disk_gib : max(concat([var.disk_gib], terraform_data.image_gib[*].input)...)
+  disk_gib         = var.disk_gib == null ? local.default_disk_gib : max(concat([var.disk_gib], local.image_sizes_gib)...)
+}
+
+# Inputs for the brokers' user data.
+locals {
+  # These options are part of the machines' revision only when set, so that clusters without them keep their revision.
+  machine_options = {
+    disk_key      = var.disk_key
+    image_refresh = var.image_refresh
+    identity      = try(var.identities.broker, null)
+    fallbacks     = local.has_fallback_types ? var.fallback_machine_types : null
+  }
+  machine_options_in_use = { for name, value in local.machine_options : name => value if value != null }
+
+  # Google as an issuer if cloud_identities is set, and otherwise empty. `? :` would give a list instead of a tuple, and concat
+  # could then convert the items of var.issuers to a common type.
+  google_issuers = [for trusted in var.cloud_identities[*] : {
+    issuer = "https://accounts.google.com"
+    # With this URL brokers skip discovery, and connect only to googleapis.com, as they do for the bucket.
+    jwks            = "https://www.googleapis.com/oauth2/v3/certs"
+    audiences       = [coalesce(trusted.audience, "lockgate-${var.name}")]
+    required_claims = concat([for project in trusted.projects : "email=*@${project}.iam.gserviceaccount.com"], ["email_verified=true"])
+    prefix          = "gcp:"
+    principal_claim = "email"
+  }]
+}
+
+# Finds the provider's project. google_client_config has it too, but would store the caller's access token in the state.
+data "google_storage_project_service_account" "this" {
+  count = local.needs_project ? 1 : 0
 }
 
 data "google_compute_image" "this" {
-  count = var.image == null || var.disk_gib == null ? 0 : 1
+  count = local.needs_image_size ? 1 : 0
 
   project = split("/", var.image)[1]
   name    = basename(var.image)
@@ -53,7 +90,7 @@ data "google_compute_image" "this" {
 
 module "bucket" {
   source = "./bucket"
-  count  = var.bucket == null ? 1 : 0
+  count  = local.creates_bucket ? 1 : 0
 
   # Bucket names are globally unique.
   name                   = "${var.name}-${local.project}"
@@ -87,16 +124,7 @@ module "user_data" {
   settings          = var.settings
   package           = local.package
   start_script      = var.start_script
-
-  # Without discovery, brokers connect only to googleapis.com, as they do for the bucket.
-  issuers = concat([for trusted in var.cloud_identities[*] : {
-    issuer          = "https://accounts.google.com"
-    jwks            = "https://www.googleapis.com/oauth2/v3/certs"
-    audiences       = [coalesce(trusted.audience, "lockgate-${var.name}")]
-    required_claims = concat([for project in trusted.projects : "email=*@${project}.iam.gserviceaccount.com"], ["email_verified=true"])
-    prefix          = "gcp:"
-    principal_claim = "email"
-  }], var.issuers)
+  issuers           = concat(local.google_issuers, var.issuers)
 
   machine = merge({
     image     = var.image
@@ -104,7 +132,7 @@ module "user_data" {
     disk      = [var.disk_type, var.disk_gib]
     placement = var.placement_policy
     labels    = var.tags
-  }, local.machine_options)
+  }, local.machine_options_in_use)
 
   # The group has one health check, which uses readiness because rollouts depend on it. During an outage of the bucket no broker
   # is ready, and new machines would not help. So each machine checks its own broker's health and shuts down if it fails, and the
@@ -125,7 +153,7 @@ resource "google_compute_instance_template" "this" {
     serial-port-enable     = "FALSE"
   }
 
-  # For the operating system and its journal.
+  # The disk holds the operating system and its journal.
   disk {
     source_image = coalesce(var.image, local.machines.broker.image)
     boot         = true
@@ -145,7 +173,7 @@ resource "google_compute_instance_template" "this" {
 
   resource_policies = var.placement_policy == null ? null : [var.placement_policy]
 
-  # Without a public address.
+  # Brokers have no public address.
   network_interface {
     subnetwork = local.fixed.subnet_id
   }
@@ -157,7 +185,7 @@ resource "google_compute_instance_template" "this" {
   }
 
   shielded_instance_config {
-    # Debian's Arm images do not start with it.
+    # Debian's Arm images do not start with secure boot.
     enable_secure_boot          = !local.machines.broker.arm
     enable_vtpm                 = true
     enable_integrity_monitoring = true
@@ -177,11 +205,10 @@ resource "google_compute_region_instance_group_manager" "this" {
   name               = var.name
   region             = local.subnet.region
   base_instance_name = var.name
-  # Without a value, the provider keeps the number that the autoscaler has chosen.
-  target_size = var.restoring ? 0 : var.autoscaling == null ? var.broker_count : null
+  target_size        = var.restoring ? 0 : local.fixed_group_size
 
-  # If a zone has no capacity or fails, new machines start in the others. Google requires this shape for that, and for the shape
-  # that machines are not moved later.
+  # If a zone has no capacity or fails, new machines start in the others. Google requires the shape BALANCED for that.
+  # The shape in turn requires that machines are not moved later, so update_policy turns redistribution off.
   distribution_policy_target_shape = "BALANCED"
 
   version {
@@ -189,7 +216,7 @@ resource "google_compute_region_instance_group_manager" "this" {
   }
 
   dynamic "instance_flexibility_policy" {
-    for_each = length(var.fallback_machine_types) == 0 ? [] : [1]
+    for_each = local.has_fallback_types ? [1] : []
 
     content {
       dynamic "instance_selections" {

@@ -1,11 +1,14 @@
-# Alarms of the cloud, which work without other machines, and an optional machine with Prometheus.
+# Alarms in Cloud Monitoring, which need no extra machine, and an optional machine with Prometheus.
 
 locals {
-  # With a stock image, the machine installs the brokers' package, so it needs their architecture.
-  has_stock_monitoring = var.monitoring == null ? false : var.monitoring.stock_image
-  arm_replacements     = local.has_stock_monitoring && local.has_arm_brokers ? { e2-small = "c4a-standard-1" } : {}
-  monitoring_type      = var.monitoring == null ? "e2-small" : lookup(local.arm_replacements, var.monitoring.machine_type, var.monitoring.machine_type)
-  shares_dashboards    = local.has_stock_monitoring && var.jump_host != null
+  has_monitoring       = var.monitoring != null
+  has_stock_monitoring = local.has_monitoring ? var.monitoring.stock_image : false
+  shares_dashboards    = local.has_stock_monitoring && local.has_jump_host
+
+  # With a stock image, the machine installs the brokers' package. If that is for Arm, an Arm type replaces the default e2-small.
+  needs_arm_monitoring = local.has_stock_monitoring && local.has_arm_brokers
+  arm_replacements     = local.needs_arm_monitoring ? { e2-small = "c4a-standard-1" } : {}
+  monitoring_type      = local.has_monitoring ? lookup(local.arm_replacements, var.monitoring.machine_type, var.monitoring.machine_type) : "e2-small"
 }
 
 resource "google_monitoring_alert_policy" "machines" {
@@ -70,7 +73,8 @@ resource "google_monitoring_alert_policy" "replaced" {
   }
 }
 
-# Without its bucket a broker is healthy but not ready, so its machine stays. No metric has the results of health checks.
+# Without its bucket a broker is healthy but not ready, so its machine is not replaced. This alarm reads the log, because
+# no metric has the results of health checks.
 resource "google_monitoring_alert_policy" "unready" {
   display_name          = "${var.name}: a broker is no longer ready"
   combiner              = "OR"
@@ -105,7 +109,7 @@ resource "google_monitoring_alert_policy" "unready" {
 
 module "monitoring" {
   source = "./monitoring"
-  count  = var.monitoring == null ? 0 : 1
+  count  = local.has_monitoring ? 1 : 0
 
   name            = var.name
   disk_key        = var.disk_key

@@ -1,54 +1,91 @@
-# Security groups, and the load balancer that is the bootstrap server. All other connections are refused.
+# Firewall rules, and the load balancer that is the bootstrap server. All other connections are refused.
 
 locals {
-  # If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
+  # The id from dns.zone or dns.zone_id, as a list of at most one. If the same apply creates the zone, the plan knows whether
+  # `zone` is null, but not whether `zone_id` is.
   dns_zone_ids = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+  has_dns_zone = length(local.dns_zone_ids) > 0
 
-  ports  = { clients = 9093, registry = 8081, brokers = 9094, private = 9095, public = 9096, operations = 9644, machine = 9100, dashboards = 3000 }
-  subnet = regex("projects/(?P<project>[^/]+)/regions/(?P<region>[^/]+)/subnetworks/(?P<name>[^/]+)$", local.fixed.subnet_id)
+  subnet      = regex("projects/(?P<project>[^/]+)/regions/(?P<region>[^/]+)/subnetworks/(?P<name>[^/]+)$", local.fixed.subnet_id)
+  subnet_cidr = data.google_compute_subnetwork.this.ip_cidr_range
 
-  broker    = local.emails.broker
-  monitor   = [for name, email in local.emails : email if name == "monitor"]
-  jump_host = [for name, email in local.emails : email if name == "jump"]
+  ports = { clients = 9093, registry = 8081, brokers = 9094, private = 9095, public = 9096, operations = 9644, machine = 9100, dashboards = 3000 }
 
-  clients   = concat([local.ports.clients], var.schema_registry ? [local.ports.registry] : [])
-  peers     = concat([local.ports.clients, local.ports.brokers], values(local.listeners)[*].port)
-  metrics   = [local.ports.operations, local.ports.machine]
-  forwarded = [local.ports.clients, local.ports.operations]
+  client_ports    = concat([local.ports.clients], var.schema_registry ? [local.ports.registry] : [])
+  peer_ports      = concat([local.ports.clients, local.ports.brokers], values(local.listeners)[*].port)
+  metrics_ports   = [local.ports.operations, local.ports.machine]
+  forwarded_ports = [local.ports.clients, local.ports.operations]
+}
 
-  # Ubuntu and Debian download packages and security updates by HTTP, and verify their signatures.
-  installers        = concat(local.jump_host, local.has_stock_monitoring ? local.monitor : [], var.start_script == null ? [] : [local.broker])
-  dashboard_clients = local.shares_dashboards ? local.jump_host : []
+# Firewall rules select machines by the email addresses of their service accounts.
+locals {
+  broker = local.emails.broker
 
-  # Sources are networks or service accounts.
+  # Each list has one address, or none if the cluster lacks that machine.
+  monitoring_emails = [for name, email in local.emails : email if name == "monitor"]
+  jump_host_emails  = [for name, email in local.emails : email if name == "jump"]
+  backup_emails     = [for name, email in local.emails : email if name == "backup"]
+
+  all_machine_emails      = concat([local.broker], local.monitoring_emails, local.jump_host_emails, local.backup_emails)
+  dashboard_client_emails = local.shares_dashboards ? local.jump_host_emails : []
+
+  # These machines need port 80: Ubuntu and Debian download packages and security updates by HTTP, and verify their signatures.
+  installer_emails = concat(
+    local.jump_host_emails,
+    local.has_stock_monitoring ? local.monitoring_emails : [],
+    var.start_script == null ? [] : [local.broker],
+  )
+}
+
+locals {
+  private_link_cidrs = local.has_private_link ? concat(var.client_cidrs, local.nat_cidrs) : []
+
+  # Address ranges of Google's health checks. An external load balancer uses two more.
+  health_check_cidrs = concat(
+    ["35.191.0.0/16", "130.211.0.0/22"],
+    local.has_public_access ? ["209.85.152.0/22", "209.85.204.0/22"] : [],
+  )
+
+  # Shells come from the address range of Identity-Aware Proxy.
+  shell_cidrs = var.shell_access ? ["35.235.240.0/20"] : []
+
+  # The sources of a rule are networks or service accounts.
   inbound = {
-    clients  = { networks = var.client_cidrs, accounts = [], to = [local.broker], ports = local.clients }
-    brokers  = { networks = [], accounts = [local.broker], to = [local.broker], ports = local.peers }
-    monitor  = { networks = [], accounts = local.monitor, to = [local.broker], ports = local.metrics }
-    jump     = { networks = [], accounts = local.jump_host, to = [local.broker], ports = local.forwarded }
-    ssh      = { networks = try(var.jump_host.cidrs, []), accounts = [], to = local.jump_host, ports = [22] }
-    watchers = { networks = var.monitoring_cidrs, accounts = [], to = [local.broker], ports = local.metrics }
-    private  = { networks = var.private_link == null ? [] : concat(var.client_cidrs, local.nat_cidrs), accounts = [], to = [local.broker], ports = [local.ports.private] }
+    clients  = { networks = var.client_cidrs, accounts = [], to = [local.broker], ports = local.client_ports }
+    brokers  = { networks = [], accounts = [local.broker], to = [local.broker], ports = local.peer_ports }
+    monitor  = { networks = [], accounts = local.monitoring_emails, to = [local.broker], ports = local.metrics_ports }
+    jump     = { networks = [], accounts = local.jump_host_emails, to = [local.broker], ports = local.forwarded_ports }
+    ssh      = { networks = try(var.jump_host.cidrs, []), accounts = [], to = local.jump_host_emails, ports = [22] }
+    watchers = { networks = var.monitoring_cidrs, accounts = [], to = [local.broker], ports = local.metrics_ports }
+    private  = { networks = local.private_link_cidrs, accounts = [], to = [local.broker], ports = [local.ports.private] }
     public   = { networks = try(var.public_access.cidrs, []), accounts = [], to = [local.broker], ports = [local.ports.public] }
-    # Grafana has no login.
-    dashboards = { networks = [], accounts = local.dashboard_clients, to = local.monitor, ports = [local.ports.dashboards] }
-    # Address ranges of Google's health checks and of Identity-Aware Proxy.
-    probes = { networks = concat(["35.191.0.0/16", "130.211.0.0/22"], var.public_access == null ? [] : ["209.85.152.0/22", "209.85.204.0/22"]), accounts = [], to = [local.broker], ports = [local.ports.operations] }
-    shells = { networks = var.shell_access ? ["35.235.240.0/20"] : [], accounts = [], to = concat([local.broker], local.monitor), ports = [22] }
-  }
-  outbound = merge({
-    brokers = { from = [local.broker], ports = local.peers, network = data.google_compute_subnetwork.this.ip_cidr_range }
-    monitor = { from = local.monitor, ports = local.metrics, network = data.google_compute_subnetwork.this.ip_cidr_range }
-    jump    = { from = local.jump_host, ports = local.forwarded, network = data.google_compute_subnetwork.this.ip_cidr_range }
-    google  = { from = concat([local.broker], local.monitor, local.jump_host, local.copier), ports = [443], network = "0.0.0.0/0" }
-    updates = { from = local.installers, ports = [80], network = "0.0.0.0/0" }
+    probes   = { networks = local.health_check_cidrs, accounts = [], to = [local.broker], ports = [local.ports.operations] }
+    shells   = { networks = local.shell_cidrs, accounts = [], to = concat([local.broker], local.monitoring_emails), ports = [22] }
 
-    dashboards = { from = local.dashboard_clients, ports = [local.ports.dashboards], network = data.google_compute_subnetwork.this.ip_cidr_range }
-    }, {
+    # Grafana has no login, so only the jump host may connect.
+    dashboards = { networks = [], accounts = local.dashboard_client_emails, to = local.monitoring_emails, ports = [local.ports.dashboards] }
+  }
+
+  standard_outbound = {
+    brokers    = { from = [local.broker], ports = local.peer_ports, network = local.subnet_cidr }
+    monitor    = { from = local.monitoring_emails, ports = local.metrics_ports, network = local.subnet_cidr }
+    jump       = { from = local.jump_host_emails, ports = local.forwarded_ports, network = local.subnet_cidr }
+    dashboards = { from = local.dashboard_client_emails, ports = [local.ports.dashboards], network = local.subnet_cidr }
+    google     = { from = local.all_machine_emails, ports = [443], network = "0.0.0.0/0" }
+    updates    = { from = local.installer_emails, ports = [80], network = "0.0.0.0/0" }
+  }
+
+  mirror_outbound = {
     for index, source in var.mirror_sources : "mirror-${index}" => { from = [local.broker], ports = [source.port], network = source.cidr }
-    }, {
+  }
+
+  # One rule if http_proxy is set, for the port at the end of its URL. With a sensitive URL, `var.http_proxy == null` would make all
+  # rules sensitive, which for_each refuses.
+  proxy_outbound = {
     for proxy in var.http_proxy[*] : "proxy" => { from = [local.broker], ports = [tonumber(regex("[0-9]+$", proxy.url))], network = proxy.cidr }
-  })
+  }
+
+  outbound = merge(local.standard_outbound, local.mirror_outbound, local.proxy_outbound)
 }
 
 data "google_compute_subnetwork" "this" {
@@ -58,7 +95,7 @@ data "google_compute_subnetwork" "this" {
 }
 
 resource "google_compute_firewall" "in" {
-  # A rule without sources would allow all connections.
+  # Rules without sources are left out, because they would allow all connections.
   for_each = { for name, rule in local.inbound : name => rule if length(rule.networks) + length(rule.accounts) > 0 }
 
   project                 = local.subnet.project
@@ -91,7 +128,7 @@ resource "google_compute_firewall" "out" {
   }
 }
 
-# Google allows all outgoing connections without a rule.
+# Refuses all other outgoing connections, which Google allows by default.
 resource "google_compute_firewall" "no_other_way_out" {
   project                 = local.subnet.project
   network                 = terraform_data.network.input
@@ -99,7 +136,7 @@ resource "google_compute_firewall" "no_other_way_out" {
   direction               = "EGRESS"
   priority                = 65000
   destination_ranges      = ["0.0.0.0/0"]
-  target_service_accounts = concat([local.broker], local.monitor, local.jump_host, local.copier)
+  target_service_accounts = local.all_machine_emails
 
   deny {
     protocol = "all"
@@ -117,7 +154,7 @@ resource "google_compute_address" "this" {
 
 resource "google_dns_record_set" "this" {
   # Terraform's error shows the next line with its comment.
-  count = length(local.dns_zone_ids) # If this is unknown, set dns.zone = { id = ... } instead of dns.zone_id.
+  count = local.has_dns_zone ? 1 : 0 # If this is unknown, set dns.zone = { id = ... } instead of dns.zone_id.
 
   project      = split("/", local.dns_zone_ids[0])[1]
   managed_zone = basename(local.dns_zone_ids[0])
@@ -127,7 +164,7 @@ resource "google_dns_record_set" "this" {
   rrdatas      = [google_compute_address.this.address]
 }
 
-# For the load balancer and for rollouts.
+# The load balancer and rollouts both use this check.
 resource "google_compute_health_check" "ready" {
   name                = "${var.name}-ready"
   check_interval_sec  = 10
@@ -156,7 +193,7 @@ resource "google_compute_region_backend_service" "this" {
   }
 }
 
-# For clients, and for Prometheus, which finds all brokers through any of them.
+# Serves clients, and also Prometheus, which asks any one broker for the list of all brokers.
 resource "google_compute_forwarding_rule" "this" {
   name                  = var.name
   region                = local.subnet.region
@@ -173,8 +210,8 @@ resource "google_compute_forwarding_rule" "this" {
   allow_global_access = true
 
   lifecycle {
-    # Other ports replace the rule, and a second rule cannot share an address that was not reserved for sharing. So a new rule always
-    # has the registry's port, which only the firewall opens and closes.
+    # Changing the ports would replace the rule, and a second rule cannot share an address that was not reserved for sharing. So a
+    # new rule always has the registry's port, and only the firewall opens and closes that port.
     ignore_changes = [ports]
 
     postcondition {

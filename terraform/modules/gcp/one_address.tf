@@ -1,13 +1,29 @@
-# Addresses at which clients of other networks reach all brokers. Each has only its listener's port.
+# Addresses at which clients of other networks reach all brokers. Each address serves only the port of its listener.
 
 locals {
-  # Only connections through Private Service Connect come from there. Clients in the network keep their own addresses.
-  nat_cidrs = length(try(var.private_link.allowed, [])) > 0 ? [var.private_link.nat_cidr] : []
+  has_private_link  = var.private_link != null
+  has_public_access = var.public_access != null
 
-  listeners = merge(
-    { for link in var.private_link[*] : "private" => merge(link, { port = local.ports.private, proxy_protocol_from = local.nat_cidrs }) },
-    { for access in var.public_access[*] : "public" => merge(access, { port = local.ports.public }) },
-  )
+  # Private Service Connect is set up only if some project is allowed to use it. Both conditions are false without private_link.
+  has_service_attachment = length(try(var.private_link.allowed, [])) > 0
+  creates_nat_subnet     = try(length(var.private_link.allowed) > 0 && var.private_link.nat_subnet == null, false)
+
+  # Only connections through Private Service Connect come from this range. Clients in the network keep their own addresses.
+  nat_cidrs = local.has_service_attachment ? [var.private_link.nat_cidr] : []
+
+  # Each has one entry if its variable is set, and is otherwise empty. With `? :`, one sensitive attribute of the variable would
+  # make all listeners sensitive.
+  private_listener = {
+    for link in var.private_link[*] : "private" => merge(link, { port = local.ports.private, proxy_protocol_from = local.nat_cidrs })
+  }
+  public_listener = {
+    for access in var.public_access[*] : "public" => merge(access, { port = local.ports.public })
+  }
+  listeners = merge(local.private_listener, local.public_listener)
+
+  # A listener with a zone gets two DNS records, such as "private" and "*.private". The values are the listener's name.
+  records_per_listener = [for name, listener in local.listeners : { (name) = name, "*.${name}" = name } if listener.zone != null]
+  listener_by_record   = merge(local.records_per_listener...)
 }
 
 resource "google_compute_address" "one_address" {
@@ -39,7 +55,7 @@ resource "google_compute_subnetwork" "private_link" {
   #checkov:skip=CKV_GCP_26:Subnets for Private Service Connect have no flow logs.
   #checkov:skip=CKV_GCP_74:It has no machines.
   #checkov:skip=CKV_GCP_76:It has no machines.
-  count = length([for link in var.private_link[*] : link if length(link.allowed) > 0 && link.nat_subnet == null])
+  count = local.creates_nat_subnet ? 1 : 0
 
   project       = local.subnet.project
   name          = "${var.name}-private-link"
@@ -48,14 +64,14 @@ resource "google_compute_subnetwork" "private_link" {
   ip_cidr_range = local.nat_cidrs[0]
   purpose       = "PRIVATE_SERVICE_CONNECT"
 
-  # With this, the service moves to `nat_subnet` before this one is deleted.
+  # When `nat_subnet` is set later, the service attachment moves to that subnet before the module's subnet is deleted.
   lifecycle {
     create_before_destroy = true
   }
 }
 
 resource "google_compute_service_attachment" "this" {
-  count = length(local.nat_cidrs)
+  count = local.has_service_attachment ? 1 : 0
 
   name                  = var.name
   region                = local.subnet.region
@@ -78,7 +94,7 @@ resource "google_compute_service_attachment" "this" {
 
 # An external load balancer accepts only a regional health check.
 resource "google_compute_region_health_check" "public" {
-  count = var.public_access == null ? 0 : 1
+  count = local.has_public_access ? 1 : 0
 
   name                = "${var.name}-public"
   region              = local.subnet.region
@@ -94,7 +110,7 @@ resource "google_compute_region_health_check" "public" {
 }
 
 resource "google_compute_region_backend_service" "public" {
-  count = var.public_access == null ? 0 : 1
+  count = local.has_public_access ? 1 : 0
 
   name                            = "${var.name}-public"
   region                          = local.subnet.region
@@ -110,12 +126,13 @@ resource "google_compute_region_backend_service" "public" {
 }
 
 resource "google_dns_record_set" "one_address" {
-  for_each = merge([for name, listener in local.listeners : { (name) = name, "*.${name}" = name } if listener.zone != null]...)
+  for_each = local.listener_by_record
 
   project      = split("/", local.listeners[each.value].zone.id)[1]
   managed_zone = basename(local.listeners[each.value].zone.id)
-  name         = replace(each.key, each.value, "${local.listeners[each.value].domain}.")
-  type         = "A"
-  ttl          = 300
-  rrdatas      = [google_compute_address.one_address[each.value].address]
+  # Turns "private" into "DOMAIN." and "*.private" into "*.DOMAIN.".
+  name    = replace(each.key, each.value, "${local.listeners[each.value].domain}.")
+  type    = "A"
+  ttl     = 300
+  rrdatas = [google_compute_address.one_address[each.value].address]
 }

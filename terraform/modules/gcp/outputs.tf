@@ -2,7 +2,8 @@ output "cluster_url" {
   description = "URL of the cluster, for the command line and the lockgate provider."
   value       = local.cluster_url
 
-  # Topics are deleted through brokers. So resources that depend on this URL are destroyed before everything that brokers need.
+  # Topics are deleted through brokers. This list makes Terraform destroy the resources that use this URL before anything that
+  # brokers need.
   depends_on = [
     google_compute_firewall.in,
     google_compute_firewall.out,
@@ -52,8 +53,8 @@ output "ca_certificate" {
 }
 
 output "policies" {
-  description = "Arguments of google_storage_bucket_iam_member except member, for operators, for clients, and those of the brokers."
-  value       = local.policies
+  description = "Policies for `operator`, `client` and `broker`. Each has the arguments of google_storage_bucket_iam_member except `member`."
+  value       = local.member_policies
 }
 
 output "group" {
@@ -83,12 +84,12 @@ output "rollout" {
 }
 
 output "protection" {
-  description = "For the argument `protection` of lockgate_rollout, which then refuses every plan that deletes this cluster. Null without `deletion_protection`."
+  description = "Value for the argument `protection` of lockgate_rollout, which then refuses every plan that deletes this cluster. Null without `deletion_protection`."
   value       = var.deletion_protection ? terraform_data.protection.id : null
 }
 
 output "one_address" {
-  description = "For `private` and `public`: the `bootstrap_server`, and the `address` that DOMAIN and *.DOMAIN need in DNS."
+  description = "The listeners `private` and `public`, each with its `bootstrap_server` and the `address` to which the DNS names DOMAIN and *.DOMAIN must point."
   value = {
     for name, listener in local.listeners : name => {
       bootstrap_server = "${listener.domain}:${listener.port}"
@@ -98,7 +99,7 @@ output "one_address" {
 }
 
 output "private_link_service" {
-  description = "Id of the service attachment, to which those in `private_link.allowed` connect, or null."
+  description = "Id of the service attachment, to which the projects in `private_link.allowed` connect, or null."
   value       = one(google_compute_service_attachment.this[*].id)
 }
 
@@ -108,12 +109,19 @@ output "backup_url" {
 }
 
 output "required_policies" {
-  description = "What `identities` have to be granted."
+  description = "Permissions that each service account in `identities` needs, by kind of machine."
   value = {
-    for name, machine in local.accounts : machine => flatten([
+    for name, machine in local.identity_keys : machine => flatten([
+      # The account's policies on the buckets.
       [for grant in local.grants : grant.policy if grant.account == name],
-      [for key, grant in local.grants : { bucket = grant.policy.bucket, role = "roles/storage.legacyBucketReader" } if grant.account == name && contains(keys(local.bucket_access), key)],
-      [for id in name == "broker" ? values(var.secrets) : name == "monitor" ? var.monitoring.secret[*].id : [] : { secret_id = id, role = "roles/secretmanager.secretAccessor" }],
+
+      # Brokers and the backup machine also list their buckets, to get 404 for a missing object.
+      [
+        for key, grant in local.grants : { bucket = grant.policy.bucket, role = "roles/storage.legacyBucketReader" }
+        if grant.account == name && contains(keys(local.folder_access), key)
+      ],
+
+      [for id in local.secret_ids_by_account[name] : { secret_id = id, role = "roles/secretmanager.secretAccessor" }],
       name == "backup" ? [{ project = local.project, role = "roles/monitoring.metricWriter" }] : [],
     ])
   }

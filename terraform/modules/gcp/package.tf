@@ -1,24 +1,26 @@
 # The broker's package in the bucket, for machines that start from an image without the broker.
 
 locals {
-  package_sha256 = var.package == null ? null : filesha256(var.package)
+  has_package    = var.package != null
+  package_sha256 = local.has_package ? filesha256(var.package) : null
 
-  # Requests to the bucket with a token of the machine's service account. curl reads it from its input, because arguments of
-  # processes are visible to all users.
-  request = file("${path.module}/templates/request.sh")
+  # A curl command with a token of the machine's service account; callers append options and a URL. curl reads the token from its
+  # input, because the arguments of a process are visible to all users.
+  authorized_curl = trimspace(file("${path.module}/templates/request.sh"))
 
-  package = var.package == null ? null : {
+  package = local.has_package ? {
     file     = basename(var.package)
     sha256   = local.package_sha256
-    download = "${trimspace(local.request)} --output \"$1\" 'https://storage.googleapis.com/${local.bucket.name}/${google_storage_bucket_object.package[local.package_sha256].name}'"
-  }
+    download = "${local.authorized_curl} --output \"$1\" 'https://storage.googleapis.com/${local.bucket.name}/${google_storage_bucket_object.package[local.package_sha256].name}'"
+  } : null
 }
 
-# Each version is an object of its own, so machines that start during an upgrade find theirs.
+# Each version is a separate object, so a machine that starts during an upgrade finds the version that it expects.
 resource "google_storage_bucket_object" "package" {
-  for_each = var.package == null ? {} : { (local.package_sha256) = var.package }
+  for_each = local.has_package ? { (local.package_sha256) = var.package } : {}
 
   bucket = local.bucket.name
+  # The name is the checksum with the file's extension.
   name   = "packages/${var.name}/${each.key}.${reverse(split(".", each.value))[0]}"
   source = each.value
 

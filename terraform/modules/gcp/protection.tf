@@ -1,5 +1,5 @@
-# Google deletes a group without further checks. This resource refuses the deletion: it depends on all others, so Terraform destroys
-# it first.
+# Google deletes a group without further checks. This resource refuses the deletion instead. It depends on all other resources,
+# so Terraform destroys it first, and its failure stops the destroy.
 resource "terraform_data" "protection" {
   input = var.deletion_protection
 

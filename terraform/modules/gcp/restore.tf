@@ -1,13 +1,15 @@
-# The place of a restored cluster, and the permit to create a new one (see user-data/broker/permit.tf).
+# The cluster's prefix in the bucket, which each restore changes, and the permit to create a new cluster
+# (see user-data/broker/permit.tf).
 
 locals {
-  # No other cluster's name has a dot.
+  # Cluster names have no dots, so a restored cluster's prefix cannot collide with another cluster's.
   prefix = var.restore_number == 0 ? var.name : "${var.name}.${var.restore_number}"
 
+  # Null without create_once. The first broker that is ready removes the stamp from the object, and "used" then takes its place.
   permit = one([for permit in google_storage_bucket_object.permit : {
     stamp   = try(permit.metadata.stamp, "used")
     content = "permit"
-    request = "${trimspace(local.request)} --header 'Content-Type: text/plain' 'https://storage.googleapis.com/${permit.bucket}/${permit.name}'"
+    request = "${local.authorized_curl} --header 'Content-Type: text/plain' 'https://storage.googleapis.com/${permit.bucket}/${permit.name}'"
   }])
 }
 

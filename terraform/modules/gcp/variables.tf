@@ -20,7 +20,7 @@ variable "image" {
 }
 
 variable "package" {
-  description = "Path of the broker's .deb package on the machine that runs Terraform. It is stored in the bucket, and brokers install it on first boot. With an `image` that contains the broker it is not needed."
+  description = "Path of the broker's .deb package on the machine that runs Terraform. The module stores the package in the bucket, and brokers install it on first boot. It is not needed if `image` contains the broker."
   type        = string
   default     = null
 
@@ -29,17 +29,19 @@ variable "package" {
     error_message = "Set package to the path of a .deb package of the broker, or image to an image that contains the broker."
   }
 
+  # Terraform 1.11 evaluates both sides of `||`, so here and below coalesce keeps a null package away from the functions.
   validation {
     condition     = var.package == null || can(regex(var.image == null ? "\\.deb$" : "\\.(deb|rpm)$", var.package)) && fileexists(coalesce(var.package, "-"))
     error_message = "package must be the path of an existing .deb file, or of an .rpm file if image uses such packages."
   }
 
+  # The file name must not mention the other architecture.
   validation {
     condition     = var.package == null || !can(regex(local.has_arm_brokers ? "amd64|x86_64" : "arm64|aarch64", basename(coalesce(var.package, "-"))))
     error_message = "The package's architecture does not match machine_type. Series with Arm processors are c4a, n4a and t2a."
   }
 
-  # Its brokers could write the packages of other clusters in the bucket.
+  # The brokers of a cluster named "packages" could overwrite the packages of other clusters in the bucket.
   validation {
     condition     = var.package == null || var.name != "packages"
     error_message = "name must not be \"packages\" when package is set: that prefix of the bucket is reserved."
@@ -57,7 +59,7 @@ variable "subnet_id" {
 }
 
 variable "broker_count" {
-  description = "Number of brokers, without `autoscaling`."
+  description = "Number of brokers. It is ignored if `autoscaling` is set."
   type        = number
   default     = 3
 
@@ -68,7 +70,7 @@ variable "broker_count" {
 }
 
 variable "autoscaling" {
-  description = "Lets the number of brokers follow their load, instead of `broker_count`: the least and the greatest number, and the target for the machines' average CPU use (%, by default 50). With a journal, `min` is at least 3."
+  description = "Lets the number of brokers follow their load, instead of `broker_count`. The number stays between `min` and `max`. `cpu_percent` is the target for the machines' average CPU use, by default 50. With a journal, `min` must be at least 3."
   type = object({
     min         = number
     max         = number
@@ -90,6 +92,7 @@ variable "autoscaling" {
     error_message = "cpu_percent must be from 10 to 90, such as 50."
   }
 
+  # Here and below, `try` lets a null `autoscaling` pass.
   validation {
     condition     = try(var.autoscaling.min >= 3, true) || !local.has_journal
     error_message = "min must be at least 3 with a journal, which keeps records in the memory of three brokers. Raise min, or remove cluster.acknowledge = \"journal\" and cluster.journal_wait_ms from settings."
@@ -113,7 +116,7 @@ variable "machine_type" {
 }
 
 variable "disk_gib" {
-  description = "Size of the brokers' disks in GiB, for the operating system and its journal. By default, and at least, the size of `image`; 16 without `image`."
+  description = "Size of the brokers' disks in GiB, for the operating system and its journal. With `image`, the image's size is both the default and the minimum. Without `image`, the default is 16."
   type        = number
   default     = null
 
@@ -136,7 +139,7 @@ variable "placement_policy" {
 }
 
 variable "mirror_sources" {
-  description = "Networks and ports (by default 9093) to which brokers may connect for mirrors: [{ cidr = \"10.1.0.0/16\" }]. They have to cover all brokers of the source, and need a route. Port 443 is always open."
+  description = "Networks and ports (by default 9093) to which brokers may connect for mirrors: [{ cidr = \"10.1.0.0/16\" }]. The networks must cover all brokers of the source cluster, and the subnet needs a route to them. Port 443 is always open."
   type        = list(object({ cidr = string, port = optional(number, 9093) }))
   default     = []
   nullable    = false
@@ -158,7 +161,7 @@ variable "mirror_sources" {
 }
 
 variable "cloud_identities" {
-  description = "Lets the service accounts of these projects log in without a password, as User:gcp:EMAIL: { projects = [\"acme\"] }. Google's default service accounts are not among them. The tokens' `audience` is lockgate-NAME by default."
+  description = "Lets the service accounts of these projects log in without a password, as User:gcp:EMAIL: { projects = [\"acme\"] }. Google's default service accounts cannot log in this way. The tokens' `audience` is lockgate-NAME by default."
   type        = object({ projects = list(string), audience = optional(string) })
   default     = null
 
@@ -183,7 +186,7 @@ variable "client_cidrs" {
 }
 
 variable "dns" {
-  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a zone in Cloud DNS as `zone = { id = ... }`, the module creates the record; `zone_id` does the same for a zone that exists before the plan. Otherwise create one for the address in the output `load_balancer`."
+  description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a zone in Cloud DNS as `zone = { id = ... }`, the module creates the record; `zone_id` does the same for a zone that exists before the plan. Without a zone, create the record yourself for the address in the output `load_balancer`."
   type        = object({ name = string, zone = optional(object({ id = string })), zone_id = optional(string) })
   default     = null
 
@@ -209,7 +212,7 @@ variable "dns" {
 }
 
 variable "jump_host" {
-  description = "Adds a small machine with a public address that forwards SSH connections to the brokers' client and operations ports, and does nothing else: the public SSH keys that may use it, the networks from which they connect, and its type."
+  description = "Adds a small machine with a public address that forwards SSH connections to the brokers' client and operations ports, and does nothing else. `ssh_keys` are the public keys that may use the machine, `cidrs` are the networks from which they connect, and `machine_type` is its type."
   type = object({
     ssh_keys     = list(string)
     cidrs        = list(string)
@@ -261,7 +264,7 @@ variable "version_retention_days" {
 }
 
 variable "monitoring" {
-  description = "Adds a machine with Prometheus, Alertmanager and Grafana: its image, built with Packer (or `stock_image = true` for Ubuntu 24.04, which needs `package` and internet access), type (by default e2-small, or c4a-standard-1 for an Arm `package`), size of the disk for metrics in GiB, and the receiver of alerts in the format of Alertmanager's configuration: { webhook_configs = [...] }. `secret` is a Secret Manager secret for the receiver, which the machine stores in /etc/prometheus/receiver.secret."
+  description = "Adds a machine with Prometheus, Alertmanager and Grafana. Set either `image` to an image built with Packer, or `stock_image = true` for Ubuntu 24.04, which needs `package` and internet access. `machine_type` is e2-small by default, or c4a-standard-1 for an Arm `package`. `disk_gib` is the size of the disk for metrics. `receiver` is the receiver of alerts in the format of Alertmanager's configuration: { webhook_configs = [...] }. `secret` is a Secret Manager secret for the receiver, which the machine stores in /etc/prometheus/receiver.secret."
   type = object({
     image        = optional(string)
     stock_image  = optional(bool, false)
@@ -272,9 +275,11 @@ variable "monitoring" {
   })
   default = null
 
-  # A missing image cannot stand for the stock image: an image's id may be unknown during the plan.
+  # Exactly one of the two must be set. A null image cannot mean the stock image, because an image's id may be unknown during the plan.
   validation {
-    condition     = try((var.monitoring.image == null) == var.monitoring.stock_image, true)
+    condition = var.monitoring == null ? true : (
+      var.monitoring.stock_image ? var.monitoring.image == null : var.monitoring.image != null
+    )
     error_message = "Set either monitoring.stock_image = true, or monitoring.image to an image built with Packer."
   }
 
@@ -288,8 +293,9 @@ variable "monitoring" {
     error_message = "With monitoring.stock_image, the monitoring machine installs the brokers' package on Ubuntu. Set package to a .deb file, or monitoring.image to an image built with Packer."
   }
 
+  # With a stock image, the machine needs the brokers' architecture. The default e2-small always passes, because monitoring.tf
+  # replaces it for Arm. `try` lets a null `monitoring` pass.
   validation {
-    # For Arm, the default is replaced.
     condition = (
       try(!var.monitoring.stock_image || var.monitoring.machine_type == "e2-small", true) ||
       can(regex(local.arm_series, var.monitoring.machine_type)) == local.has_arm_brokers
@@ -338,7 +344,7 @@ variable "tags" {
 }
 
 variable "private_link" {
-  description = "Serves all brokers at [one address](../../../docs/one-address.md), `domain` with port 9095, on an internal load balancer for `client_cidrs`. `allowed` are the ids of the projects that may connect through Private Service Connect. They need `nat_cidr`, a free range of the network such as a /28, from which their connections come. With `client_ca_pem`, certificates are the login there; `client_crl_secret` is the key of `secrets` with their revocation lists."
+  description = "Serves all brokers at [one address](../../../docs/one-address.md), `domain` with port 9095, on an internal load balancer for `client_cidrs`. `allowed` are the ids of the projects that may connect through Private Service Connect. With `allowed`, also set `nat_cidr` to a free range of the network, such as a /28; the projects' connections come from that range. With `client_ca_pem`, clients log in at this address with a certificate of that CA. `client_crl_secret` names the entry of `secrets` that holds the revocation lists for those certificates."
   type = object({
     domain                  = string
     zone                    = optional(object({ id = string }))
@@ -363,7 +369,7 @@ variable "private_link" {
 }
 
 variable "public_access" {
-  description = "Serves all brokers at [one address](../../../docs/one-address.md) on the internet, `domain` with port 9096, for the networks in `cidrs`. With `client_ca_pem`, certificates are the login there; `client_crl_secret` is the key of `secrets` with their revocation lists."
+  description = "Serves all brokers at [one address](../../../docs/one-address.md) on the internet, `domain` with port 9096, for the networks in `cidrs`. With `client_ca_pem`, clients log in at this address with a certificate of that CA. `client_crl_secret` names the entry of `secrets` that holds the revocation lists for those certificates."
   type = object({
     domain                  = string
     zone                    = optional(object({ id = string }))
@@ -381,21 +387,21 @@ variable "public_access" {
 }
 
 variable "issuers" {
-  description = "Issuers of tokens that clients may log in with, each with the settings of [[issuers]] in docs/configuration.md. Brokers need a route to them."
+  description = "Issuers of tokens that clients may log in with, each with the settings of [[issuers]] in docs/configuration.md. Brokers need a route to the issuers."
   type        = any
   default     = []
   nullable    = false
 }
 
 variable "mirror_credentials" {
-  description = "Logins at the sources of mirrors by name, each with the settings of [mirror_credentials.NAME] in docs/configuration.md. The sources also have to be in `mirror_sources`."
+  description = "Credentials with which mirrors log in to their source clusters, by name. Each has the settings of [mirror_credentials.NAME] in docs/configuration.md. The sources also have to be in `mirror_sources`."
   type        = any
   default     = {}
   nullable    = false
 }
 
 variable "secrets" {
-  description = "Files that the brokers' machines read into /run/lockgate-secrets, for settings to name: by file name, the ids of secrets in Secret Manager. The module allows the brokers to read them."
+  description = "Map from file names to the ids of secrets in Secret Manager. The brokers' machines store each secret under its file name in /run/lockgate-secrets, where settings can refer to it. The module allows the brokers to read these secrets."
   type        = map(string)
   default     = {}
   nullable    = false
@@ -407,37 +413,37 @@ variable "secrets" {
 }
 
 variable "certificate_secret" {
-  description = "Key of `secrets` with your own certificate chain and its private key in one PEM text, for `private_link` and `public_access`. It needs the names DOMAIN and *.DOMAIN."
+  description = "Name of the entry in `secrets` that holds your own certificate chain and its private key in one PEM text, for `private_link` and `public_access`. The certificate needs the names DOMAIN and *.DOMAIN."
   type        = string
   default     = null
 }
 
 variable "keytab_secret" {
-  description = "Key of `secrets` with a Kerberos keytab, binary or in base64. `private_link` and `public_access` then accept GSSAPI."
+  description = "Name of the entry in `secrets` that holds a Kerberos keytab, binary or in base64. `private_link` and `public_access` then accept GSSAPI."
   type        = string
   default     = null
 }
 
 variable "http_proxy" {
-  description = "Proxy for the brokers' HTTPS requests to issuers and to the cloud's APIs: its `url` with the port, the `cidr` of its addresses for the firewall, and hosts for which it is not used. The bucket is always reached directly."
+  description = "Proxy for the brokers' HTTPS requests to issuers and to the cloud's APIs. `url` must include the port, `cidr` covers the proxy's addresses for the firewall, and `no_proxy` lists the hosts that brokers reach directly. The bucket is always reached directly."
   type        = object({ url = string, cidr = string, no_proxy = optional(list(string), []) })
   default     = null
 }
 
 variable "disk_key" {
-  description = "Id of a Cloud KMS key for all disks, which Compute Engine's service agent may use. By default Google's own keys. Set it when the cluster is created: a change replaces all machines and the disk for metrics."
+  description = "Id of a Cloud KMS key for all disks. Compute Engine's service agent needs permission to use it. By default Google's own keys are used. Set the key when the cluster is created: a change replaces all machines and the disk for metrics."
   type        = string
   default     = null
 }
 
 variable "image_refresh" {
-  description = "Any text, such as a date. A change replaces all brokers' machines with the newest stock image, which has its security updates."
+  description = "Any text, such as a date. A change replaces all brokers' machines with the newest stock image, which includes the latest security updates."
   type        = string
   default     = null
 }
 
 variable "package_architecture" {
-  description = "amd64 or arm64, to check `machine_type` against a package whose file name does not say it."
+  description = "Architecture of `package`: amd64 or arm64. Set it to have `machine_type` checked when the package's file name does not show the architecture."
   type        = string
   default     = null
 
@@ -448,14 +454,14 @@ variable "package_architecture" {
 }
 
 variable "exclude_editors" {
-  description = "Whether the project's editors, and so its default service accounts, lose their access to a bucket that the module creates, which has the CA's key. Terraform then needs the role Owner or Storage Admin."
+  description = "Whether the project's editors, and so its default service accounts, lose their access to a bucket that the module creates. That bucket holds the CA's private key. Terraform then needs the role Owner or Storage Admin."
   type        = bool
   default     = false
   nullable    = false
 }
 
 variable "backup" {
-  description = "Adds a [backup](../../../docs/cloud-backups.md): a second bucket, a machine that copies restore points there, and an alarm. `{}` has the defaults."
+  description = "Adds a [backup](../../../docs/cloud-backups.md): a second bucket, a machine that copies restore points to that bucket, and an alarm. Set it to `{}` for the defaults."
   type = object({
     bucket           = optional(object({ name = string }))
     region           = optional(string)
@@ -466,6 +472,7 @@ variable "backup" {
   })
   default = null
 
+  # `try` lets the check pass unless both buckets are given.
   validation {
     condition     = try(var.backup.bucket.name != var.bucket.name, true)
     error_message = "backup.bucket must not be the cluster's bucket."
@@ -473,13 +480,13 @@ variable "backup" {
 }
 
 variable "create_once" {
-  description = "Whether brokers refuse to create an empty cluster after the first start, as when the bucket is lost."
+  description = "Whether brokers refuse to create an empty cluster after the first start, for example when the bucket is lost."
   type        = bool
   default     = false
 }
 
 variable "restore_number" {
-  description = "Raise it for each [restore](../../../docs/cloud-backups.md#restore), and keep it. The cluster's prefix is then NAME.NUMBER, where brokers never create one."
+  description = "Number of the latest [restore](../../../docs/cloud-backups.md#restore). Raise it for each restore, and keep the new value afterwards. Above 0, the cluster's prefix is NAME.NUMBER, and brokers never create an empty cluster under that prefix."
   type        = number
   default     = 0
 
@@ -502,18 +509,23 @@ variable "bucket_admins" {
 }
 
 variable "identities" {
-  description = "Emails of existing service accounts, by machine. See docs/cloud-company.md."
+  description = "Email addresses of existing service accounts to use, by kind of machine: `broker`, `monitoring`, `jump_host` and `backup`. See docs/cloud-company.md."
   type        = map(string)
   default     = null
 }
 
 variable "fallback_machine_types" {
-  description = "Types for the brokers, in this order, when a zone has no capacity for `machine_type`."
+  description = "Machine types to try for the brokers, in this order, when a zone has no capacity for `machine_type`."
   type        = list(string)
   default     = []
 
+  # Each type must agree with machine_type on whether it is Arm, and on whether it needs Hyperdisk.
   validation {
-    condition     = alltrue([for type in var.fallback_machine_types : can(regex(local.arm_series, type)) == local.has_arm_brokers && can(regex("^[a-z]4", type)) == can(regex("^[a-z]4", var.machine_type))])
+    condition = alltrue([
+      for type in var.fallback_machine_types :
+      can(regex(local.arm_series, type)) == local.has_arm_brokers &&
+      can(regex(local.hyperdisk_series, type)) == can(regex(local.hyperdisk_series, var.machine_type))
+    ])
     error_message = "fallback_machine_types need the architecture and the kind of disk of machine_type."
   }
 }

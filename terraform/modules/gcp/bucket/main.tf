@@ -54,11 +54,13 @@ resource "google_storage_bucket" "this" {
   depends_on = [google_storage_bucket_iam_member.owners]
 }
 
-# Owners have rights on objects only through the bucket's policy, and a destroy removes the bindings for `exclude_editors` before it
-# empties the bucket. This one outlasts the bucket, because the bucket depends on it. So it can be added only to a bucket that exists:
-# when its protection is turned off.
+# Keeps the owners' access during a destroy, which removes the bindings for `exclude_editors` before it empties the bucket. Owners
+# have rights on objects only through the bucket's policy.
+#
+# The bucket depends on this binding, so the binding is destroyed last. For the same reason it cannot be created with the bucket,
+# and is added later, when the protection is turned off.
 resource "google_storage_bucket_iam_member" "owners" {
-  count = var.deletion_protection || var.restoring ? 0 : local.protection_has_changed ? 1 : 0
+  count = local.needs_owners_binding ? 1 : 0
 
   bucket = var.name
   role   = "roles/storage.admin"
@@ -75,7 +77,13 @@ data "google_storage_project_service_account" "this" {
 }
 
 locals {
-  protection_has_changed = length(distinct([for time in terraform_data.times : time.input])) > 1
+  # The two times in the state differ only if the protection has changed since the bucket was created.
+  recorded_times         = [for time in terraform_data.times : time.input]
+  protection_has_changed = length(distinct(local.recorded_times)) > 1
+
+  # Unlike `&&`, `? :` gives a known result for a protected bucket even while the times are unknown.
+  may_add_owners       = !var.deletion_protection && !var.restoring
+  needs_owners_binding = local.may_add_owners ? local.protection_has_changed : false
 }
 
 # The state keeps when the bucket was created, and when its protection last changed.
@@ -97,8 +105,8 @@ check "owners" {
   }
 }
 
-# By default, all viewers of the project can read a new bucket, which contains the cluster's secrets here. Owners keep their
-# access, and Google may refuse a binding without members.
+# By default, all viewers of the project can read a new bucket, and this bucket holds the cluster's secrets. The binding
+# leaves only the owners in the role. It is not empty, because Google may refuse a binding without members.
 resource "google_storage_bucket_iam_binding" "viewers" {
   bucket  = google_storage_bucket.this.name
   role    = "roles/storage.legacyObjectReader"
@@ -113,7 +121,7 @@ resource "google_storage_bucket_iam_member" "admins" {
   member = each.key
 }
 
-# With the role on the bucket, editors could give themselves the one on its objects again.
+# Removes editors from both roles. With legacyBucketOwner, they could grant themselves legacyObjectOwner again.
 resource "google_storage_bucket_iam_binding" "editors" {
   for_each = toset(var.exclude_editors ? ["legacyBucketOwner", "legacyObjectOwner"] : [])
 

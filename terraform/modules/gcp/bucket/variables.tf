@@ -43,7 +43,7 @@ variable "tags" {
 }
 
 variable "exclude_editors" {
-  description = "Whether the project's editors, and so its default service accounts, lose their access to the bucket, which has the CA's key. Terraform then needs the role Owner or Storage Admin."
+  description = "Whether the project's editors, and so its default service accounts, lose their access to the bucket. The bucket holds the CA's private key. Terraform then needs the role Owner or Storage Admin."
   type        = bool
   default     = false
   nullable    = false
@@ -56,7 +56,7 @@ variable "admins" {
 }
 
 variable "restoring" {
-  description = "Whether the bucket may be lost, and is created again."
+  description = "Whether a restore is in progress, during which the bucket may be missing and is then created again."
   type        = bool
   default     = false
 }

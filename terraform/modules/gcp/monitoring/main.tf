@@ -5,7 +5,9 @@ locals {
   # Every region has a zone b.
   zone = "${var.region}-b"
 
-  secret = var.secret == null ? null : regex("^projects/(?P<project>[^/]+)/secrets/(?P<name>[^/]+)$", var.secret.id)
+  has_secret           = var.secret != null
+  grants_secret_access = local.has_secret && var.identities == null
+  secret_id_parts      = local.has_secret ? regex("^projects/(?P<project>[^/]+)/secrets/(?P<name>[^/]+)$", var.secret.id) : null
 }
 
 module "user_data" {
@@ -21,22 +23,22 @@ module "user_data" {
   node_exporters   = var.node_exporters
   share_dashboards = var.share_dashboards
 
-  secret = var.secret == null ? null : {
+  secret = local.has_secret ? {
     token_url = "http://metadata.google.internal/computeMetadata/v1/instance/service-accounts/default/token"
     url       = "https://secretmanager.googleapis.com/v1/${var.secret.id}/versions/latest:access"
-  }
+  } : null
 }
 
 resource "google_secret_manager_secret_iam_member" "this" {
-  count = var.secret == null || var.identities != null ? 0 : 1
+  count = local.grants_secret_access ? 1 : 0
 
-  project   = local.secret.project
-  secret_id = local.secret.name
+  project   = local.secret_id_parts.project
+  secret_id = local.secret_id_parts.name
   role      = "roles/secretmanager.secretAccessor"
   member    = "serviceAccount:${var.service_account}"
 }
 
-# A machine reads its user data and its image only once.
+# A machine reads its user data and its image only once, so a change here replaces the machine.
 resource "terraform_data" "user_data" {
   input = [module.user_data.user_data, var.image]
 }

@@ -90,13 +90,13 @@ variable "tags" {
 }
 
 variable "disk_key" {
-  description = "Key of the disks; by default the cloud's."
+  description = "Id of a Cloud KMS key for the disks. By default Google's own keys are used."
   type        = string
   default     = null
 }
 
 variable "identities" {
-  description = "The cluster's."
+  description = "The cluster module's `identities`. If set, this module does not grant access to `secret`."
   type        = map(string)
   default     = null
 }
