@@ -158,7 +158,7 @@ source "googlecompute" "lockgate" {
   machine_type = local.google_machine_type
   # Machines of the fourth generation, such as c4a, support only Hyperdisk.
   disk_type = can(regex("^[a-z]+4", local.google_machine_type)) ? "hyperdisk-balanced" : "pd-standard"
-  # The disk is no larger than the base image, because machines cannot have a disk that is smaller than their image.
+  # The disk has the base image's size and no more, because machines cannot have a disk that is smaller than their image.
   disk_size = var.google_disk_gib
 
   subnetwork       = var.google_subnet_id

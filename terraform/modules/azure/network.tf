@@ -65,8 +65,8 @@ locals {
     public     = { priority = 180, ports = ["public"], from = local.outermost_cidrs.public, groups = [] }
   }
 
-  # Only rules with a source are created. The filter counts `allowed_cidrs` where a rule has them: if the same apply creates the
-  # networks, the plan knows their number, but not which ones overlap.
+  # Only rules with a source are created. For networks that the same apply creates, the plan cannot know which ones overlap. So the
+  # filter counts the original list in `allowed_cidrs`, if that has an entry with the rule's name.
   inbound_rules = {
     for name, rule in local.possible_inbound_rules : name => rule
     if length(try(local.allowed_cidrs[name], rule.from)) + length(rule.groups) > 0
@@ -126,7 +126,7 @@ locals {
 
 # Private endpoints and DNS.
 locals {
-  # The storage accounts that get a private endpoint.
+  # The storage accounts that get a private endpoint. `new_name` is the name that the user has chosen for the account, or null.
   endpoint_accounts = concat(
     [{ use = "bucket", id = local.bucket.account_id, name = local.account_name, new_name = var.storage_account_name }],
     local.has_backup ? [{ use = "backup", id = local.backup_bucket.account_id, name = basename(local.backup_bucket.account_id), new_name = null }] : [],
@@ -334,7 +334,7 @@ resource "azurerm_private_dns_zone" "bucket" {
 resource "terraform_data" "unlinked" {
   count = length(azurerm_private_dns_zone.bucket)
 
-  # The account's new name, if it has one. Otherwise `try` gives an untyped null, which is what existing states have.
+  # A chosen name replaces this resource. Without one, `coalesce` fails and `try` gives the null without a type that existing states have.
   triggers_replace = try(coalesce(local.endpoint_accounts[count.index].new_name), null)
 
   provisioner "local-exec" {

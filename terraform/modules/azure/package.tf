@@ -86,7 +86,7 @@ resource "azurerm_role_assignment" "uploaders" {
   principal_id         = each.key
 }
 
-# Delays the upload, because Azure activates a role only minutes after its assignment, and the provider does not retry a refused
+# Delays the upload, because Azure takes minutes to activate an assigned role, and the provider does not retry a refused
 # upload. The brokers' machines start in the meantime.
 resource "terraform_data" "upload_role" {
   count = local.grants_package_roles ? 1 : 0
