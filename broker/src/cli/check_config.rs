@@ -92,7 +92,8 @@ pub(super) async fn load(path: Option<&Path>) -> CliResult<Config> {
     }
 
     let keytab_warnings = check_keytab(&config).map_err(|error| CliError::Config(vec![error.to_string()]))?;
-    for warning in config.token_warning().into_iter().chain(keytab_warnings) {
+    let level_warning = crate::logging::level_warning(&config.log.level);
+    for warning in config.token_warning().into_iter().chain(level_warning).chain(keytab_warnings) {
         eprintln!("warning: {warning}");
     }
     Ok(config)

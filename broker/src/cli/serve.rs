@@ -71,6 +71,11 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     crate::allocator::start();
 
+    // The log itself would hide this warning.
+    if let Some(warning) = logging::level_warning(&config.log.level) {
+        eprintln!("warning: {warning}");
+    }
+
     let log_buffer =
         config.log.bucket.then(|| LogBuffer::new(config.log.bucket_bytes_per_minute, Arc::new(SystemClock)));
     let (level, log_output) = match logging::start(&config.log, log_buffer.clone()) {
@@ -197,6 +202,9 @@ impl ReloadableSettings {
             Ok(config) => config,
             Err(error) => return tracing::error!(%error, "config cannot be reloaded: keeping the current settings"),
         };
+        if let Some(warning) = logging::level_warning(&config.log.level) {
+            tracing::warn!("{warning}");
+        }
         if let Err(error) = self.level.set(&config.log.level) {
             tracing::error!(%error, "log level cannot be changed");
         }

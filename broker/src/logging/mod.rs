@@ -13,6 +13,7 @@ use std::{panic, thread};
 use lockgate_config::{LogFormat, LogSettings};
 use lockgate_monitoring::logs::{AUDIT_TARGET, LogBuffer, LogLayer};
 use lockgate_monitoring::metrics::Counter;
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
@@ -92,6 +93,20 @@ pub fn start(
     Ok((level, LogOutputGuard(output)))
 }
 
+/// Returns a warning for a `log.level` such as `warning`, which is a valid filter but hides the whole log.
+pub fn level_warning(level: &str) -> Option<String> {
+    let is_one_word = level.chars().all(|character| character.is_ascii_alphabetic());
+    let is_known = level.parse::<LevelFilter>().is_ok() || level == "lockgate";
+    if !is_one_word || is_known {
+        return None;
+    }
+
+    Some(format!(
+        "log.level {level:?} is not a level, so it is taken as a module's name, and all other messages are hidden; \
+         use error, warn, info, debug or trace"
+    ))
+}
+
 /// Builds the filter for a level. With `keeps_audit`, audit entries pass at any level, unless the filter names their target.
 fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
     let mut directives = targets::directives(level);
@@ -163,6 +178,16 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
+
+    #[test]
+    fn only_an_unknown_word_counts_as_a_mistyped_level() {
+        for level in ["warning", "verbose", "Err"] {
+            assert!(level_warning(level).is_some_and(|warning| warning.contains(level)), "{level}");
+        }
+        for level in ["warn", "INFO", "off", "", "lockgate", "lockgate_server", "info,slatedb=debug"] {
+            assert_eq!(level_warning(level), None);
+        }
+    }
 
     #[derive(Clone, Default)]
     struct WrittenLog(Arc<Mutex<Vec<u8>>>);
