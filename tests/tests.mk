@@ -689,7 +689,7 @@ bench-mirror: kafka-deps mirror-deps ## Measure a mirror beside MirrorMaker 2; w
 	$(TUNED) target/release/bench mirror $(ROW_OPTIONS)
 
 .PHONY: bench-small
-bench-small: requirements-profilers kafka-deps java-deps $(TEST_CACHE)/franz_go_small ## Measure small batches in many partitions, and idle brokers; with ROWS, MINUTES, and BASELINE=path/to/lockgate
+bench-small: kafka-deps java-deps $(TEST_CACHE)/franz_go_small ## Measure small batches in many partitions, and idle brokers; with ROWS, MINUTES, and BASELINE=path/to/lockgate
 	$(BUILD_RELEASE) --bin lockgate --bin bench
 	LOCKGATE_BASELINE=$(abspath $(BASELINE)) $(TUNED) target/release/bench small $(ROW_OPTIONS)
 

@@ -91,20 +91,21 @@ class BenchTest(Repository):
     script = "bench-write"
 
     def test_killed_run_continues_on_another_machine(self) -> None:
-        self.prepare("bench-small", 'echo small >>"$LOCKGATE_FIGURES"')
+        self.prepare("bench-kafka", 'echo single >>"$LOCKGATE_FIGURES"')
         self.prepare("bench-mirror", 'echo half >"$LOCKGATE_FIGURES"; kill -KILL 0')
         self.expect(-9, "")
         self.change_machine()
         self.prepare("bench-mirror", 'echo mirror >>"$LOCKGATE_FIGURES"')
-        self.assertEqual(self.expect(0, f": measured on {self.first_commit}"), ["bench-mirror", "bench-share-groups"])
-        self.assertEqual(self.read("docs/figures.tsv"), "old\nsmall\nmirror\n")
+        targets = self.expect(0, f": measured on {self.first_commit}")
+        self.assertEqual(targets[:2], ["bench-mirror", "bench-share-groups"])
+        self.assertEqual(self.read("docs/figures.tsv"), "old\nsingle\nmirror\n")
 
     def test_failed_step_is_repeated_alone_and_a_finished_run_starts_again(self) -> None:
-        self.prepare("bench-small", 'echo half >"$LOCKGATE_FIGURES"; exit 1')
+        self.prepare("bench-mirror", 'echo half >"$LOCKGATE_FIGURES"; exit 1')
         targets = self.expect(1, "These steps have failed")
         self.assertEqual(self.read("docs/figures.tsv"), "old\n")
-        self.prepare("bench-small", "")
-        self.assertEqual(self.expect(0, "tables written"), ["bench-small"])
+        self.prepare("bench-mirror", "")
+        self.assertEqual(self.expect(0, "tables written"), ["bench-mirror"])
         self.assertEqual(self.git("status", "--porcelain"), "")
         self.assertEqual(self.expect(0, "tables written"), targets)
 

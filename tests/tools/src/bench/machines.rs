@@ -30,6 +30,11 @@ const WARM_UP_ROUND_BYTES: u64 = 128 << 20;
 const BATCH_RECORDS: usize = 16;
 const MIB: u64 = 1_024;
 const WRAPPER: &str = "tests/tools/small-machine";
+const SET_CPU_LIMIT: &str = "tests/tools/set-cpu-limit";
+/// The baseline of t4g.micro, which is the default of [`WRAPPER`].
+const LOCKGATE_CPU_PERCENT: u32 = 20;
+/// What all of these machines may use while they have CPU credits.
+const BURST_CPU_PERCENT: u32 = 200;
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// GiB, percent of a core, and Kafka's heap: t4g.micro, t4g.small and t4g.medium.
 const KAFKA_MACHINES: [(u32, u32, &str); 3] = [(1, 20, "384M"), (2, 40, "1G"), (4, 40, "1G")];
@@ -61,7 +66,8 @@ pub(super) fn lockgate(size: &Size) -> Result<()> {
     let settings = &[JOURNAL, "balance = false"];
     let setup = Setup { brokers: 3, settings, program, environment: &environment, ..Setup::default() };
     let mut cluster = MeteredCluster::start(setup)?;
-    warm(&cluster.create_topic(WARM_UP_TOPIC, PARTITIONS)?, &Processes::of_brokers(&cluster.brokers)?)?;
+    let warm_up_topic = cluster.create_topic(WARM_UP_TOPIC, PARTITIONS)?;
+    warm(&warm_up_topic, &Processes::of_brokers(&cluster.brokers)?, LOCKGATE_CPU_PERCENT)?;
 
     let topic = cluster.create_topic(TOPIC, PARTITIONS)?;
     let (produced, _) = cluster.count(|| flood(size, &topic))?;
@@ -80,7 +86,7 @@ pub(super) fn kafka(size: &Size) -> Result<()> {
         let limits = [format!("MEMORY_MIB={}", (gib << 10) - SYSTEM_MIB), format!("CPU_PERCENT={percent}")];
         let mut wrapper = Vec::from(["env", "PROGRAM=java", "JOURNALS="].map(str::to_owned));
         wrapper.extend(limits.into_iter().chain([workspace().join(WRAPPER).display().to_string()]));
-        match kafka_with(size, KafkaOptions { heap, wrapper, ..KafkaOptions::default() }) {
+        match kafka_with(size, KafkaOptions { heap, wrapper, ..KafkaOptions::default() }, percent) {
             Ok(()) => {
                 print_figure("GiB of the smallest machines", gib.into());
                 return Ok(());
@@ -91,14 +97,14 @@ pub(super) fn kafka(size: &Size) -> Result<()> {
     bail!("no machine was large enough")
 }
 
-fn kafka_with(size: &Size, options: KafkaOptions) -> Result<()> {
+fn kafka_with(size: &Size, options: KafkaOptions, cpu_percent: u32) -> Result<()> {
     let settings = KafkaNodes::new(size.folder())?;
     let mut nodes = vec![settings.start_with(1, options.clone())?];
     nodes.extend(in_parallel(2..=3, |id| settings.start_with(id, options.clone()))?);
     let seed = nodes[0].plaintext_address();
 
     create_kafka_topic(&nodes[0], WARM_UP_TOPIC, PARTITIONS as i32)?;
-    warm(&Topic::when_open(seed, WARM_UP_TOPIC, PARTITIONS)?, &Processes::of_kafka(&nodes)?)?;
+    warm(&Topic::when_open(seed, WARM_UP_TOPIC, PARTITIONS)?, &Processes::of_kafka(&nodes)?, cpu_percent)?;
 
     create_kafka_topic(&nodes[0], TOPIC, PARTITIONS as i32)?;
     let topic = Topic::when_open(seed, TOPIC, PARTITIONS)?;
@@ -112,14 +118,24 @@ fn kafka_with(size: &Size, options: KafkaOptions) -> Result<()> {
     Ok(())
 }
 
-/// Warms the brokers with records for [`WARM_UP_TOPIC`], and deletes that topic.
-fn warm(topic: &Topic, brokers: &Processes) -> Result<()> {
+/// Warms the brokers with records for [`WARM_UP_TOPIC`], and deletes that topic. They have CPU credits meanwhile, because a JVM
+/// would get warm only very slowly with the baseline of `cpu_percent`.
+fn warm(topic: &Topic, brokers: &Processes, cpu_percent: u32) -> Result<()> {
+    set_cpu_limit(brokers, BURST_CPU_PERCENT)?;
     let round = Flood { bytes: WARM_UP_ROUND_BYTES, batch_records: BATCH_RECORDS };
     warm_up("full speed", || brokers.measure(|| round.run(topic)))?;
+    set_cpu_limit(brokers, cpu_percent)?;
 
     let broker = topic.leaders.keys().next().context("the topic has no leader")?;
     Operator::plain(*broker)?.delete_topic(WARM_UP_TOPIC)?;
     let_disk_rest()
+}
+
+fn set_cpu_limit(brokers: &Processes, percent: u32) -> Result<()> {
+    for process in &brokers.0 {
+        stdout_of(Command::new(workspace().join(SET_CPU_LIMIT)).args([process.to_string(), percent.to_string()]))?;
+    }
+    Ok(())
 }
 
 fn flood(size: &Size, topic: &Topic) -> Result<Produced> {

@@ -1,7 +1,6 @@
 // franz-go with a linger of 5 ms: one producer sends records of 1 KiB to the partitions in turn, and each group follows.
 // Prints "ready" when all groups have records, and after SECONDS the records sent and the p99 until a consumer had them (ms).
 // Arguments: BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND GROUPS SECONDS
-// With the arguments BOOTSTRAP TOPIC RECORDS, it only sends so many records at full speed.
 package main
 
 import (
@@ -25,21 +24,8 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func flood(bootstrap, topic string, records int) {
-	producer := must(kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.ProducerBatchCompression(kgo.NoCompression())))
-	value := make([]byte, 1024)
-	for range records {
-		producer.Produce(context.Background(), &kgo.Record{Topic: topic, Value: value}, func(_ *kgo.Record, err error) { must(0, err) })
-	}
-	must(0, producer.Flush(context.Background()))
-}
-
 func main() {
 	number := func(at int) int { return must(strconv.Atoi(os.Args[at])) }
-	if len(os.Args) == 4 {
-		flood(os.Args[1], os.Args[2], number(3))
-		return
-	}
 	seeds, topic, partitions, rate, groups := kgo.SeedBrokers(os.Args[1]), os.Args[2], number(3), number(4), number(5)
 	var lock sync.Mutex
 	var delays []time.Duration

@@ -3,13 +3,10 @@
 //! `LOCKGATE_BASELINE` names another build of the broker, which is measured as well.
 
 mod disk;
-mod floor;
-mod requests;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines};
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
@@ -20,7 +17,6 @@ use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{QUICK_JVM, installed, workspace};
 
 use super::disk_probe::{let_disk_rest, probe_disk};
-use super::kafka::{KAFKA, start_single_kafka};
 use super::load::Topic;
 use super::measure::fill_page_cache;
 use super::metered::{JOURNAL, MeteredCluster, Setup};
@@ -37,30 +33,8 @@ pub(super) const EVERYDAY_PARTITIONS: usize = 300;
 const EVERYDAY_RATE: usize = 500;
 const WARM_UP_ROUND: Duration = Duration::from_secs(10);
 const DURATION: Duration = Duration::from_secs(60);
-/// Fields of a thread's status. It has a voluntary context switch whenever it sleeps.
-const WAKE_UPS: &[&str] = &["voluntary_ctxt_switches:"];
-const ALL_SWITCHES: &[&str] = &["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"];
 
 const ROWS: &[Row] = &[
-    Row {
-        name: "floor",
-        title: "three brokers beside the floor, 500 records a second",
-        is_default: true,
-        run: requests::beside_floor,
-    },
-    Row {
-        name: "calls",
-        title: "system calls for each produce request; needs root",
-        is_default: true,
-        run: requests::system_calls,
-    },
-    Row {
-        name: "instructions",
-        title: "instructions and allocations for each request",
-        is_default: true,
-        run: requests::instructions,
-    },
-    Row { name: "large", title: "one broker, large batches from franz-go", is_default: true, run: disk::large_batches },
     Row { name: "disk", title: "one broker's latency beside its disk's", is_default: false, run: disk::latency },
     Row { name: "cluster", title: "three brokers, 300 partitions, franz-go", is_default: true, run: cluster },
     Row {
@@ -95,7 +69,6 @@ const ROWS: &[Row] = &[
         is_default: true,
         run: machines::kafka,
     },
-    Row { name: "kafka", title: "one broker beside Apache Kafka, 300 partitions", is_default: true, run: kafka },
 ];
 
 pub(super) fn run(args: &[String]) -> Result<()> {
@@ -270,11 +243,11 @@ fn idle(size: &Size) -> Result<()> {
         with_brokers(count, program.as_deref(), 1_000, |brokers| {
             sleep(duration / 4);
             let cpu = cpu_seconds(brokers)?;
-            let wakeups = context_switches(brokers, WAKE_UPS)?;
+            let wakeups = wake_ups(brokers)?;
             sleep(duration);
             let per_second = |amount: f64| amount / duration.as_secs_f64() / count as f64;
             let cores = cpu_seconds(brokers)? - cpu;
-            let wakeups = context_switches(brokers, WAKE_UPS)? - wakeups;
+            let wakeups = wake_ups(brokers)? - wakeups;
             print_goal(&format!("one of {count}: % of a core{build}"), per_second(cores) * 100.0, AtMost(0.33));
             let name = format!("one of {count}: wake-ups a second{build}");
             match count {
@@ -287,29 +260,16 @@ fn idle(size: &Size) -> Result<()> {
     Ok(())
 }
 
-/// The context switches of all threads that still run.
-fn context_switches(brokers: &[Broker], fields: &[&str]) -> Result<f64> {
+/// How often the brokers' threads have slept. Threads that have ended do not count.
+fn wake_ups(brokers: &[Broker]) -> Result<f64> {
     let mut sum = 0.0;
     for broker in brokers {
         for thread in fs::read_dir(format!("/proc/{}/task", broker.process_id()?))? {
-            sum += thread_switches(&thread?.path(), fields)?;
+            let status = fs::read_to_string(thread?.path().join("status")).unwrap_or_default();
+            if let Some(count) = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")) {
+                sum += count.trim().parse::<f64>()?;
+            }
         }
     }
     Ok(sum)
-}
-
-fn thread_switches(thread: &Path, fields: &[&str]) -> Result<f64> {
-    let status = fs::read_to_string(thread.join("status")).unwrap_or_default();
-    let counts = status.lines().filter_map(|line| fields.iter().find_map(|field| line.strip_prefix(field)));
-    counts.map(|count| Ok(count.trim().parse::<f64>()?)).sum()
-}
-
-fn kafka(size: &Size) -> Result<()> {
-    with_brokers(1, None, EVERYDAY_PARTITIONS, |brokers| {
-        measure_everyday_load("Lockgate", size, brokers[0].plaintext_address(), &Processes::of_brokers(brokers)?)
-    })?;
-
-    let kafka = start_single_kafka()?;
-    Operator::plain(kafka.plaintext_address())?.topic(TOPIC, EVERYDAY_PARTITIONS as i32, &[])?;
-    measure_everyday_load(KAFKA, size, kafka.plaintext_address(), &Processes(vec![kafka.process_id()?]))
 }
