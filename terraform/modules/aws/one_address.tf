@@ -8,7 +8,7 @@ locals {
 
   one_address = merge(local.private_balancer, local.public_balancer)
 
-  # The service exists only if somebody may connect to it. `try` covers a `private_link` that is null.
+  # The service exists only if `allowed` names a principal. `try` covers a `private_link` that is null.
   has_endpoint_service = length(try(var.private_link.allowed, [])) > 0
 
   # Ingress rules: each load balancer accepts its networks.
