@@ -135,6 +135,11 @@ fn bucket_that_is_emptied_under_a_running_broker_is_named() -> Result<()> {
     let prompt = prompt_of(&cluster)?;
     let bucket = cluster.bucket().display().to_string();
 
+    // A new cluster still has its whole catalog in memory, and its first flush would put that into the emptied bucket.
+    step("write the shards to files");
+    cluster.settled()?;
+    prompt.run("lockgate backup create")?;
+
     step("take all objects away");
     prompt.run(&format!("mkdir {bucket}.lost; mv {bucket}/* {bucket}.lost"))?;
     names_restore_first(&wait_until_unready(broker, GONE)?)?;
