@@ -256,7 +256,7 @@ pub(super) fn overwrite_checksummed(fs: &dyn FileSystem, path: &Path, body: &[u8
 fn head_of(body: &[u8]) -> [u8; HEAD_LEN] {
     let mut head = [0; HEAD_LEN];
     head[..4].copy_from_slice(MAGIC);
-    head[4..].copy_from_slice(&crc32c::crc32c(body).to_be_bytes());
+    head[4..].copy_from_slice(&crc_fast::crc32_iscsi(body).to_be_bytes());
     head
 }
 

@@ -105,7 +105,7 @@ impl EntryWriter {
         entry[SEQUENCE].copy_from_slice(&sequence.to_be_bytes());
         entry[EXTENTS_LEN].copy_from_slice(&((len - HEADER) as u32).to_be_bytes());
 
-        let checksum = crc32c::crc32c(&entry[CHECKSUM.end..]);
+        let checksum = crc_fast::crc32_iscsi(&entry[CHECKSUM.end..]);
         entry[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
 
         let padded_len = len.next_multiple_of(BLOCK);
@@ -141,7 +141,7 @@ pub(super) fn extents(entry: &[u8]) -> Option<Vec<(ExtentPlace, &[u8])>> {
     if EntryHeader::parse(entry)?.len != entry.len() {
         return None;
     }
-    if crc32c::crc32c(&entry[CHECKSUM.end..]).to_be_bytes() != checksum {
+    if crc_fast::crc32_iscsi(&entry[CHECKSUM.end..]).to_be_bytes() != checksum {
         return None;
     }
     parse_extents(&entry[HEADER..])
