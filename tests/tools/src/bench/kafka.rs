@@ -48,12 +48,21 @@ impl KafkaNodes {
 
 /// Creates a topic with three replicas.
 pub(super) fn create_kafka_topic(node: &Kafka, name: &str, partitions: i32) -> Result<()> {
+    create_kafka_topic_with(node, name, partitions, &[])
+}
+
+pub(super) fn create_kafka_topic_with(
+    node: &Kafka,
+    name: &str,
+    partitions: i32,
+    configs: &[(&str, &str)],
+) -> Result<()> {
     let operator = Operator::plain(node.plaintext_address())?;
     let topic = [NewTopic {
         name: name.to_owned(),
         partitions: Some(partitions),
         replication_factor: Some(REPLICAS as i16),
-        configs: Default::default(),
+        configs: configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
     }];
     until(TIMEOUT, "the topic is created", || {
         operator.wait(operator.admin().create_topics(&topic, false)).ok()?.remove(name)?.ok()

@@ -14,7 +14,7 @@ use lockgate_harness::program::workspace;
 use lockgate_harness::until;
 
 use super::disk_probe::let_disk_rest;
-use super::kafka::{KafkaNodes, create_kafka_topic};
+use super::kafka::{KafkaNodes, create_kafka_topic, create_kafka_topic_with};
 use super::load::{Flood, Produced, Topic, Until, consume, in_parallel};
 use super::measure::mib;
 use super::metered::{JOURNAL, MeteredCluster, Setup};
@@ -27,6 +27,10 @@ const PARTITIONS: usize = 100;
 /// Its records are not read again, so that both sides catch up on the same amount.
 const WARM_UP_TOPIC: &str = "bench-warm-up";
 const WARM_UP_ROUND_BYTES: u64 = 128 << 20;
+/// Kafka writes tens of GiB until it is warm. With these configs it keeps little more than its active segments.
+const WARM_UP_RETENTION: &[(&str, &str)] =
+    &[("segment.bytes", "16777216"), ("retention.bytes", "1"), ("file.delete.delay.ms", "0")];
+const RETENTION_CHECK: &str = "log.retention.check.interval.ms=30000";
 const BATCH_RECORDS: usize = 16;
 const MIB: u64 = 1_024;
 const WRAPPER: &str = "tests/tools/small-machine";
@@ -86,7 +90,8 @@ pub(super) fn kafka(size: &Size) -> Result<()> {
         let limits = [format!("MEMORY_MIB={}", (gib << 10) - SYSTEM_MIB), format!("CPU_PERCENT={percent}")];
         let mut wrapper = Vec::from(["env", "PROGRAM=java", "JOURNALS="].map(str::to_owned));
         wrapper.extend(limits.into_iter().chain([workspace().join(WRAPPER).display().to_string()]));
-        match kafka_with(size, KafkaOptions { heap, wrapper, ..KafkaOptions::default() }, percent) {
+        let properties = vec![RETENTION_CHECK.to_owned()];
+        match kafka_with(size, KafkaOptions { heap, wrapper, properties, ..KafkaOptions::default() }, percent) {
             Ok(()) => {
                 print_figure("GiB of the smallest machines", gib.into());
                 return Ok(());
@@ -103,7 +108,7 @@ fn kafka_with(size: &Size, options: KafkaOptions, cpu_percent: u32) -> Result<()
     nodes.extend(in_parallel(2..=3, |id| settings.start_with(id, options.clone()))?);
     let seed = nodes[0].plaintext_address();
 
-    create_kafka_topic(&nodes[0], WARM_UP_TOPIC, PARTITIONS as i32)?;
+    create_kafka_topic_with(&nodes[0], WARM_UP_TOPIC, PARTITIONS as i32, WARM_UP_RETENTION)?;
     warm(&Topic::when_open(seed, WARM_UP_TOPIC, PARTITIONS)?, &Processes::of_kafka(&nodes)?, cpu_percent)?;
 
     create_kafka_topic(&nodes[0], TOPIC, PARTITIONS as i32)?;
