@@ -18,10 +18,15 @@ use crate::limits::FORWARD_HEADER_AGE;
 /// signature, from the range for applications. The clouds use 0xE0, 0xEA and 0xEE.
 const SIGNATURE_TYPE: u8 = 0xE7;
 
+/// The type of the field with the id of the broker that a connection is forwarded to. The signature covers that id.
+const TARGET_TYPE: u8 = 0xE8;
+
 const MAC_BYTES: usize = 32;
 
-/// The value of a broker's TLV. The fields are encoded in this order, and the numbers are big-endian.
+/// A broker's TLVs. The fields after `target` are encoded in this order in one of them. All numbers are big-endian.
 pub(crate) struct Signature {
+    /// `None` from releases up to 0.4.0, which sign the target without stating it.
+    pub(super) target: Option<BrokerId>,
     time_ms: i64,
     /// The length of the TLS ClientHello that follows the header.
     hello_bytes: u32,
@@ -35,10 +40,11 @@ impl Signature {
     }
 
     /// Returns `None` if the value has the wrong size.
-    fn decode(value: &[u8]) -> Option<Self> {
+    fn decode(value: &[u8], target: Option<BrokerId>) -> Option<Self> {
         let (time_ms, rest) = value.split_first_chunk::<8>()?;
         let (hello_bytes, mac) = rest.split_first_chunk::<4>()?;
         Some(Self {
+            target,
             time_ms: i64::from_be_bytes(*time_ms),
             hello_bytes: u32::from_be_bytes(*hello_bytes),
             mac: mac.try_into().ok()?,
@@ -88,8 +94,9 @@ fn client_in_version_1(line: &v1::Header<'_>, peer: IpAddr) -> IpAddr {
 
 fn client_in_version_2(header: &[u8], peer: IpAddr, is_trusted: bool) -> io::Result<Client> {
     let header = Header::try_from(header).map_err(|_| invalid("the PROXY header is not valid"))?;
-    let signature_field = header.tlvs().map_while(Result::ok).find(|tlv| tlv.kind == SIGNATURE_TYPE);
-    let signature = signature_field.and_then(|tlv| Signature::decode(&tlv.value));
+    let field = |kind: u8| header.tlvs().map_while(Result::ok).find(|tlv| tlv.kind == kind);
+    let target = field(TARGET_TYPE).and_then(|tlv| decode_target(&tlv.value));
+    let signature = field(SIGNATURE_TYPE).and_then(|tlv| Signature::decode(&tlv.value, target));
     if signature.is_none() && !is_trusted {
         return Err(untrusted_header());
     }
@@ -101,6 +108,11 @@ fn client_in_version_2(header: &[u8], peer: IpAddr, is_trusted: bool) -> io::Res
         _ => peer,
     };
     Ok(Client { address, signature })
+}
+
+/// Returns `None` if the value has the wrong size.
+fn decode_target(value: &[u8]) -> Option<BrokerId> {
+    Some(BrokerId::from_be_bytes(value.try_into().ok()?))
 }
 
 /// The facts that a forwarding broker signs. They include the ClientHello, so that a recorded header cannot be replayed for
@@ -136,7 +148,7 @@ impl SigningKey {
         // The format needs a source and a destination with ports, but the target broker reads only the source's IP address.
         let address = SocketAddr::new(claim.client, 0);
         let builder = Builder::with_addresses(Version::Two | Command::Proxy, Protocol::Stream, (address, address));
-        builder.write_tlv(SIGNATURE_TYPE, &signature)?.build()
+        builder.write_tlv(SIGNATURE_TYPE, &signature)?.write_tlv(TARGET_TYPE, &claim.target.to_be_bytes())?.build()
     }
 
     pub(super) fn verify(&self, claim: &Claim<'_>, signature: &Signature, now_ms: i64) -> io::Result<()> {
@@ -183,6 +195,22 @@ mod tests {
                 assert!(accepts(&key, &changed, &claim, 1_000).is_none_or(|found| found == client));
             }
         }
+    }
+
+    #[test]
+    fn header_states_its_target_and_older_ones_are_accepted_without() {
+        let key = SigningKey::new("key");
+        let claim = Claim { client: PEER, target: 2, listener: "public", hello: b"hello" };
+        let target_of = |header: &[u8]| client_of(Some(header), PEER, false).unwrap().signature.unwrap().target;
+        let header = key.header(&claim, 1_000).unwrap();
+        assert_eq!(target_of(&header), Some(2));
+
+        // The target is the last field, and the header's length ends at byte 15.
+        const TARGET_FIELD_BYTES: u8 = 7;
+        let mut older = header[..header.len() - usize::from(TARGET_FIELD_BYTES)].to_vec();
+        older[15] -= TARGET_FIELD_BYTES;
+        assert_eq!(target_of(&older), None);
+        assert_eq!(accepts(&key, &older, &claim, 1_000), Some(PEER));
     }
 
     #[test]

@@ -116,9 +116,19 @@ impl Forwarder {
         let mut hello = Vec::new();
         stream.take(hello_bytes as u64).read_to_end(&mut hello).await?;
 
-        let claim =
-            Claim { client, target: self.services.cluster.membership.id(), listener: &self.listener, hello: &hello };
+        let own_id = self.services.cluster.membership.id();
+        let target = signature.target.unwrap_or(own_id);
+        let claim = Claim { client, target, listener: &self.listener, hello: &hello };
         self.key.verify(&claim, &signature, self.services.clock.now_ms())?;
+
+        // A restart can change the id at an address before the other brokers know. That is not a failed authentication.
+        if target != own_id {
+            self.services.metrics.count_refused_connection(&self.listener);
+            return Err(io::Error::other(format!(
+                "the connection is for broker {target}, and this is broker {own_id}"
+            )));
+        }
+
         Ok(Route { hello, is_forwarded: true, ..Route::default() })
     }
 

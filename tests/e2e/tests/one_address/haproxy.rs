@@ -157,11 +157,10 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
         .succeeds(TIMEOUT, "the counts")
         .with_context(|| output_tail(&java))?;
     ensure!(forwarded_bytes(&cluster.brokers[3], "one")? > 0.0, "the new broker has forwarded nothing");
-    for warning in ["(SNI)", "authentication failed"] {
-        ensure!(
-            !cluster.brokers.iter().any(|broker| broker.log_text().contains(warning)),
-            "a broker has logged {warning}"
-        );
+    for broker in &cluster.brokers {
+        for line in broker.log_text().lines() {
+            ensure!(!line.contains("(SNI)") && !line.contains("authentication failed"), "a broker has logged: {line}");
+        }
     }
     Ok(())
 }

@@ -133,6 +133,30 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     Ok(())
 }
 
+/// That happens when a broker restarts with another id, until the others have learned of it.
+#[test]
+fn connection_forwarded_to_an_address_with_another_id_is_no_failed_login() -> Result<()> {
+    // Both brokers register 127.0.0.1 and this port, but only the first one listens there.
+    let [port] = free_ports();
+    let cluster = Cluster::of_folder(2, |index| {
+        let table = listener("one", port, 9095, false).replace("127.0.0.1", &format!("127.0.0.{}", index + 1));
+        Options { tables: vec![table], ..Options::default() }
+    })?;
+    cluster.settled()?;
+    let near = &cluster.brokers[0];
+
+    let other_name = format!("b{}.{DOMAIN}", id_of(&cluster, 1)?);
+    ensure!(connect(near, port, &[], &other_name).is_err(), "a broker serves the clients of another one");
+
+    let metrics = near.metrics()?;
+    for expected in
+        ["lockgate_authentication_failures_total 0", "lockgate_connections_refused_total{listener=\"one\"} 1"]
+    {
+        ensure!(metrics.lines().any(|line| line == expected), "no metric {expected}: {}", near.log_tail());
+    }
+    Ok(())
+}
+
 #[test]
 fn single_broker_has_its_name_and_health_checks_may_have_a_header() -> Result<()> {
     let [port] = free_ports();
