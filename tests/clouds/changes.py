@@ -125,6 +125,21 @@ def unknown_ids(folder: Folder) -> None:
     expect_no_change(folder)
 
 
+def new_network_and_sensitive_ca(folder: Folder) -> None:
+    """The address of a gateway is unknown during the plan, and all that comes from a secret store is sensitive."""
+    folder.write("new.tf", 'resource "terraform_data" "gateway" { input = "203.0.113.9" }')
+    cidrs = ["${terraform_data.gateway.output}/32"]
+    # AWS has a rule for each network, and so has to know them during the plan.
+    if folder.cloud == "aws":
+        cidrs = ["203.0.113.9/32"]
+
+    ca = {"client_ca_pem": '${sensitive("-----BEGIN CERTIFICATE-----")}'}
+    usual = options(folder.cloud)
+    public_access = usual["public_access"] | ca | {"cidrs": cidrs}
+    folder.set_inputs(client_cidrs=cidrs, private_link=usual["private_link"] | ca, public_access=public_access)
+    assert folder.plan("-refresh=false").actions, "the plan is empty"
+
+
 def new_zone(folder: Folder) -> None:
     folder.write("new.tf", f'resource "terraform_data" "zone" {{ input = "{zone_id(folder.cloud)}" }}')
     folder.set_inputs(dns={"name": "new.example.com", "zone_id": "${terraform_data.zone.output}"})
@@ -141,6 +156,8 @@ def new_zone(folder: Folder) -> None:
 
 def generate(cloud: str, has_options: bool) -> dict[str, Test]:
     tests: dict[str, Test] = {"depends_on": depends_on, "unknown_ids": unknown_ids, "new_zone": new_zone}
+    if not has_options:
+        tests["new_network_and_sensitive_ca"] = new_network_and_sensitive_ca
     for name, change in changes(cloud).items():
         if not has_options or not isinstance(change, Option):
             tests[name] = partial(set_input, name, change)

@@ -18,7 +18,10 @@ from scenarios import LONGEST_NAME, SCENARIOS
 # With default inputs and with all options, from this code and from the last release. Providers check many generated names
 # only in an apply, so the longest name has a cluster of its own.
 STATES = ["default", "all", "released", "released-all", "long-name-all"]
-SHORT = {"default": ["name", "region", "new_zone", "private_link", "schema_registry"], "all": ["depends_on", "unknown_ids"]}
+SHORT = {
+    "default": ["name", "region", "new_zone", "new_network_and_sensitive_ca", "private_link", "schema_registry"],
+    "all": ["depends_on", "unknown_ids"],
+}
 # Each takes up to 600 MiB.
 TESTS_AT_ONCE = 16
 

@@ -28,12 +28,13 @@ locals {
 
 # Inbound rules.
 locals {
+  # The same apply may create a network. `try` would then make the length of its list unknown.
   allowed_cidrs = {
     clients    = var.client_cidrs
     prometheus = var.monitoring_cidrs
-    jump_host  = try(var.jump_host.cidrs, [])
+    jump_host  = var.jump_host == null ? [] : var.jump_host.cidrs
     private    = local.has_private_link ? concat(var.client_cidrs, local.nat_cidrs) : []
-    public     = try(var.public_access.cidrs, [])
+    public     = local.has_public_access ? var.public_access.cidrs : []
   }
 
   # Azure refuses a rule whose networks contain each other. So first clear the host bits and remove duplicates.
@@ -65,11 +66,15 @@ locals {
     public     = { priority = 180, ports = ["public"], from = local.outermost_cidrs.public, groups = [] }
   }
 
-  # Only rules with a source are created. For networks that the same apply creates, the plan cannot know which ones overlap. So the
-  # filter counts the original list in `allowed_cidrs`, if that has an entry with the rule's name.
+  # For networks that the same apply creates, the plan cannot know which ones overlap. So these are counted in the original lists.
+  network_counts = merge(
+    { for name, rule in local.possible_inbound_rules : name => length(rule.from) },
+    { for name, cidrs in local.allowed_cidrs : name => length(cidrs) },
+  )
+
+  # Only rules with a source are created.
   inbound_rules = {
-    for name, rule in local.possible_inbound_rules : name => rule
-    if length(try(local.allowed_cidrs[name], rule.from)) + length(rule.groups) > 0
+    for name, rule in local.possible_inbound_rules : name => rule if local.network_counts[name] + length(rule.groups) > 0
   }
 }
 

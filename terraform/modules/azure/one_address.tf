@@ -2,8 +2,9 @@
 # Each address serves only the port of its own listener.
 
 locals {
-  has_public_access = var.public_access != null
-  has_private_link  = var.private_link != null
+  # With `!= null`, one sensitive attribute of the variable would make the firewall's rules sensitive, which `for_each` refuses.
+  has_private_link  = length(local.private_listener) > 0
+  has_public_access = length(local.public_listener) > 0
 
   # `private_link` alone adds an internal address. The Private Link service exists only if some subscription may connect to it.
   has_private_link_service = length(try(var.private_link.allowed, [])) > 0

@@ -38,7 +38,10 @@ locals {
 }
 
 locals {
-  private_link_cidrs = local.has_private_link ? concat(var.client_cidrs, local.nat_cidrs) : []
+  # The same apply may create a network. `try` would then make the length of its list unknown.
+  private_link_cidrs  = local.has_private_link ? concat(var.client_cidrs, local.nat_cidrs) : []
+  public_access_cidrs = local.has_public_access ? var.public_access.cidrs : []
+  jump_host_cidrs     = var.jump_host == null ? [] : var.jump_host.cidrs
 
   # Address ranges of Google's health checks. An external load balancer uses two more.
   health_check_cidrs = concat(
@@ -55,10 +58,10 @@ locals {
     brokers  = { networks = [], accounts = [local.broker], to = [local.broker], ports = local.peer_ports }
     monitor  = { networks = [], accounts = local.monitoring_emails, to = [local.broker], ports = local.metrics_ports }
     jump     = { networks = [], accounts = local.jump_host_emails, to = [local.broker], ports = local.forwarded_ports }
-    ssh      = { networks = try(var.jump_host.cidrs, []), accounts = [], to = local.jump_host_emails, ports = [22] }
+    ssh      = { networks = local.jump_host_cidrs, accounts = [], to = local.jump_host_emails, ports = [22] }
     watchers = { networks = var.monitoring_cidrs, accounts = [], to = [local.broker], ports = local.metrics_ports }
     private  = { networks = local.private_link_cidrs, accounts = [], to = [local.broker], ports = [local.ports.private] }
-    public   = { networks = try(var.public_access.cidrs, []), accounts = [], to = [local.broker], ports = [local.ports.public] }
+    public   = { networks = local.public_access_cidrs, accounts = [], to = [local.broker], ports = [local.ports.public] }
     probes   = { networks = local.health_check_cidrs, accounts = [], to = [local.broker], ports = [local.ports.operations] }
     shells   = { networks = local.shell_cidrs, accounts = [], to = concat([local.broker], local.monitoring_emails), ports = [22] }
 

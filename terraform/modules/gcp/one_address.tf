@@ -1,8 +1,9 @@
 # Addresses at which clients of other networks reach all brokers. Each address serves only the port of its listener.
 
 locals {
-  has_private_link  = var.private_link != null
-  has_public_access = var.public_access != null
+  # With `!= null`, one sensitive attribute of the variable would make the firewall's rules sensitive, which `for_each` refuses.
+  has_private_link  = length(local.private_listener) > 0
+  has_public_access = length(local.public_listener) > 0
 
   # Private Service Connect is set up only if some project is allowed to use it. Both conditions are false without private_link.
   has_service_attachment = length(try(var.private_link.allowed, [])) > 0
