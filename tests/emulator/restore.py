@@ -156,7 +156,10 @@ def scenario() -> None:
     run("terraform plan -detailed-exitcode")
 
     add_variables(re.search(r"```hcl\n(.*)", PAGE)[1])
-    assert "0 to change, 0 to destroy" in run("terraform apply")
+    output = run("terraform apply")
+    # The backup only adds resources, and renews the module's record of when it was added.
+    changed = re.findall(r"^  # (.*) (?:will be updated in-place|will be destroyed|must be replaced)$", output, re.M)
+    assert changed == ['module.cluster.terraform_data.backup_bucket["changed"]'], output[-5000:]
     run(f"lockgate --cluster '{url}' produce orders", RECORDS)
     written = time.time()
     until("the schedule copies the records", lambda: has_copy_after(written))
