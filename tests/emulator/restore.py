@@ -176,7 +176,7 @@ def scenario() -> None:
     until("the age is above the alarm's threshold", lambda: reported_ages(alarm)[-1] > alarm["Threshold"])
 
     add_variables("restore_number = 1")
-    stop, restore, start = re.search(r"```sh\n(.*?)```", PAGE, re.S)[1].splitlines()
+    stop, restore, start = re.search(r"\n## Restore\n.*?```sh\n(.*?)```", PAGE, re.S)[1].splitlines()
     assert all(command in Path("README.md").read_text() for command in (stop, restore, start))
     run(stop)
     until("the first command stops the broker", lambda: "broker" not in machines)
