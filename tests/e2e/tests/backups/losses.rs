@@ -176,10 +176,13 @@ fn broker_that_has_lost_its_bucket_does_not_damage_a_restore_there() -> Result<(
         (broker.log_text().matches("shard released").count() >= released_before + 2).then_some(())
     })?;
 
+    // Nothing in the log shows when SlateDB has finished the writes that it had begun.
+    step("wait for the last writes of the closing shards");
+    let remove_last_writes = format!("rm -rf {bucket}/*; sleep 2; test ! -e {bucket}/shards");
+    until(TIMEOUT, "the shards are closed", || prompt.run(&remove_last_writes).ok())?;
+
     step("restore first, and stop the broker afterwards");
-    let restore = format!("rm -rf {bucket}/*; lockgate backup restore --from $BACKUP --to $LOCKGATE_CLUSTER");
-    // The last writes of the closing shards may still block it.
-    until(TIMEOUT, "the backup is restored", || prompt.run(&restore).ok())?;
+    prompt.run("lockgate backup restore --from $BACKUP --to $LOCKGATE_CLUSTER")?;
     broker.stop()?;
     broker.start_again()?;
     prompt.prints(COUNT, "20").map(drop)

@@ -191,6 +191,7 @@ impl Restore {
         transfers.run(plans_without_catalog, CorruptObjects::Copy).await?;
         // Another restore may have taken over the target during the copy.
         target.check_own().await?;
+        target.check_no_broker_has_written().await?;
         for plan in plans_without_catalog {
             write_manifest(plan, epoch_step).await?;
         }

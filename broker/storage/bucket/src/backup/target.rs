@@ -263,17 +263,38 @@ impl<'a> RestoreTarget<'a> {
         Ok(())
     }
 
-    async fn clear_earlier_attempt(&self) -> Result<(), StoreError> {
-        let bucket = self.bucket;
-        let mut folders = Vec::new();
+    /// The folders whose objects decide in which state a broker finds the shards.
+    fn state_folders(&self) -> Vec<String> {
+        let mut folders = vec!["floors".to_owned()];
         for shard in self.point.manifests.keys() {
             folders.extend(["manifest", "wal", "compactions"].map(|folder| format!("shards/{shard}/{folder}")));
         }
+        folders
+    }
+
+    async fn clear_earlier_attempt(&self) -> Result<(), StoreError> {
+        let bucket = self.bucket;
+        let mut folders = self.state_folders();
         // The files of shard 0 are no plain copies: each attempt changes the catalog in them.
-        folders.extend(["shards/0/compacted", "floors"].map(str::to_owned));
+        folders.push("shards/0/compacted".to_owned());
         for folder in folders {
             let objects = list(&*bucket.store, &bucket.path(&folder)).await?;
             delete_all(bucket, objects.into_keys()).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a broker of the lost cluster has written here since [`Self::check`]. Its objects would take the place
+    /// of the restored ones. Call this before the first manifest is written.
+    pub(super) async fn check_no_broker_has_written(&self) -> Result<(), StoreError> {
+        for folder in self.state_folders() {
+            if has_folder(self.bucket, &folder).await? {
+                let url = self.bucket.object_url(&folder);
+                return Err(rejected(format_args!(
+                    "a broker has written to {url} during the restore; stop all brokers that use this URL, and repeat \
+                     the command"
+                )));
+            }
         }
         Ok(())
     }

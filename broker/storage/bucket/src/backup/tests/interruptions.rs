@@ -161,3 +161,30 @@ async fn restore_fails_when_a_second_one_has_taken_over() {
     assert!(check_start(&bucket, true).await.is_err());
     second.finish(&outcome).await.expect("finished");
 }
+
+#[tokio::test]
+async fn restore_fails_when_a_broker_writes_to_its_target_and_can_be_repeated() {
+    let rig = Rig::new().await;
+    let (point, offsets) = rig.next_point(0).await;
+    let late_objects = [
+        "shards/0/manifest/00000000000000000011.manifest",
+        "shards/0/wal/00000000000000000020.sst",
+        "shards/0/compactions/00000000000000000003.compactions",
+        "floors/0",
+    ];
+
+    for late_object in late_objects {
+        let bucket = empty_bucket();
+        let target = RestoreTarget::new(&bucket, &point);
+        target.begin().await.expect("begun");
+        let attempt = Box::pin(Restore::open(&rig.points, &target)).await.expect("opened");
+        put(&bucket, &bucket.path(late_object), "of the lost cluster").await.expect("written");
+
+        let error = Box::pin(attempt.write(&target, 100, &transfers())).await.expect_err(late_object);
+        assert!(error.to_string().contains("stop all brokers"), "{error}");
+        assert!(check_start(&bucket, true).await.is_err());
+
+        restore(&rig.points, &point, &bucket).await.expect("repeated");
+        rig.assert_has(&bucket, offsets.clone()).await;
+    }
+}
