@@ -265,9 +265,15 @@ impl Suite for Librdkafka {
     }
 
     fn retries(&self, test: &str) -> usize {
-        // Its closed consumer may still fetch a topic that it deletes. It then creates the topic again by asking for its
-        // leader, and the next round finds one topic too many.
-        if test == "0033_regex_subscribe" { 2 } else { 0 }
+        match test {
+            // Its closed consumer may still fetch a topic that it deletes. It then creates the topic again by asking for its
+            // leader, and the next round finds one topic too many.
+            "0033_regex_subscribe" => 2,
+            // It expects the connection to the leader to go idle. With several brokers, the client may send its own requests
+            // for metadata there, and close only the other connections.
+            "0180_share_consumer_config" => 2,
+            _ => 0,
+        }
     }
 }
 
