@@ -109,7 +109,7 @@ timed-%:
 	@$(NICE) scripts/timed $* $(MAKE) $*
 
 .PHONY: test-release
-test-release: $(NEXTEST_BIN) ## Run all six suites in turn, and print a table; takes ten hours and needs root. ONLY="clients lab" selects suites or targets
+test-release: $(NEXTEST_BIN) ## Run all seven suites in turn, and print a table; takes ten hours and needs root. ONLY="clients lab" selects suites or targets
 	@scripts/test-release $(ONLY)
 
 .PHONY: check

@@ -88,7 +88,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [basics, clients, cluster, durability, clouds, machines]
+        suite: [basics, clients, cluster, durability, clouds, machines, images]
     runs-on: ubuntu-24.04
     # The suites need root on Debian without systemd, and start machines and containers of their own.
     container:
