@@ -182,6 +182,13 @@ impl Migration {
         let aborted = with_aborted(source, PLAIN)?.len() - output;
         println!("{input} records of input, {output} of output and {aborted} aborted ones");
 
+        // Without this check, a record that the application has lost before the move would look like a loss of Lockgate.
+        let waiting = unprocessed(source, INPUT)? + unprocessed(source, REPARTITION)?;
+        ensure!(
+            output + waiting == input,
+            "on Apache Kafka, {output} of {input} records are numbered and {waiting} wait"
+        );
+
         for topic in [INPUT, PLAIN, COMPACTED, CHANGELOG, REPARTITION] {
             let expected = source.kcat.read(topic)?;
             let found = target.kcat.read(topic)?;
@@ -228,11 +235,22 @@ impl Migration {
             let output = until(TIMEOUT, "all records are numbered", || {
                 std::thread::sleep(READ_INTERVAL);
                 self.target.kcat.read(PLAIN).ok().filter(|output| output.len() >= input.len())
-            })?;
+            });
+            let output = output.with_context(|| format!("{:?}", self.explain_missing_output(&input)))?;
             check_numbers(&input, &output)?;
             println!("{} records are numbered once", output.len());
         }
         Ok(())
+    }
+
+    /// Tells lost records from those that wait for the application, or for the end of a transaction.
+    fn explain_missing_output(&self, input: &[KcatRecord]) -> Result<String> {
+        let target = &self.target;
+        let numbers = check_numbers(input, &target.kcat.read(PLAIN)?).map_err(|error| error.to_string());
+        let waiting = unprocessed(target, INPUT)? + unprocessed(target, REPARTITION)?;
+        let stable = offsets(target, PLAIN, OffsetSpec::LastStable)?;
+        let ends = offsets(target, PLAIN, OffsetSpec::Latest)?;
+        Ok(format!("{numbers:?}; {waiting} records wait; the output is stable up to {stable:?} and ends at {ends:?}"))
     }
 
     fn create_topic(&self, name: &str, configs: &[(&str, &str)]) -> Result<()> {
@@ -272,6 +290,19 @@ fn start_kafka(count: usize, folder: &Path) -> Result<Vec<Kafka>> {
         Kafka::start_quickly(&KafkaOptions { properties: properties.map(String::from).into(), node, ..<_>::default() })
     };
     (1..=count).map(start).collect()
+}
+
+/// The number of records behind the offsets that the application has committed.
+fn unprocessed(side: &Side, topic: &str) -> Result<usize> {
+    let group = committed(&side.operator, GROUP)?;
+    let mut count = 0;
+    for record in side.kcat.read(topic)? {
+        let (next, _) = group.get(&format!("{topic}-{}", record.partition)).context("no committed offset")?;
+        if record.offset >= *next {
+            count += 1;
+        }
+    }
+    Ok(count)
 }
 
 fn offsets(side: &Side, topic: &str, which: OffsetSpec) -> Result<Vec<i64>> {
