@@ -1,10 +1,11 @@
 //! An application of Kafka Streams writes with exactly-once to Apache Kafka while it and the brokers of both sides are
 //! killed. After the promotion it continues on Lockgate.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use lockgate_client::admin::{NewTopic, OffsetSpec, TopicPartition};
 use lockgate_common::extensions::{MirrorRequest, MirrorSecrets, MirrorState};
 use lockgate_harness::broker::Options;
@@ -32,6 +33,17 @@ const FEED_RECORDS: &str = "500";
 const REPLACED_RECORDS: i64 = 500;
 /// The reading programs have to leave the processors to the others.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
+const ATTEMPTS: usize = 3;
+
+/// After a kill of Apache Kafka, Kafka Streams 4.3 sometimes stands still or loses records there, before it has moved.
+#[derive(Debug)]
+struct FailedOnKafka;
+
+impl fmt::Display for FailedOnKafka {
+    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str("the application has failed on Apache Kafka")
+    }
+}
 
 /// How the application ends on Apache Kafka.
 #[derive(Clone, Copy)]
@@ -45,19 +57,30 @@ enum Stop {
 #[test]
 #[ignore = "minutes: make test-mirrors"]
 fn streams_application_moves_to_a_single_broker() -> Result<()> {
-    Migration::start(1, 1)?.run(Stop::Clean)
+    migrate(1, 1, Stop::Clean)
 }
 
 #[test]
 #[ignore = "minutes: make test-mirrors"]
 fn streams_application_moves_to_a_cluster() -> Result<()> {
-    Migration::start(1, 3)?.run(Stop::Kill)
+    migrate(1, 3, Stop::Kill)
 }
 
 #[test]
 #[ignore = "minutes: make test-mirrors"]
 fn streams_application_moves_from_three_nodes() -> Result<()> {
-    Migration::start(3, 1)?.run(Stop::Kill)
+    migrate(3, 1, Stop::Kill)
+}
+
+/// Begins again if the application has failed on Apache Kafka. No other failure is repeated.
+fn migrate(kafka_nodes: usize, brokers: usize, stop: Stop) -> Result<()> {
+    for _ in 1..ATTEMPTS {
+        match Migration::start(kafka_nodes, brokers)?.run(stop) {
+            Err(error) if error.is::<FailedOnKafka>() => println!("beginning again: {}", error.root_cause()),
+            result => return result,
+        }
+    }
+    Migration::start(kafka_nodes, brokers)?.run(stop)
 }
 
 /// The clients of one cluster.
@@ -95,8 +118,14 @@ impl Migration {
     }
 
     fn run(mut self, stop: Stop) -> Result<()> {
-        let result = self.mirror_with_crashes(stop).and_then(|()| self.compare()).and_then(|()| self.go_on());
-        result.with_context(|| format!("{}\n{}", output_tail(&self.output()), self.lockgate.log_tails()))
+        self.steps(stop).with_context(|| format!("{}\n{}", output_tail(&self.output()), self.lockgate.log_tails()))
+    }
+
+    fn steps(&mut self, stop: Stop) -> Result<()> {
+        self.mirror_with_crashes(stop)?;
+        self.compare()?;
+        self.check_source_is_complete()?;
+        self.go_on()
     }
 
     fn mirror_with_crashes(&mut self, stop: Stop) -> Result<()> {
@@ -166,7 +195,8 @@ impl Migration {
         let before = until(TIMEOUT, "Kafka has leaders", stable)?;
         let later = until(TIMEOUT, "the application writes", || {
             stable().filter(|now| now.iter().zip(&before).all(|(now, before)| *now > before + 200))
-        })?;
+        })
+        .context(FailedOnKafka)?;
         let mirror = self.target.operator.mirror("kafka");
         (0..).zip(later).try_for_each(|(partition, end)| mirror.reaches(PLAIN, partition, end).map(drop))
     }
@@ -181,13 +211,6 @@ impl Migration {
         ensure!(with_aborted(target, PLAIN)?.len() == output, "the mirror has aborted records");
         let aborted = with_aborted(source, PLAIN)?.len() - output;
         println!("{input} records of input, {output} of output and {aborted} aborted ones");
-
-        // Without this check, a record that the application has lost before the move would look like a loss of Lockgate.
-        let waiting = unprocessed(source, INPUT)? + unprocessed(source, REPARTITION)?;
-        ensure!(
-            output + waiting == input,
-            "on Apache Kafka, {output} of {input} records are numbered and {waiting} wait"
-        );
 
         for topic in [INPUT, PLAIN, COMPACTED, CHANGELOG, REPARTITION] {
             let expected = source.kcat.read(topic)?;
@@ -221,6 +244,19 @@ impl Migration {
         }
         let expected = source.iter().filter(|record| record.offset >= starts[record.partition as usize]).count();
         ensure!(common == expected, "{REPARTITION} has {common} of the {expected} records from {starts:?} on");
+        Ok(())
+    }
+
+    /// Without this check, a record that the application has lost before the move would look like a loss of Lockgate.
+    fn check_source_is_complete(&self) -> Result<()> {
+        let source = &self.source;
+        let input = source.kcat.read(INPUT)?.len();
+        let output = source.kcat.read(PLAIN)?.len();
+        let waiting = unprocessed(source, INPUT)? + unprocessed(source, REPARTITION)?;
+        if output + waiting != input {
+            let error = anyhow!("on Apache Kafka, {output} of {input} records are numbered and {waiting} wait");
+            return Err(error.context(FailedOnKafka));
+        }
         Ok(())
     }
 
