@@ -5,5 +5,7 @@ provider "aws" {
   skip_metadata_api_check     = true
   skip_region_validation      = true
   s3_use_path_style           = true
-  max_retries                 = 1
+
+  # This counts attempts. On a busy machine, AWS's SDK sometimes closes a connection while it reads the response.
+  max_retries = 3
 }
