@@ -4,11 +4,14 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
+use lockgate_client::admin::NewTopic;
 
 use super::{TIMEOUT, local, server, wait_ready};
 use crate::broker::free_ports;
 use crate::command::Process;
+use crate::operator::Operator;
 use crate::program::{QUICK_JVM, installed};
+use crate::until;
 
 /// One broker, on which every client may do everything. Both processes are killed when it is dropped.
 pub struct OldestKafka {
@@ -46,12 +49,26 @@ impl OldestKafka {
         let mut broker = Process(server(java()?, path, &settings)?.spawn()?);
         wait_ready(&mut broker.0, local(port))
             .with_context(|| std::fs::read_to_string(path.join("kafka.log")).unwrap_or_default())?;
+        wait_until_registered(local(port))?;
         Ok(Self { _processes: [broker, zookeeper], _folder: folder, port })
     }
 
     pub fn address(&self) -> SocketAddr {
         local(self.port)
     }
+}
+
+/// The broker answers before it has heard of itself from the controller, and refuses new topics until then.
+fn wait_until_registered(address: SocketAddr) -> Result<()> {
+    let name = "probe";
+    let topics =
+        [NewTopic { name: name.to_owned(), partitions: Some(1), replication_factor: Some(1), configs: <_>::default() }];
+    let validate_only = true;
+    until(TIMEOUT, "Kafka accepts a topic", || {
+        let operator = Operator::plain(address).ok()?;
+        let mut results = operator.wait(operator.admin().create_topics(&topics, validate_only)).ok()?;
+        results.remove(name)?.ok().map(drop)
+    })
 }
 
 fn java() -> Result<Command> {
