@@ -13,13 +13,12 @@
 //! # Threads
 //!
 //! - The *flusher thread* runs rounds when they are due.
-//! - If rounds are brief, a producer's async worker runs the round itself (*inline*), because the hand-over to the
+//! - If the disk is fast, a producer's async worker runs the round itself (*inline*), because the hand-over to the
 //!   flusher thread and back would take as long.
 //! - The *checkpoint thread* writes index files for closed segments, and a *checkpoint*: the position from which
 //!   recovery scans the log.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -28,6 +27,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::StoreContext;
 use super::flush_batching::FlushBatching;
+use super::flush_times::FlushTimes;
 use super::flush_workers::FlushWorkers;
 use super::fs::DataFile;
 use super::partition::{LocalPartition, LoggedFile};
@@ -42,13 +42,6 @@ const BACKGROUND_DELAY: Duration = Duration::from_secs(1);
 /// From this number of changed partitions on, one syncfs is cheaper than a flush for each.
 const MIN_PARTITIONS_FOR_VOLUME_SYNC: usize = 17;
 
-/// Rounds run inline only while their average duration is below this. An inline round blocks an async worker, so it
-/// should cost no more than it saves: two hand-overs between threads, which take about this long on a busy machine.
-const BRIEF_FLUSH: Duration = Duration::from_millis(1);
-/// From this average duration of a round on, the disk counts as slow.
-const SLOW_FLUSH: Duration = Duration::from_millis(5);
-/// The newest round contributes one part in this many to the moving average of durations.
-const AVERAGED_ROUNDS: u64 = 8;
 /// A round with more partitions than this never runs inline.
 const MAX_INLINE_PARTITIONS: usize = 64;
 
@@ -163,8 +156,7 @@ pub(super) struct Flusher {
     wake_checkpoints: Condvar,
     /// The threads that help in rounds with more than one partition.
     pub(super) workers: FlushWorkers<PartitionFlush>,
-    /// Moving average of a round's duration (ns).
-    average_round_ns: AtomicU64,
+    pub(super) times: FlushTimes,
     /// The observer, which is called with the duration of each round.
     observer: OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
@@ -246,35 +238,30 @@ impl Flusher {
         self.end_round();
     }
 
-    /// Whether rounds are brief, and the runtime is multi-threaded, so that other threads can serve requests during the
+    /// Whether the disk is fast, and the runtime is multi-threaded, so that other threads can serve requests during the
     /// round.
     fn can_flush_inline(&self) -> bool {
-        self.average_round() < BRIEF_FLUSH
+        self.times.is_disk_fast()
             && Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
-    }
-
-    /// Whether rounds take at least [`SLOW_FLUSH`] on average.
-    pub(super) fn is_disk_slow(&self) -> bool {
-        self.average_round() >= SLOW_FLUSH
-    }
-
-    fn average_round(&self) -> Duration {
-        Duration::from_nanos(self.average_round_ns.load(Ordering::Relaxed))
     }
 
     /// Flushes the partitions, and records how long that took.
     fn run_round(&self, shared: &StoreContext, partitions: &[Arc<LocalPartition>]) {
         let started_at = Instant::now();
-        self.flush(shared, partitions);
-        self.record_duration(started_at.elapsed());
-    }
+        let flushes: Vec<_> = partitions
+            .iter()
+            .map(|partition| PartitionFlush { partition: partition.clone(), work: partition.take_flush_work() })
+            .filter(|flush| !flush.work.is_done())
+            .collect();
+        // A round without work would make any disk look fast.
+        if flushes.is_empty() {
+            return;
+        }
 
-    /// Adds a round's duration to the moving average, and reports it to the observer.
-    fn record_duration(&self, duration: Duration) {
-        // Only one round runs at a time, so no other thread changes the average meanwhile.
-        let old_average_ns = self.average_round_ns.load(Ordering::Relaxed);
-        let new_average_ns = (old_average_ns * (AVERAGED_ROUNDS - 1) + duration.as_nanos() as u64) / AVERAGED_ROUNDS;
-        self.average_round_ns.store(new_average_ns, Ordering::Relaxed);
+        self.flush(shared, flushes, partitions);
+
+        let duration = started_at.elapsed();
+        self.times.record(duration);
         if let Some(observer) = self.observer.get() {
             observer(duration);
         }
@@ -282,13 +269,12 @@ impl Flusher {
 
     /// Allows the next round to start, and wakes the flusher thread if one was scheduled meanwhile.
     fn end_round(&self) {
-        // Waiting for more producers does not pay if rounds are brief. `None` turns the wait off.
-        let average = self.average_round();
-        let average_unless_brief = if average < BRIEF_FLUSH { None } else { Some(average) };
+        // Waiting for more producers does not pay on a fast disk. `None` turns the wait off.
+        let average_unless_fast = if self.times.is_disk_fast() { None } else { Some(self.times.average()) };
 
         let mut queue = self.queue.lock();
         queue.flushing = false;
-        queue.batching.end_round(Instant::now(), average_unless_brief);
+        queue.batching.end_round(Instant::now(), average_unless_fast);
         if queue.due.is_some() || queue.stopped {
             self.wake.notify_one();
         }
@@ -346,13 +332,7 @@ impl Flusher {
     }
 
     /// Makes the appends of these partitions durable, through the write-ahead log or by syncing their files.
-    fn flush(&self, shared: &StoreContext, partitions: &[Arc<LocalPartition>]) {
-        let flushes = partitions
-            .iter()
-            .map(|partition| PartitionFlush { partition: partition.clone(), work: partition.take_flush_work() })
-            .filter(|flush| !flush.work.is_done())
-            .collect();
-
+    fn flush(&self, shared: &StoreContext, flushes: Vec<PartitionFlush>, partitions: &[Arc<LocalPartition>]) {
         // The write-ahead log makes the small appends durable, and returns the flushes that it did not take.
         let file_flushes = shared.wal.write(flushes);
         if file_flushes.len() < MIN_PARTITIONS_FOR_VOLUME_SYNC {

@@ -26,6 +26,7 @@ mod batch;
 mod checkpoint;
 mod flush;
 mod flush_batching;
+mod flush_times;
 mod flush_workers;
 mod folders;
 pub mod fs;

@@ -583,7 +583,7 @@ impl WriteAheadLog {
             // A fast disk syncs each part. A slow one syncs less often, or producers would fill segments faster than
             // they appear.
             let must_sync = position == bytes || position.is_multiple_of(FLUSH_BYTES);
-            if must_sync || !shared.flusher.is_disk_slow() {
+            if must_sync || !shared.flusher.times.is_disk_slow() {
                 file.sync_data()?;
                 if !self.settings.allocates_at_start() {
                     thread::sleep(FILL_PAUSE);
@@ -620,7 +620,7 @@ fn flush_partitions_up_to(shared: &StoreContext, state: &mut MutexGuard<'_, WalS
         .filter(|logged| logged.first <= sequence)
         .filter_map(|logged| logged.handle.upgrade())
         .collect();
-    MutexGuard::unlocked(state, || flush_partitions(&partitions, shared.flusher.is_disk_slow()));
+    MutexGuard::unlocked(state, || flush_partitions(&partitions, shared.flusher.times.is_disk_slow()));
 
     // A request that has arrived meanwhile stays.
     if state.background_flush == BackgroundFlush::Running {
