@@ -21,6 +21,7 @@ use lockgate_log::store::{Offset, StateEntry, StoreError};
 use super::fs::FileSystem;
 use super::index::EncodedIndex;
 use super::partition::{IndexedPart, LocalPartition, write_error};
+use super::preallocation::cut_zeros;
 use super::segment::{INDEX_EXTENSION, LOG_EXTENSION, TIME_INDEX_EXTENSION, file_path};
 use super::state::{LogPosition, PartitionState, read_checksummed, replace_file, write_checksummed};
 use super::{rejected, unknown};
@@ -78,7 +79,7 @@ impl LocalPartition {
         let old_bytes = state.encode();
         state.checkpoint = self.checkpoint_mark()?;
         change(&mut state);
-        self.write_indexes(state.checkpoint.offset)?;
+        self.complete_segments(state.checkpoint.offset)?;
 
         let new_bytes = state.encode();
         let was_durable = {
@@ -135,15 +136,19 @@ impl LocalPartition {
         view.active.base == base || view.closed.iter().any(|segment| segment.base == base)
     }
 
-    /// Writes missing index files of closed segments before `checkpoint`. They have to be durable before the checkpoint
-    /// is stored, because recovery trusts them.
-    fn write_indexes(&self, checkpoint: Offset) -> io::Result<()> {
+    /// Writes missing index files of closed segments before `checkpoint`, and cuts their preallocated zeros. Both have
+    /// to be durable before the checkpoint is stored, because recovery trusts the indexes and the files' sizes.
+    fn complete_segments(&self, checkpoint: Offset) -> io::Result<()> {
         let closed_segments = self.view.read().closed.clone();
         let mut indexed_segments = Vec::new();
         for segment in closed_segments.iter().filter(|segment| segment.end <= checkpoint) {
             if let Some(index) = segment.unwritten_index() {
-                let EncodedIndex { offsets, times } = index.encode();
                 let fs = &*self.shared.fs;
+                if segment.is_preallocated {
+                    cut_zeros(fs, &file_path(segment.folder(), segment.base, LOG_EXTENSION), segment.len)?;
+                }
+
+                let EncodedIndex { offsets, times } = index.encode();
                 replace_file(fs, &file_path(segment.folder(), segment.base, INDEX_EXTENSION), &offsets)?;
                 replace_file(fs, &file_path(segment.folder(), segment.base, TIME_INDEX_EXTENSION), &times)?;
                 indexed_segments.push(segment);
@@ -221,6 +226,7 @@ impl LocalPartition {
     pub(super) fn close_blocking(&self) -> Result<(), StoreError> {
         let _structure = self.entry.structure.lock();
         self.check_usable()?;
+        self.cut_active_zeros().map_err(|error| self.change_error("cutting the preallocated end", &error))?;
 
         let synced_end = *self.synced.borrow();
         let status = *self.stored.lock();
@@ -241,6 +247,16 @@ impl LocalPartition {
 
         self.finish_close();
         Ok(())
+    }
+
+    /// Cuts the preallocated zeros off the active segment.
+    fn cut_active_zeros(&self) -> io::Result<()> {
+        // The lock is held throughout, so that no append is cut off.
+        let writer = self.writer.lock();
+        if !writer.is_preallocated {
+            return Ok(());
+        }
+        cut_zeros(&*self.shared.fs, &file_path(self.folder(), writer.base, LOG_EXTENSION), writer.len)
     }
 
     fn has_unwritten_index(&self) -> bool {

@@ -126,6 +126,12 @@ impl PartitionModel {
             if inside.is_some_and(|(base, ..)| *base != segment.max_timestamp) {
                 return wrong("a segment does not know its largest timestamp");
             }
+
+            let is_whole = segment.offsets.start >= loaded.log_start;
+            let of_segment = batches.iter().filter(|(base, ..)| segment.offsets.contains(base));
+            if is_whole && of_segment.map(|(.., bytes)| bytes.len() as u64).sum::<u64>() != segment.bytes {
+                return wrong("a segment has more than its batches");
+            }
         }
         self.batches = batches;
         self.replaced = None;

@@ -21,7 +21,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::io::Errno;
 
-use super::fs::{DataFile, FileSystem, ReadFile, ReadMode, Volume};
+use super::fs::{DataFile, FileSystem, Preallocation, ReadFile, ReadMode, Volume};
 
 type NodeId = u64;
 const ROOT: NodeId = 0;
@@ -611,6 +611,11 @@ impl FileSystem for BootedFs {
 
     fn allows_open(&self, _purpose: DescriptorPurpose) -> bool {
         !self.disk.state.lock().exhausted
+    }
+
+    fn preallocation(&self) -> Preallocation {
+        // The blocks are small, so that the small segments of tests have several.
+        Preallocation { block_bytes: 512, is_enabled: true }
     }
 
     fn lock_volume(&self, _data: &Path) -> io::Result<Arc<dyn Volume>> {

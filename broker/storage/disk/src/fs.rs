@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, OFlags};
 use rustix::io::Errno;
 
+pub use super::preallocation::Preallocation;
 use super::uncached::UncachedFile;
 
 /// Largest page size of the supported systems (64 KiB on some arm64 and ppc64 machines).
@@ -47,6 +48,9 @@ pub trait FileSystem: Send + Sync + 'static {
     /// Whether enough file descriptors are free for this purpose. Files that are necessary are opened without asking.
     fn allows_open(&self, _purpose: DescriptorPurpose) -> bool {
         true
+    }
+    fn preallocation(&self) -> Preallocation {
+        Preallocation::of_this_kernel()
     }
     /// Locks a data folder exclusively. `WouldBlock` if another process has the lock.
     fn lock_volume(&self, data: &Path) -> io::Result<Arc<dyn Volume>>;

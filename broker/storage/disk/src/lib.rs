@@ -7,7 +7,7 @@
 //! <data>/ballast               zeros, which are cut off to free space on a full volume; can be deleted
 //! <data>/wal/                  write-ahead log for small appends
 //! <data>/partitions/<topic uuid>-<index>/
-//!     <base offset>.log        record batches, verbatim
+//!     <base offset>.log        record batches, verbatim; in a busy partition, preallocated zeros may follow
 //!     <base offset>.index      sparse offset index of a closed segment; can be rebuilt
 //!     <base offset>.timeindex  sparse time index of a closed segment; can be rebuilt
 //!     <base offset>.<end>.cut  the bytes that recovery cut from the end
@@ -34,6 +34,7 @@ mod index;
 #[cfg(test)]
 mod log_tests;
 mod partition;
+mod preallocation;
 mod reading;
 mod recovery;
 mod replace;
@@ -51,6 +52,8 @@ mod crash_tests;
 pub mod fault;
 #[cfg(test)]
 mod gap_tests;
+#[cfg(test)]
+mod preallocation_tests;
 #[cfg(test)]
 mod scrub_tests;
 #[cfg(test)]

@@ -157,9 +157,11 @@ pub(super) struct LogWriter {
     /// The file of the active segment.
     file: Arc<dyn DataFile>,
     /// The base offset of the active segment.
-    base: Offset,
+    pub(super) base: Offset,
     /// The size of the active segment (bytes).
     pub(super) len: u64,
+    /// Whether the active segment's file may have [preallocated](super::preallocation) zeros after `len`.
+    pub(super) is_preallocated: bool,
     /// The log end, which is the base offset of the next batch.
     pub(super) end: Offset,
     /// When the active segment got its first batch. `None` while it is empty.
@@ -302,6 +304,7 @@ impl LocalPartition {
             file: active.file.clone(),
             base: active.base,
             len: active.len,
+            is_preallocated: false,
             end,
             first_append_ms,
             changes: UnflushedChanges::default(),
@@ -461,7 +464,8 @@ impl LocalPartition {
         let mut view = self.view.write();
         let new_active = ActiveSegment::new(file.clone(), 0, SegmentIndex::new(writer.end));
         let old_active = std::mem::replace(&mut view.active, new_active);
-        let segment = LocalSegment::closed(&self.folder, writer.end, old_active.len, Arc::new(old_active.index));
+        let mut segment = LocalSegment::closed(&self.folder, writer.end, old_active.len, Arc::new(old_active.index));
+        segment.is_preallocated = writer.is_preallocated;
         view.closed.push(Arc::new(segment));
 
         writer.begin_segment(file);
@@ -497,7 +501,8 @@ impl LocalPartition {
             self.roll_locked(writer).map_err(|error| write_error("starting a new segment", &self.folder, &error))?;
         }
 
-        if let Err(error) = writer.file.write_at(writer.len, batch.parts) {
+        let written = self.preallocate(writer, size).and_then(|()| writer.file.write_at(writer.len, batch.parts));
+        if let Err(error) = written {
             return Err(self.undo_failed_append(writer, &error));
         }
 
@@ -507,6 +512,25 @@ impl LocalPartition {
         let mut view = self.view.write();
         view.active.add(StoredBatchHeader { base_offset, last_offset, max_timestamp, size });
         view.end = writer.end;
+        Ok(())
+    }
+
+    /// Writes a block of zeros ahead of an append of `size` bytes, if that saves time.
+    fn preallocate(&self, writer: &mut LogWriter, size: u64) -> io::Result<()> {
+        let synced_len = || {
+            let synced_end = *self.synced.borrow();
+            if synced_end.base == writer.base { synced_end.position } else { 0 }
+        };
+        let preallocation = self.shared.fs.preallocation();
+        let Some(position) = preallocation.block_before(writer.len..writer.len + size, synced_len) else {
+            return Ok(());
+        };
+
+        writer.is_preallocated = true;
+        if preallocation.write_block(&*writer.file, position).is_err() {
+            // The batch alone may still fit on a nearly full disk.
+            writer.file.set_len(writer.len)?;
+        }
         Ok(())
     }
 
@@ -571,6 +595,7 @@ impl LogWriter {
         self.file = file;
         self.base = self.end;
         self.len = 0;
+        self.is_preallocated = false;
         self.first_append_ms = None;
         self.changes.dirty = false;
         self.changes.folder_unsynced = true;

@@ -13,6 +13,8 @@
 //! | `Unsynced` | is verified | are cut | are synced |
 //! | `Nothing` | is verified | are cut | get their batches written again, and are synced |
 //!
+//! [Preallocated](super::preallocation) zeros are not invalid bytes. They are always cut, without a copy.
+//!
 //! Invariant: the recovered log is durable before it is returned.
 
 use std::io;
@@ -336,13 +338,18 @@ impl PartitionRecovery<'_> {
     /// Durably cuts the invalid bytes `tail` off the segment at `base`, which then ends at the offset `end`.
     fn cut_tail(&mut self, file: &dyn DataFile, base: Offset, end: Offset, tail: Range<u64>) -> io::Result<()> {
         let position = tail.start;
-        if self.trust == FileTrust::Clean {
-            return Err(damage_error(format_args!(
-                "segment {base} is damaged at byte {position}, though it was intact at the last clean stop"
-            )));
+
+        // Preallocated zeros are no damage even after a clean stop: the partition may be restored from a snapshot.
+        let is_preallocated = self.fs.preallocation().is_unused_rest(file, tail.clone())?;
+        if !is_preallocated {
+            if self.trust == FileTrust::Clean {
+                return Err(damage_error(format_args!(
+                    "segment {base} is damaged at byte {position}, though it was intact at the last clean stop"
+                )));
+            }
+            self.save_cut_tail(file, base, end, tail);
         }
 
-        self.save_cut_tail(file, base, end, tail);
         file.set_len(position)?;
         self.changed = true;
         file.sync_data()

@@ -55,6 +55,8 @@ pub(super) struct LocalSegment {
     pub(super) end: Offset,
     pub(super) len: u64,
     pub(super) max_timestamp: i64,
+    /// Whether the file may have [preallocated](super::preallocation) zeros after `len`, until its index is written.
+    pub(super) is_preallocated: bool,
     folder: PathBuf,
     /// The index, until its files are durable.
     memory: Mutex<Option<Arc<SegmentIndex>>>,
@@ -81,6 +83,7 @@ impl LocalSegment {
             end,
             len,
             max_timestamp: index.max_timestamp(),
+            is_preallocated: false,
             folder: folder.to_owned(),
             memory: Mutex::new(Some(index)),
             opened: Mutex::new(Weak::new()),
@@ -105,7 +108,7 @@ impl LocalSegment {
 
         let memory = Mutex::new(rebuilt_index);
         let opened = Mutex::new(Weak::new());
-        Ok(Self { base, end, len, max_timestamp, folder: folder.to_owned(), memory, opened })
+        Ok(Self { base, end, len, max_timestamp, is_preallocated: false, folder: folder.to_owned(), memory, opened })
     }
 
     /// Opens the files for reads. With [`ReadMode::CacheOnly`], returns `WouldBlock` unless they are open already.

@@ -215,7 +215,8 @@ async fn append_on_a_full_disk_is_refused_without_traces() {
     let used = (1 << 30) - store.space().free;
     disk.set_total(used + 70);
     for _ in 0..3 {
-        assert!(matches!(append(&*handle, &batch(10, 1, 10, 50), FlushTiming::Now), Err(StoreError::Full(_))));
+        // The batch is larger than the space that the segment may have preallocated.
+        assert!(matches!(append(&*handle, &batch(10, 1, 10, 600), FlushTiming::Now), Err(StoreError::Full(_))));
     }
     assert!(read_all(&*handle, 0, 99, 1 << 20).await == made.concat());
     disk.set_total(1 << 30);
