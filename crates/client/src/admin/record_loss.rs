@@ -284,6 +284,11 @@ impl fmt::Display for RecordLoss {
             });
         }
 
+        // The count cannot allow for this, because Kafka's protocol does not tell where segments begin.
+        if *expired > 0 && self.lowered.contains_key(RETENTION_BYTES.name) {
+            sentences.push("Fewer may go, or none, because retention.bytes deletes only whole segments.".to_owned());
+        }
+
         if self.enables_compaction {
             sentences.push(format!(
                 "Of the {records} records of topic {topic}, compaction keeps only the last of each key."

@@ -70,7 +70,8 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
     step("try such changes on the command line");
     let alter = |arguments: &str| format!("lockgate {arguments} --dry-run 2>&1");
     prompt.prints(&alter("config delete --topic orders cleanup.policy"), lost)?;
-    prompt.prints(&alter("topic alter plain -c retention.bytes=1"), "topic plain loses 10 of its 10")?;
+    let by_size = "topic plain loses 10 of its 10 records now. Fewer may go, or none, because retention.bytes deletes only whole segments.";
+    prompt.prints(&alter("topic alter plain -c retention.bytes=1"), by_size)?;
     prompt.prints(&alter("config set --all-brokers log.cleanup.policy=compact"), "Of the 10 records of topic plain")?;
     let later = "topic plain loses records sooner than before. It has 10, and none is due yet.";
     prompt.prints(&alter("topic alter plain -c retention.ms=3600000 -c retention.bytes=1000000"), later)?;
