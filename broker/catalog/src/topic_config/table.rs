@@ -219,7 +219,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             Boolean,
             "false",
             ValidValues::Boolean,
-            "No effect; segment files grow as they are written.",
+            "No effect; the broker decides by itself how segment files grow.",
         ),
         config("remote.copy.lag.bytes", "", Long, "-1", Number(-1, LONG), TIERED),
         config("remote.copy.lag.ms", "", Long, "0", Number(-1, LONG), TIERED),
