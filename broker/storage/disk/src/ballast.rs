@@ -18,7 +18,7 @@ const BALLAST_BYTES: u64 = 8 << 20;
 /// The ballast is shortened by this many bytes at a time. The step is small, because the other program may take any
 /// space that the store does not use at once.
 const STEP_BYTES: u64 = 512 << 10;
-/// With less free space than this, the volume counts as full.
+/// With less free space than this, the volume counts as full even before a write has failed.
 const MIN_FREE_BYTES: u64 = STEP_BYTES / 2;
 
 pub(super) struct Ballast {
@@ -88,20 +88,30 @@ impl Ballast {
                 return result;
             }
 
-            let has_freed_space = self.make_room();
+            let has_freed_space = self.make_room_after_failure();
             if !has_freed_space {
                 return result;
             }
         }
     }
 
-    /// Frees some space if the volume is full. Returns whether it did.
-    pub(super) fn make_room(&self) -> bool {
+    /// Frees some space for a small write, if the volume is full.
+    pub(super) fn make_room(&self) {
+        self.shorten_if_less_is_free(MIN_FREE_BYTES);
+    }
+
+    /// Frees some space after a write has failed with [`StoreError::Full`]. Returns whether it did.
+    pub(super) fn make_room_after_failure(&self) -> bool {
+        // A segment's index has several MiB, and ext4 refuses such a write as a whole although a part of it would fit.
+        self.shorten_if_less_is_free(BALLAST_BYTES)
+    }
+
+    fn shorten_if_less_is_free(&self, wanted_bytes: u64) -> bool {
         let mut len = self.len.lock();
         if *len == 0 {
             return false;
         }
-        let is_volume_full = self.volume.space().is_ok_and(|space| space.free < MIN_FREE_BYTES);
+        let is_volume_full = self.volume.space().is_ok_and(|space| space.free < wanted_bytes);
         if !is_volume_full {
             return false;
         }
@@ -113,5 +123,52 @@ impl Ballast {
             Err(error) => tracing::warn!(%error, "data volume full: ballast file not shortened"),
         }
         result.is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::FaultFs;
+
+    const TOTAL_BYTES: u64 = 1 << 30;
+
+    /// A complete ballast on a volume that has `free_bytes` left.
+    fn ballast_with(free_bytes: u64) -> Ballast {
+        let disk = FaultFs::new(TOTAL_BYTES);
+        let fs = disk.boot();
+        let folder = Path::new("/data");
+        fs.create_dir(folder).unwrap();
+        let volume = fs.lock_volume(folder).unwrap();
+
+        let ballast = Ballast::new(fs, volume, folder, BALLAST_BYTES);
+        ballast.fill();
+        disk.set_total(TOTAL_BYTES - free_bytes_of(&ballast) + free_bytes);
+        ballast
+    }
+
+    fn free_bytes_of(ballast: &Ballast) -> u64 {
+        ballast.volume.space().unwrap().free
+    }
+
+    #[test]
+    fn ballast_is_shortened_until_a_large_write_fits() {
+        let ballast = ballast_with(0);
+        let needed_bytes = 3 << 20;
+
+        let result = ballast.with_room(|| {
+            if free_bytes_of(&ballast) < needed_bytes { Err(StoreError::Full("no space".into())) } else { Ok(()) }
+        });
+        result.unwrap();
+        assert_eq!(free_bytes_of(&ballast), needed_bytes);
+    }
+
+    #[test]
+    fn ballast_stays_if_something_other_than_space_has_run_out() {
+        let ballast = ballast_with(100 << 20);
+
+        let result = ballast.with_room(|| Err(StoreError::Full("too many open files".into())));
+        assert!(matches!(result, Err(StoreError::Full(_))));
+        assert_eq!(*ballast.len.lock(), BALLAST_BYTES);
     }
 }

@@ -7,9 +7,11 @@ use lockgate_common::clock::{Clock, ManualClock};
 use lockgate_log::records::read_records;
 use lockgate_log::store::{PartitionId, Store};
 use lockgate_log::testing::{NOW, legacy_lz4, mirroring, record};
-use lockgate_log::{CleanupPolicy, LogConfig, LogManager, read_slice};
+use lockgate_log::{CleanupPolicy, LogConfig, LogManager, Partition, read_slice};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::fault::FaultFs;
 use crate::fs::RealFs;
 use crate::{Durability, LocalSettings, LocalStore};
 
@@ -45,7 +47,7 @@ async fn compaction_on_segment_files_keeps_newest_records_across_restarts() {
             offset += 1;
         }
         clock.advance(60_000);
-        partition.maintain(&tokio_util::sync::CancellationToken::new()).await;
+        partition.maintain(&CancellationToken::new()).await;
         let slice = partition.read_to_log_end(0, usize::MAX).await.unwrap();
         assert_eq!(partition.offset_for_time(NOW + offset - 1).await.unwrap().unwrap().offset, offset - 1);
         let mut records = Vec::new();
@@ -80,4 +82,57 @@ async fn fetch_recompresses_legacy_lz4_frames() {
     let folder = tempfile::tempdir().unwrap();
     let settings = LocalSettings { path: folder.path().to_owned(), durability: Durability::Fsync, reserve_bytes: 0 };
     legacy_lz4::check(LocalStore::open(settings, Arc::new(RealFs), Arc::new(ManualClock::at(NOW))).unwrap()).await;
+}
+
+/// A partition with records that are newer than its checkpoint, on a volume that another program has filled.
+struct FilledVolume {
+    clock: Arc<ManualClock>,
+    store: Arc<LocalStore>,
+    partition: Arc<Partition>,
+}
+
+impl FilledVolume {
+    const RECORDS: i64 = 10;
+    const RETENTION_MS: i64 = 3_600_000;
+
+    async fn new() -> Self {
+        let total_bytes = 1 << 30;
+        let disk = FaultFs::new(total_bytes);
+        let clock = Arc::new(ManualClock::at(NOW));
+        let settings = LocalSettings { path: "/data".into(), durability: Durability::Fsync, reserve_bytes: 32 << 20 };
+        let store = LocalStore::open(settings, disk.boot(), clock.clone()).unwrap();
+        let logs = LogManager::new(store.clone(), clock.clone());
+
+        let id = PartitionId { topic: Uuid::from_u128(1), index: 0 };
+        let config = LogConfig { retention_ms: Self::RETENTION_MS, ..LogConfig::default() };
+        let partition = logs.open(id, Arc::new(config), true).await.unwrap();
+        for _ in 0..Self::RECORDS {
+            let mut appended = partition.append_records(&[record("key", "value", NOW)]).unwrap();
+            appended.wait_until_durable().await.unwrap();
+        }
+
+        disk.set_total(total_bytes - store.space().free);
+        Self { clock, store, partition }
+    }
+}
+
+#[tokio::test]
+async fn retention_deletes_on_a_filled_volume_but_other_checkpoints_leave_the_ballast() {
+    let volume = FilledVolume::new().await;
+
+    volume.clock.advance(120_000);
+    volume.partition.maintain(&CancellationToken::new()).await;
+    assert_eq!(volume.store.space().free, 0, "a checkpoint that frees nothing has shortened the ballast");
+
+    volume.clock.advance(FilledVolume::RETENTION_MS);
+    volume.partition.maintain(&CancellationToken::new()).await;
+    assert_eq!(volume.partition.bounds().log_start, FilledVolume::RECORDS);
+}
+
+#[tokio::test]
+async fn records_are_deleted_on_request_on_a_filled_volume() {
+    let volume = FilledVolume::new().await;
+
+    let log_start = volume.partition.delete_records(FilledVolume::RECORDS).await.unwrap();
+    assert_eq!(log_start, FilledVolume::RECORDS);
 }

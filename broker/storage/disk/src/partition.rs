@@ -749,6 +749,12 @@ impl PartitionStore for LocalPartition {
         .boxed()
     }
 
+    fn make_room(&self) -> BoxFuture<'_, bool> {
+        let shared = self.shared.clone();
+        let shortening = run_blocking(move || Ok(shared.ballast.make_room_after_failure()));
+        async move { shortening.await.unwrap_or(false) }.boxed()
+    }
+
     fn replace(
         &self,
         offsets: std::ops::Range<Offset>,

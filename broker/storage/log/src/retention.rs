@@ -14,7 +14,7 @@ use super::config::LogConfig;
 use super::handle::PartitionHandle;
 use super::partition::{MaintenanceState, Partition};
 use super::{LogError, refusal};
-use crate::store::{LogSegment, Offset};
+use crate::store::{LogSegment, Offset, StoreError};
 
 /// The offset with which a DeleteRecords request asks to delete up to the high watermark.
 const UP_TO_HIGH_WATERMARK: Offset = -1;
@@ -81,7 +81,11 @@ impl Partition {
             if handle.bytes.segments().last() != Some(last_segment) {
                 return Ok(());
             }
-            handle.bytes.roll().map_err(|error| self.store_error(&handle, error))?;
+            match handle.bytes.roll() {
+                // On a full volume, the trim closes the segment, because only a trim may use emergency space for that.
+                Ok(()) | Err(StoreError::Full(_)) => {}
+                Err(error) => return Err(self.store_error(&handle, error)),
+            }
         }
 
         self.move_log_start(maintenance, &handle, last_segment.offsets.end).await?;
@@ -103,7 +107,7 @@ impl Partition {
         // Deleted batches cannot be replayed, so the producer state that was made from them is stored first.
         let log_end_at_checkpoint = maintenance.checkpointed;
         if new_start > log_end_at_checkpoint {
-            self.checkpoint(maintenance).await?;
+            self.checkpoint_before_trim(maintenance, handle).await?;
         }
 
         // Announce the deletion first, so that a concurrent read of these records fails instead of skipping them.
@@ -119,6 +123,25 @@ impl Partition {
         handle.tail.lock().epochs.truncate_from_start(new_start);
         handle.transactions.lock().forget_aborted_below(new_start);
         Ok(new_start)
+    }
+
+    /// Unlike other checkpoints, this one may use the store's emergency space, because nothing is freed without it.
+    async fn checkpoint_before_trim(
+        &self,
+        maintenance: &mut MaintenanceState,
+        handle: &PartitionHandle,
+    ) -> Result<(), LogError> {
+        loop {
+            let result = self.checkpoint(maintenance).await;
+            if !matches!(result, Err(LogError::Store(StoreError::Full(_)))) {
+                return result;
+            }
+
+            let has_freed_space = handle.bytes.make_room().await;
+            if !has_freed_space {
+                return result;
+            }
+        }
     }
 }
 

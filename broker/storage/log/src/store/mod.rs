@@ -365,6 +365,12 @@ pub trait PartitionStore: Send + Sync + 'static {
     /// Moves the log start, durably, and deletes segments below it.
     fn trim(&self, log_start: Offset) -> BoxFuture<'_, Result<(), StoreError>>;
 
+    /// Frees some of the store's emergency space, after a write that a [`trim`](Self::trim) depends on has failed with
+    /// [`StoreError::Full`]. Returns whether it did.
+    fn make_room(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+
     /// Replaces the closed segments that cover `offsets` by `batches`, atomically. The batches have the same offsets, but fewer
     /// records. They become one segment, if the store can keep them together.
     fn replace(
