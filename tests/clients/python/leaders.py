@@ -6,7 +6,14 @@ import confluent_kafka as ck
 
 import scenarios as s
 
-LEADER_CHANGES = {ck.KafkaError.LEADER_NOT_AVAILABLE, ck.KafkaError.NOT_LEADER_FOR_PARTITION}
+LEADER_CHANGES = {
+    ck.KafkaError.LEADER_NOT_AVAILABLE,
+    ck.KafkaError.NOT_LEADER_FOR_PARTITION,
+    # A group's coordinator is the leader of its partition of __consumer_offsets.
+    ck.KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    ck.KafkaError.COORDINATOR_NOT_AVAILABLE,
+    ck.KafkaError.NOT_COORDINATOR,
+}
 
 
 def ask_leaders(call):

@@ -149,7 +149,7 @@ def offsets():
     place = ck.TopicPartition(source, message.partition(), message.offset() + 1)
 
     def committed():
-        return consumer.committed([ck.TopicPartition(source, message.partition())], 20)[0].offset
+        return ask_leaders(lambda: consumer.committed([ck.TopicPartition(source, message.partition())], 20))[0].offset
 
     for outcome, want in (("abort", ck.OFFSET_INVALID), ("commit", message.offset() + 1)):
         made.begin_transaction()
@@ -354,8 +354,9 @@ def settled_offsets():
     ends = ask_leaders(lambda: {place.partition: consumer.get_watermark_offsets(place, 20)[1] for place in places})
 
     def behind():
+        committed = ask_leaders(lambda: consumer.committed(places, 20))
         # A partition without records has no offset.
-        found = {place.partition: max(place.offset, 0) for place in consumer.committed(places, 20)}
+        found = {place.partition: max(place.offset, 0) for place in committed}
         return {index: (found[index], ends[index]) for index in ends if found[index] != ends[index]}
 
     s.wait_until(lambda: not behind(), lambda: f"the group's offsets are those of the ends: {behind()}")
