@@ -29,6 +29,8 @@ impl GroupFixture {
         let groups = ["consumer_heartbeat_interval_ms = 300", "consumer_session_timeout_ms = 20000"];
         let options = Options { groups: groups.map(str::to_owned).to_vec(), ..Options::default() };
         let cluster = Cluster::start(cluster::size(), &options)?;
+        // librdkafka does not repeat the request with which a member leaves, so the coordinator must not move then.
+        cluster.settled()?;
         let operator = Operator::of(&cluster.brokers[0])?;
         let login = Login { user: "kip848-app".to_owned(), password: "correct horse battery staple".to_owned() };
         operator.user(&login.user, &login.password)?;
