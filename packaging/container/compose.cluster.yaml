@@ -12,9 +12,8 @@ services:
       LOCKGATE_CLUSTER__BIND: 0.0.0.0:9094
       LOCKGATE_CLUSTER__ADVERTISED: auto
       LOCKGATE_CLUSTER__BOOTSTRAP_SERVERS: lockgate:9093
-      LOCKGATE_CLUSTER__ACKNOWLEDGE: journal
-      # Each container has its own volume there, but all are on one machine: if its disk is lost, so are the newest records.
-      LOCKGATE_JOURNAL_FOLDER: /data
+      # All containers share one disk, so they keep no journal, and the bucket acknowledges each write.
+      LOCKGATE_MACHINE: compose
       LOCKGATE_LISTENERS__0__ADVERTISED: auto
       # These come from your environment.
       LOCKGATE_CLUSTER:
