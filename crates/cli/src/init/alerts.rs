@@ -36,7 +36,7 @@ fn ask(kind: Kind, mut input: impl BufRead) -> io::Result<String> {
         _ => "Email address for alarms",
     };
     loop {
-        eprint!("{question} (empty: notify nobody): ");
+        eprint!("{question} (leave empty to send no notifications): ");
         io::stderr().flush()?;
         let mut line = String::new();
         input.read_line(&mut line)?;
@@ -123,7 +123,8 @@ pub(super) fn note(args: &InitArgs) -> CliResult<Option<&'static str>> {
     Ok(Some(match args.kind {
         Kind::Ansible if has_address => "alerts go to the webhook in alerts.url, which Git ignores.",
         Kind::Ansible => {
-            "alerts notify nobody. Set monitoring_receiver in inventory.yml: see \"Alerts\" in the project's README.md."
+            "alerts are not sent anywhere, because no receiver is set. Set monitoring_receiver in inventory.yml: see \
+             \"Alerts\" in the project's README.md."
         }
         Kind::Aws if has_address => {
             "the apply adds a monitoring machine, and AWS sends a mail. Alerts arrive only after you have confirmed it."
@@ -133,7 +134,8 @@ pub(super) fn note(args: &InitArgs) -> CliResult<Option<&'static str>> {
              need a receiver: see \"Monitoring\" in the project's README.md."
         }
         _ => {
-            "alerts notify nobody. Set `monitoring` in terraform.tfvars: see \"Monitoring\" in the project's README.md."
+            "alerts are not sent anywhere, because no receiver is set. Set `monitoring` in terraform.tfvars: see \
+             \"Monitoring\" in the project's README.md."
         }
     }))
 }

@@ -99,7 +99,7 @@ pub struct InitArgs {
     /// Machines for the brokers, ARM if the package is, with limits that fit them; the folder's README states their load and cost
     #[arg(long, conflicts_with_all = ["update", "restore"])]
     size: Option<Size>,
-    /// Who is notified: an email address in a cloud, or a webhook's URL for Ansible; asked for on a terminal, and empty for nobody
+    /// Where alerts are sent: an email address in a cloud, or a webhook's URL for Ansible; asked for on a terminal; if empty, none are sent
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["update", "restore"])]
     alerts: Option<String>,
     /// Package of the broker (.deb) that the machines install; by default that of --release, or one built from this program

@@ -13,8 +13,8 @@ use lockgate_harness::program::installed;
 use lockgate_harness::until;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const QUESTION: &str = "(empty: notify nobody):";
-const SILENT: &str = "alerts notify nobody. Set `monitoring` in terraform.tfvars";
+const QUESTION: &str = "(leave empty to send no notifications):";
+const SILENT: &str = "alerts are not sent anywhere, because no receiver is set. Set `monitoring` in terraform.tfvars";
 
 /// `terminal …` runs `lockgate init` on a terminal. An empty package saves the time of packing the program.
 fn prompt() -> Result<Prompt> {

@@ -13,7 +13,7 @@ all:
     #   AWS_SECRET_ACCESS_KEY: my-secret
     # The firewall admits clients only from these networks.
     hardening_client_sources: [192.0.2.0/24]
-    # Alerts notify no one without a receiver of Alertmanager: see "Alerts" in README.md.
+    # Alerts are not sent anywhere without a receiver of Alertmanager: see "Alerts" in README.md.
     # @RECEIVER@
 
     # Producers wait for the disks of three brokers, not for the bucket: see "Durability" in README.md.

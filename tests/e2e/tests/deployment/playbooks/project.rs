@@ -73,7 +73,7 @@ fn new_project_takes_a_first_record_after_four_commands() -> Result<()> {
     };
     assert_eq!(install.trim().lines().count(), 3);
     let installed = run(&project, install)?;
-    ensure!(installed.contains("The alerts on watch notify no one"), "{installed}");
+    ensure!(installed.contains("The alerts on watch are not sent anywhere"), "{installed}");
     assert_eq!(run(&project, read)?, "hello\n");
     let targets = lab.machine("watch").run("sleep 10; curl -sf 127.0.0.1:9090/api/v1/targets")?;
     ensure!(targets.contains(&format!("{}:9644", lab.machine("b3").address)), "{targets}");
