@@ -44,6 +44,8 @@ pub struct OperationsSources {
     pub targets: Box<dyn Fn() -> String + Send + Sync>,
     /// Why the broker is not ready. `None` if it is.
     pub not_ready: Box<dyn Fn() -> Option<String> + Send + Sync>,
+    /// Whether a shard is offline until journal members return. Only the controller knows that.
+    pub shard_waits_for_journal: Box<dyn Fn() -> bool + Send + Sync>,
     /// The token for `/metrics` and `/sd`.
     pub token: MetricsToken,
     pub console: Option<ConsoleRoute>,
@@ -341,6 +343,13 @@ async fn respond(operations: &Arc<OperationsSources>, request: Request<Incoming>
             response.headers_mut().insert(LOCATION, HeaderValue::from_static("/console"));
             response
         }
+        // A cloud's alarm can watch a probe of its load balancer, but cannot read metrics.
+        "/healthz" if request.uri().query() == Some("journals") && (operations.shard_waits_for_journal)() => {
+            text_response(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "a shard waits for its journal; see lockgate cluster status\n",
+            )
+        }
         "/healthz" => text_response(StatusCode::OK, "ok\n"),
         "/readyz" => match (operations.not_ready)() {
             None => text_response(StatusCode::OK, "ready\n"),
@@ -420,6 +429,7 @@ mod tests {
             metrics: Box::new(|| "lockgate_up 1\n# EOF\n".to_owned()),
             targets: Box::new(|| "[]".to_owned()),
             not_ready: Box::new(move || not_ready.map(str::to_owned)),
+            shard_waits_for_journal: Box::new(|| false),
             console: None,
             token,
         }

@@ -53,6 +53,7 @@ pub(super) async fn serve_health_during<T>(
         metrics: Box::new(String::new),
         targets: Box::new(String::new),
         not_ready: Box::new(move || Some(obstacle.borrow().unwrap_or("the broker is opening the bucket").to_owned())),
+        shard_waits_for_journal: Box::new(|| false),
         token: MetricsToken::Unknown,
         console: None,
     };
@@ -84,10 +85,14 @@ impl Server {
         let metrics_observer = self.observer.clone();
         let targets_observer = self.observer.clone();
         let readiness_observer = self.observer.clone();
+        let cluster_observer = self.observer.cluster.clone();
         let operations = OperationsSources {
             metrics: Box::new(move || metrics_observer.text()),
             targets: Box::new(move || targets_observer.targets()),
             not_ready: Box::new(move || readiness_observer.not_ready()),
+            shard_waits_for_journal: Box::new(move || {
+                cluster_observer.as_ref().is_some_and(|cluster| !cluster.observe().waiting_shards.is_empty())
+            }),
             token,
             console,
         };

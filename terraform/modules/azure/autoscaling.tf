@@ -1,4 +1,5 @@
-# Optional scaling by CPU use. Brokers are added as the load needs them, and removed one at a time.
+# The number of brokers: `broker_count`, or what their CPU use needs. Azure deletes a machine with its disk five minutes after the notice,
+# whether or not its broker has handed over. So Terraform never lowers the size of the scale set. It leaves that to the rules below.
 
 locals {
   has_autoscaling = var.autoscaling != null
@@ -11,12 +12,14 @@ locals {
   shard_count      = try(var.settings["cluster.shards"], 4)
   max_busy_brokers = local.balances_shards ? 100 : local.shard_count
 
-  # With autoscaling, Terraform sets the scale set to the size that it already has. Leaving out `instances` would set it to 0, and
-  # `ignore_changes` would also ignore `broker_count`. Each machine has one address in the load balancer's pool, which Terraform
-  # reads before the scale set.
+  # Terraform raises the scale set to the minimum, and otherwise sets the size that it already has. Leaving out `instances` would set it
+  # to 0, and `ignore_changes` would also ignore `broker_count`. Each machine has one address in the load balancer's pool, which
+  # Terraform reads before the scale set.
   machines_in_pool = try(length(azurerm_lb_backend_address_pool.this.backend_ip_configurations), 0)
-  current_brokers  = min(max(local.machines_in_pool, local.min_brokers), local.max_brokers)
-  desired_brokers  = local.has_autoscaling ? local.current_brokers : var.broker_count
+  desired_brokers  = max(local.machines_in_pool, local.min_brokers)
+
+  # Azure removes machines above the maximum at once. Without autoscaling no rule adds any, so the maximum is the largest that it accepts.
+  max_machines = local.has_autoscaling ? var.autoscaling.max : 1000
 
   # A broker is removed below this CPU use (%). Even the smallest cluster then stays a tenth below the target, so that the broker is
   # not added again.
@@ -39,7 +42,7 @@ locals {
   remove_one = { direction = "Decrease", type = "ChangeCount", value = 1, window = "PT10M" }
 
   # Azure takes the largest increase whose rule is met, and decreases only if all rules for a decrease are met.
-  scaling_rules = !local.has_autoscaling ? [] : [
+  cpu_rules = !local.has_autoscaling ? [] : [
     { metric = local.cpu_metric, operator = "GreaterThan", threshold = var.autoscaling.cpu_percent, action = local.add_one },
     # When CPU use is halfway from the target to full load, add enough brokers to bring it back to the target.
     {
@@ -49,14 +52,16 @@ locals {
       action    = merge(local.add_one, { type = "PercentChangeCount", value = ceil(50 * (100 - var.autoscaling.cpu_percent) / var.autoscaling.cpu_percent) })
     },
     { metric = local.cpu_metric, operator = "LessThan", threshold = local.scale_in_cpu_percent, action = local.remove_one },
-    # Remove a broker only while all are ready: one of at most 100 is a percent. During an outage of the bucket they are idle and
-    # not ready, and a journal may have the only copies of the last records. So may a machine that is down.
-    { metric = local.ready_metric, operator = "GreaterThan", threshold = 99, action = local.remove_one },
   ]
+
+  # A broker is removed only while all probes succeed: all brokers are ready, and no shard waits for its journal. Otherwise a journal may
+  # have the only copies of the last records. One failing probe among those of 100 brokers lowers the average by more than 0.1.
+  ready_rule    = { metric = local.ready_metric, operator = "GreaterThan", threshold = 99.9, action = local.remove_one }
+  scaling_rules = concat(local.cpu_rules, [local.ready_rule])
 }
 
 resource "azurerm_monitor_autoscale_setting" "this" {
-  count = local.has_autoscaling && !var.restoring ? 1 : 0
+  count = var.restoring ? 0 : 1
 
   name                = var.name
   resource_group_name = local.resource_group.name
@@ -65,12 +70,12 @@ resource "azurerm_monitor_autoscale_setting" "this" {
   tags                = var.tags
 
   profile {
-    name = "cpu"
+    name = "brokers"
 
     capacity {
-      minimum = var.autoscaling.min
-      default = var.autoscaling.min
-      maximum = var.autoscaling.max
+      minimum = local.min_brokers
+      default = local.min_brokers
+      maximum = local.max_machines
     }
 
     dynamic "rule" {
@@ -97,6 +102,15 @@ resource "azurerm_monitor_autoscale_setting" "this" {
           cooldown = "PT10M"
         }
       }
+    }
+  }
+
+  depends_on = [azurerm_lb_rule.journals]
+
+  lifecycle {
+    precondition {
+      condition     = local.machines_in_pool <= local.max_machines
+      error_message = "The cluster has ${local.machines_in_pool} machines, more than autoscaling.max. Azure would delete the others at once, even if their disks have the last copies of records. If a rollout is running, wait for its end. Otherwise apply autoscaling = null with broker_count = ${local.max_machines}, and wait until that many are left."
     }
   }
 }

@@ -8,6 +8,15 @@ locals {
   arm_equivalents = local.has_stock_monitoring && local.is_arm ? { Standard_B2als_v2 = "Standard_B2pls_v2" } : {}
   monitoring_type = var.monitoring == null ? null : lookup(local.arm_equivalents, var.monitoring.machine_type, var.monitoring.machine_type)
 
+  # All probes of the load balancer share one metric. The port of a probe's rule tells them apart.
+  probe_alarm = {
+    scope     = azurerm_lb.this.id
+    namespace = "Microsoft.Network/loadBalancers"
+    metric    = "DipAvailability"
+    dimension = "BackendIPAddress"
+    threshold = 50
+  }
+
   broker_alarms = {
     machines = {
       description = "The machine of a broker is unavailable"
@@ -15,20 +24,24 @@ locals {
       namespace   = "Microsoft.Compute/virtualMachineScaleSets"
       metric      = "VmAvailabilityMetric"
       dimension   = "VMName"
+      rule_port   = null
       threshold   = 0.5
     }
-    ready = {
+    ready = merge(local.probe_alarm, {
       description = "A broker is not ready"
-      scope       = azurerm_lb.this.id
-      namespace   = "Microsoft.Network/loadBalancers"
-      metric      = "DipAvailability"
-      dimension   = "BackendIPAddress"
-      threshold   = 50
-    }
+      rule_port   = azurerm_lb_rule.this["clients"].frontend_port
+    })
+    journals = merge(local.probe_alarm, {
+      description = "A shard is offline until its journal members return, or a broker does not answer. Run lockgate cluster status, and delete no machine"
+      rule_port   = azurerm_lb_rule.journals.frontend_port
+    })
   }
 
   backup_age_alarm = !local.has_backup ? {} : {
-    backup = merge(local.broker_alarms.ready, { description = "The newest verified backup is too old" })
+    backup = merge(local.probe_alarm, {
+      description = "The newest verified backup is too old"
+      rule_port   = one(azurerm_lb_rule.backup[*].frontend_port)
+    })
   }
 
   # The backup machine needs an alarm of its own, because the load balancer does not probe a stopped machine.
@@ -40,6 +53,28 @@ locals {
       dimension   = null
     })
   }
+}
+
+# Running brokers stay ready while a shard waits for its journal, and Alertmanager cannot notify an action group. So that wait has a
+# probe of its own, which fails on the controller.
+resource "azurerm_lb_probe" "journals" {
+  name            = "journals"
+  loadbalancer_id = azurerm_lb.this.id
+  protocol        = "Https"
+  port            = local.ports.operations
+  request_path    = "/healthz?journals"
+}
+
+# Azure runs only probes that a rule uses, and two rules of a pool cannot share a port. Nothing listens on this one.
+resource "azurerm_lb_rule" "journals" {
+  name                           = "journals"
+  loadbalancer_id                = azurerm_lb.this.id
+  frontend_ip_configuration_name = azurerm_lb.this.frontend_ip_configuration[0].name
+  backend_address_pool_ids       = [azurerm_lb_backend_address_pool.this.id]
+  probe_id                       = azurerm_lb_probe.journals.id
+  protocol                       = "Tcp"
+  frontend_port                  = local.ports.journals
+  backend_port                   = local.ports.journals
 }
 
 # Each alarm watches each machine separately, and fires when the problem lasts for most of 15 minutes.
@@ -72,13 +107,12 @@ resource "azurerm_monitor_metric_alert" "this" {
       }
     }
 
-    # The backup's probe and the brokers' probes share one metric. The frontend port tells them apart.
     dynamic "dimension" {
-      for_each = contains(["ready", "backup"], each.key) ? azurerm_lb_rule.backup[*].frontend_port : []
+      for_each = each.value.rule_port[*]
 
       content {
         name     = "FrontendPort"
-        operator = each.key == "backup" ? "Include" : "Exclude"
+        operator = "Include"
         values   = [dimension.value]
       }
     }

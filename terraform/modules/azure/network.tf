@@ -18,6 +18,7 @@ locals {
     operations = 9644
     machine    = 9100
     health     = 9645
+    journals   = 9646
     shells     = 22
     dashboards = 3000
   }

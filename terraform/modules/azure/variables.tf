@@ -74,7 +74,7 @@ variable "subnet_id" {
 }
 
 variable "broker_count" {
-  description = "Number of brokers. It is ignored with `autoscaling`."
+  description = "Number of brokers. If it is lowered, Azure removes one every ten minutes, and only while all are ready. It is ignored with `autoscaling`."
   type        = number
   default     = 3
 

@@ -14,7 +14,7 @@ variables {
   subnet_id      = "/subscriptions/acme/virtualNetworks/acme/subnets/brokers"
 }
 
-run "off" {
+run "a_lower_broker_count" {
   command = plan
 
   variables {
@@ -28,8 +28,16 @@ run "off" {
   }
 
   assert {
-    condition     = azurerm_linux_virtual_machine_scale_set.this.instances == 4 && length(azurerm_monitor_autoscale_setting.this) == 0
-    error_message = "The scale set does not have broker_count machines, or scales by itself."
+    condition     = azurerm_linux_virtual_machine_scale_set.this.instances == 7 && azurerm_monitor_autoscale_setting.this[0].profile[0].capacity[0] == { minimum = 4, default = 4, maximum = 1000 }
+    error_message = "The apply deletes machines, or Azure does not stop at broker_count."
+  }
+
+  assert {
+    condition = [
+      for rule in azurerm_monitor_autoscale_setting.this[0].profile[0].rule :
+      [rule.metric_trigger[0].metric_name, rule.scale_action[0].direction, rule.scale_action[0].value]
+    ] == [["DipAvailability", "Decrease", 1]]
+    error_message = "Brokers are removed together or while one is not ready, or are added."
   }
 }
 
@@ -67,7 +75,7 @@ run "on" {
       "Percentage CPU GreaterThan 40 Increase ChangeCount 1 PT10M",
       "Percentage CPU GreaterThan 70 Increase PercentChangeCount 75 PT10M",
       "Percentage CPU LessThan 28 Decrease ChangeCount 1 PT10M",
-      "DipAvailability GreaterThan 99 Decrease ChangeCount 1 PT10M",
+      "DipAvailability GreaterThan 99.9 Decrease ChangeCount 1 PT10M",
     ]
     error_message = "The target differs, or brokers are removed together or while the bucket is unavailable."
   }
@@ -92,7 +100,7 @@ run "a_new_scale_set" {
   }
 }
 
-run "an_additional_machine_during_an_update" {
+run "a_max_below_the_running_machines" {
   command = plan
 
   variables {
@@ -105,10 +113,7 @@ run "an_additional_machine_during_an_update" {
     values          = { id = "/subscriptions/acme/backendAddressPools/made", backend_ip_configurations = ["a", "b", "c", "d"] }
   }
 
-  assert {
-    condition     = azurerm_linux_virtual_machine_scale_set.this.instances == 3
-    error_message = "Terraform raises the number above max."
-  }
+  expect_failures = [azurerm_monitor_autoscale_setting.this]
 }
 
 run "a_journal_with_two_brokers" {

@@ -144,8 +144,18 @@ run "alarms" {
     condition = { for name, alert in azurerm_monitor_metric_alert.this : name => alert.action[*].action_group_id } == {
       machines = var.alarm_receivers
       ready    = var.alarm_receivers
+      journals = var.alarm_receivers
     }
     error_message = "An alarm has no receiver."
+  }
+
+  assert {
+    condition = (
+      azurerm_lb_probe.journals.request_path == "/healthz?journals" &&
+      one(azurerm_monitor_metric_alert.this["journals"].criteria[0].dimension[1].values) == tostring(azurerm_lb_rule.journals.frontend_port) &&
+      one(azurerm_monitor_metric_alert.this["ready"].criteria[0].dimension[1].values) == "9093"
+    )
+    error_message = "A shard that waits for its journal raises no alarm, or its probe hides a broker that is not ready."
   }
 }
 

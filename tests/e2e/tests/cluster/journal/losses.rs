@@ -21,6 +21,14 @@ fn wait_for_metric(cluster: &Cluster, metric: &str, is_expected: bool) -> Result
     })
 }
 
+/// Waits until the probe of a cloud's alarm fails on some broker, or on none.
+fn wait_for_probe(cluster: &Cluster, is_failing: bool) -> Result<()> {
+    until(TIMEOUT, "/healthz?journals agrees with the metric", || {
+        let fails = cluster.brokers.iter().any(|broker| matches!(broker.health("/healthz?journals"), Ok((503, _))));
+        (fails == is_failing).then_some(())
+    })
+}
+
 /// Checks the number of losses in the status, and that the metric agrees.
 fn check_losses(cluster: &Cluster, expected: usize) -> Result<()> {
     let printed = done(&cluster.brokers[0], &["--json", "cluster", "status", "--wait-balanced", "--timeout", "60"])?;
@@ -50,7 +58,9 @@ fn lone_copy_is_used_after_the_printed_command_and_the_loss_is_shown_until_it_is
     })
     .with_context(|| cluster.log_tails())?;
     wait_for_metric(&cluster, "lockgate_shard_waits_for_journal", true)?;
+    wait_for_probe(&cluster, true)?;
     for broker in &cluster.brokers {
+        ensure!(broker.health("/healthz")?.0 == 200, "a repair would restart the machine");
         until(TIMEOUT, "/readyz names the shard that waits", || {
             let (code, reason) = broker.health("/readyz").ok()?;
             (code == 503 && reason.contains("shard 1 waits for the journal member")).then_some(())
@@ -66,6 +76,7 @@ fn lone_copy_is_used_after_the_printed_command_and_the_loss_is_shown_until_it_is
     let next = records.write(&cluster)?;
     ensure!(next >= SKIPPED_OFFSETS, "the next record has offset {next}");
     wait_for_metric(&cluster, "lockgate_shard_waits_for_journal", false)?;
+    wait_for_probe(&cluster, false)?;
     check_losses(&cluster, 1)?;
 
     step("the command does not apply to the brokers that now have these addresses");
