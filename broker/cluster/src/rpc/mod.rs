@@ -35,8 +35,8 @@ pub use balancer::{BalancerHandler, TrafficReport};
 pub use bucket_check::BucketCheck;
 pub use handler::PeerRequestHandler;
 pub use journal::{
-    FoundCopies, JournalFolder, JournalFolderError, JournalKeeper, JournalPart, StreamEnd, TailError, TailRequest,
-    check_journal_folder, has_journal_marker,
+    FoundCopies, JournalFolder, JournalFolderError, JournalInBucket, JournalKeeper, JournalPart, StreamEnd, TailError,
+    TailRequest, check_journal_folder, has_journal_marker,
 };
 use lockgate_cluster_state::{Address, Incarnation};
 pub use mesh::PeerMesh;

@@ -15,6 +15,7 @@ mod bucket_access;
 mod catalog_follower;
 mod catalog_leader;
 mod damage;
+mod disk_release;
 pub mod driver;
 mod hanging_transactions;
 mod joined;
@@ -34,7 +35,6 @@ mod shard_server;
 mod startup_check;
 mod watermarks;
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,7 +44,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use lockgate_catalog::Catalog;
-use lockgate_cluster_state::{Event, Feature, ShardId};
+use lockgate_cluster_state::{Event, Feature};
 use lockgate_store_bucket::Shard;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -63,8 +63,8 @@ use crate::runtime::driver::DriverHandle;
 
 /// Interval of the log message of a broker that waits for its registration.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval at which a stopping broker checks whether it still keeps writes for others.
-const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Time after the final flush in which the broker can learn that no shard needs its disk.
+const LAST_DISK_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for the last writes in a cluster without journals. They are not acknowledged, so no producer relies on them.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for the other brokers to receive the message that this one leaves.
@@ -166,9 +166,6 @@ impl ClusterRuntime {
     pub async fn drain(&self, time_limit: Duration) {
         let began = Instant::now();
         self.admin.stopping.store(true, Ordering::Release);
-        // The journal keeper can conclude that writes are flushed only while their shard's owner runs. The owners may
-        // be stopping too, so this is done before the handover.
-        self.forget_flushed_memberships();
 
         self.handle.send_event(Event::Drain);
         let mut status = self.handle.status();
@@ -177,44 +174,20 @@ impl ClusterRuntime {
         }
 
         self.observer.journal_keeper.close();
-        self.wait_until_kept_writes_are_flushed(began, time_limit).await;
-    }
-
-    /// Waits until the bucket has all writes that this broker keeps as a journal member, or the drain's time is up.
-    async fn wait_until_kept_writes_are_flushed(&self, drain_began: Instant, time_limit: Duration) {
-        loop {
-            let shards = self.shards_that_need_this_member();
-            if shards.is_empty() {
-                return;
-            }
-            if drain_began.elapsed() >= time_limit {
-                tracing::warn!(?shards, "drain timed out: this broker keeps journal writes that the bucket may lack");
-                return;
-            }
-            tokio::time::sleep(JOURNAL_CHECK_INTERVAL).await;
+        if tokio::time::timeout_at(began + time_limit, self.wait_until_disk_is_free()).await.is_err() {
+            let shards = self.observer.journal_keeper.needed_by();
+            tracing::warn!(?shards, "drain timed out: this broker keeps journal writes that the bucket may lack");
         }
     }
 
     /// Waits until no shard needs the disk of this drained broker, however long that takes, and removes the disk's marker.
     pub async fn release_disk(&self) {
-        while !self.shards_that_need_this_member().is_empty() {
-            tokio::time::sleep(JOURNAL_CHECK_INTERVAL).await;
-        }
+        self.wait_until_disk_is_free().await;
         self.observer.journal_keeper.remove_marker();
     }
 
-    /// Has the journal keeper forget its part in each journal whose writes must be in the bucket by now. The keeper
-    /// does that whenever it lists the remaining shards.
-    fn forget_flushed_memberships(&self) {
-        let _remaining_shards = self.shards_that_need_this_member();
-    }
-
-    /// Forgets the flushed memberships, and returns the shards of which this broker still keeps unflushed journal writes.
-    fn shards_that_need_this_member(&self) -> BTreeSet<ShardId> {
-        let view = self.handle.view();
-        // Without a lease from the controller, the view may be outdated.
-        let current_view = if self.handle.has_catalog_lease() { Some(&*view) } else { None };
-        self.observer.journal_keeper.needed_by(current_view, Instant::now())
+    async fn wait_until_disk_is_free(&self) {
+        disk_release::wait_until_disk_is_free(&self.observer.journal_keeper, &self.admin.damage.bucket).await;
     }
 
     /// Leaves the cluster and ends all tasks. `time_limit` is for flushing the writes that only journals have so far.
@@ -225,7 +198,9 @@ impl ClusterRuntime {
         let has_journals = self.handle.view().is_active(Feature::Journal);
         let flush_timeout = if has_journals { time_limit.max(FINAL_FLUSH_TIMEOUT) } else { FINAL_FLUSH_TIMEOUT };
         join_all(shards.iter().map(|shard| final_flush(shard, flush_timeout))).await;
-        let needing_shards = self.last_needing_shards().await;
+
+        _ = tokio::time::timeout(LAST_DISK_CHECK_TIMEOUT, self.wait_until_disk_is_free()).await;
+        let needing_shards = self.observer.journal_keeper.needed_by();
         if needing_shards.is_empty() {
             self.observer.journal_keeper.remove_marker();
         }
@@ -243,18 +218,6 @@ impl ClusterRuntime {
 
         anyhow::ensure!(needing_shards.is_empty(), "{UNCLEAN_STOP} (shards {needing_shards:?})");
         Ok(())
-    }
-
-    /// Returns the shards that need this broker's disk. The keeper learns of the final flush a moment after it.
-    async fn last_needing_shards(&self) -> BTreeSet<ShardId> {
-        let began = Instant::now();
-        loop {
-            let shards = self.shards_that_need_this_member();
-            if shards.is_empty() || began.elapsed() >= FINAL_MESSAGES_TIMEOUT {
-                return shards;
-            }
-            tokio::time::sleep(JOURNAL_CHECK_INTERVAL).await;
-        }
     }
 }
 

@@ -83,8 +83,8 @@ pub use self::check::{Fault, PartitionOffsets, Scope, ShardReport, check, check_
 pub use self::cold::ColdReads;
 pub use self::cold::filter::fuzz_offset_filter;
 pub use self::journal::{
-    AcceptedLoss, JournalReader, RecoveredJournal, SKIPPED_OFFSETS, ShardJournal, fuzz_journal_write, pack_write,
-    unpack_write,
+    AcceptedLoss, JournalReader, RecoveredJournal, SKIPPED_OFFSETS, ShardJournal, StoredJournalRow, fuzz_journal_write,
+    pack_write, read_stored_journal_row, unpack_write,
 };
 pub use self::memory::BrokerMemory;
 pub use self::merges::BrokerMerges;

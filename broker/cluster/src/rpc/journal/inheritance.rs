@@ -7,7 +7,7 @@
 //! too, because only a row that names their process leads to them. But the original may still need them, so they are set aside
 //! instead of being deleted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -18,10 +18,11 @@ use lockgate_cluster_state::journal::{InheritedTail, InheritedTails, Sequence};
 use lockgate_cluster_state::{Epoch, Incarnation, ShardId};
 use lockgate_config::Config;
 use lockgate_store_disk::fs::RealFs;
-use lockgate_store_disk::journal::read_log;
+use lockgate_store_disk::journal::{TailId, read_log};
 use object_store::{ObjectMeta, ObjectStoreExt, PutMode};
 use uuid::Uuid;
 
+use super::JournalMembership;
 use super::folder::JournalFolder;
 use super::tail_files::{self, TAIL_FILES_FOLDER, TailFiles};
 
@@ -35,11 +36,18 @@ struct FoundCopy {
     folder: PathBuf,
     member: Incarnation,
     origin: String,
-    tails: Vec<(ShardId, InheritedTail<Bytes>)>,
+    tails: Vec<FoundTail>,
     /// Whether the process has kept no other tails.
     is_whole_log: bool,
     /// Whether shards may wait for these files. Even an empty tail ends a wait.
     is_needed: bool,
+}
+
+struct FoundTail {
+    shard: ShardId,
+    /// The row that has named the process.
+    joined: Sequence,
+    tail: InheritedTail<Bytes>,
 }
 
 impl FoundCopy {
@@ -137,8 +145,8 @@ impl FoundCopies {
 #[derive(Default)]
 pub(super) struct Inheritance {
     pub(super) tails: InheritedTails<Bytes>,
-    /// The shards that may need these tails, each with the newest owner for which one was kept.
-    pub(super) unrecovered: BTreeMap<ShardId, Epoch>,
+    /// The memberships of earlier processes whose tails a shard may still need.
+    pub(super) unrecovered: Vec<JournalMembership>,
     /// Whether some files could not be read, although they may be intact.
     pub(super) has_unread_files: bool,
     /// The folders to delete, and to set aside, when no shard needs them.
@@ -162,13 +170,13 @@ impl Inheritance {
                 inheritance.tails.insert_whole_log(copy.member);
             }
 
-            for (shard, tail) in copy.tails {
+            for FoundTail { shard, joined, tail } in copy.tails {
                 if copy.is_needed {
                     tracing::info!(shard, epoch = tail.epoch, writes = tail.writes.len(), "journal files found");
                 }
                 if copy.is_needed && copy.origin == origin {
-                    let newest_owner = inheritance.unrecovered.entry(shard).or_default();
-                    *newest_owner = tail.epoch.max(*newest_owner);
+                    let membership = JournalMembership { member: copy.member, shard, epoch: tail.epoch, joined };
+                    inheritance.unrecovered.push(membership);
                 }
                 inheritance.tails.insert(shard, copy.member, tail);
             }
@@ -179,16 +187,14 @@ impl Inheritance {
     /// Forgets the tails that were kept for owners before `epoch`.
     pub(super) fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
         self.tails.forget_before(shard, epoch);
-        if self.unrecovered.get(&shard).is_some_and(|owner| *owner < epoch) {
-            self.unrecovered.remove(&shard);
-        }
+        self.unrecovered.retain(|membership| membership.shard != shard || membership.epoch >= epoch);
     }
 
     /// Forgets a shard's tails if the row `joined`, which names this process in place of the earlier ones, is durable.
     pub(super) fn forget_replaced(&mut self, shard: ShardId, joined: Sequence, durable: Sequence) {
         self.tails.forget_replaced(shard, joined, durable);
         if durable >= joined {
-            self.unrecovered.remove(&shard);
+            self.unrecovered.retain(|membership| membership.shard != shard);
         }
     }
 
@@ -217,9 +223,9 @@ fn read_process(folder: &Path, has_marker: bool) -> io::Result<FoundCopy> {
 
     let mut tails = Vec::new();
     for (shard, stored) in log.tails {
-        let epoch = stored.id.epoch;
+        let TailId { epoch, joined, .. } = stored.id;
         let tail = InheritedTail { epoch, durable: stored.durable, writes: stored.writes, is_damaged: log.is_damaged };
-        tails.push((shard, tail));
+        tails.push(FoundTail { shard, joined, tail });
     }
     let is_whole_log = !log.is_damaged;
     let is_needed = has_marker && !tails.is_empty();
@@ -229,7 +235,8 @@ fn read_process(folder: &Path, has_marker: bool) -> io::Result<FoundCopy> {
 fn read_tail_files(folder: &Path) -> io::Result<FoundCopy> {
     let TailFiles { header, origin, tail } = tail_files::read(folder)?;
     let is_needed = !tail.writes.is_empty();
-    let tails = vec![(header.shard, tail)];
+    // These files do not name the row. The first write that they have came after it.
+    let tails = vec![FoundTail { shard: header.shard, joined: header.durable, tail }];
     Ok(FoundCopy { folder: folder.to_owned(), member: header.member, origin, tails, is_whole_log: false, is_needed })
 }
 

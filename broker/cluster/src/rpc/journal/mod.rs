@@ -48,11 +48,8 @@ pub(super) use self::owner::JournalLink;
 use super::PeerError;
 use super::wire::{self, JournalMembership, proto};
 
-/// The time within which an owner has either flushed its writes or lost its shard, and within which a failed owner
-/// disappears from a current view. So if the view still shows the same owner this long after its stream has ended, the
-/// bucket has all writes of that stream.
-const OWNER_FLUSH_TIME: Duration = Duration::from_secs(12);
-/// The same time before such writes are deleted, with a wider margin.
+/// An owner has either flushed its writes or lost its shard long before this time, and a failed owner has disappeared from a
+/// current view. So if the view still shows the same owner this long after its stream has ended, the bucket has its writes.
 const DELETION_TIME: Duration = Duration::from_secs(60);
 /// The reason for the regular end of a stream.
 const CLOSED: &str = "it has closed the journal";
@@ -61,7 +58,6 @@ const CLOSED: &str = "it has closed the journal";
 pub struct JournalKeeper {
     /// This process.
     own: Incarnation,
-    started: Instant,
     folder: Option<JournalFolder>,
     /// The log of this process, or why it has none.
     log: Result<JournalLog, JournalFolderError>,
@@ -91,15 +87,29 @@ struct NewestMembership {
 }
 
 impl NewestMembership {
-    /// Whether the bucket must have all writes of this membership, and a row without it. [`OWNER_FLUSH_TIME`] explains why.
-    fn is_flushed(&self, view: Option<&View>, now: Instant, flush_time: Duration) -> bool {
-        let had_time_to_flush = self.ended.is_some_and(|ended_at| now >= ended_at + flush_time);
-        has_owner(view, self.membership.shard, self.membership.epoch) && had_time_to_flush
+    /// Whether the bucket must have all writes of this membership, and a row without it. [`DELETION_TIME`] explains why.
+    fn is_flushed(&self, current_view: &View, now: Instant) -> bool {
+        let JournalMembership { shard, epoch, .. } = self.membership;
+        let has_same_owner = current_view.shards.get(&shard).is_some_and(|owner| owner.epoch == epoch);
+        has_same_owner && self.ended.is_some_and(|ended_at| now >= ended_at + DELETION_TIME)
     }
 }
 
-fn has_owner(view: Option<&View>, shard: ShardId, epoch: Epoch) -> bool {
-    view.and_then(|view| view.shards.get(&shard)).is_some_and(|shard_view| shard_view.epoch == epoch)
+/// A shard's journal as the bucket has it.
+pub struct JournalInBucket {
+    /// The members that the next owner would ask.
+    pub members: Vec<Incarnation>,
+    pub last_write: Sequence,
+    /// Owners with a lower epoch can write no more.
+    pub fencing_epoch: Epoch,
+}
+
+impl JournalInBucket {
+    /// Whether no owner will ask for the writes of this membership: the row that has begun it is neither current nor on its way.
+    fn has_ended(&self, membership: &JournalMembership) -> bool {
+        let may_be_on_its_way = self.last_write < membership.joined && self.fencing_epoch <= membership.epoch;
+        !may_be_on_its_way && !self.members.contains(&membership.member)
+    }
 }
 
 /// The stream of writes from an owner. Dropping it records the time in [`NewestMembership::ended`].
@@ -228,12 +238,9 @@ impl JournalKeeper {
             own_rows: BTreeMap::new(),
             is_closed: false,
         });
-        let started = Instant::now();
         Arc::new(match folder {
-            Ok(folder) => {
-                Self { own, started, log: folder.create_log(own, origin, max_bytes), folder: Some(folder), state }
-            }
-            Err(error) => Self { own, started, log: Err(error), folder: None, state },
+            Ok(folder) => Self { own, log: folder.create_log(own, origin, max_bytes), folder: Some(folder), state },
+            Err(error) => Self { own, log: Err(error), folder: None, state },
         })
     }
 
@@ -288,19 +295,10 @@ impl JournalKeeper {
         self.state.lock().is_closed = true;
     }
 
-    /// Returns the shards that may need this broker's copies. Pass a view only if it is current.
-    ///
-    /// A member is not told that its last writes are flushed if it has lost its connection. Such a membership is removed
-    /// here after [`OWNER_FLUSH_TIME`].
-    pub fn needed_by(&self, view: Option<&View>, now: Instant) -> BTreeSet<ShardId> {
-        let state = &mut *self.state.lock();
-        state.memberships.retain(|_, newest| !newest.is_flushed(view, now, OWNER_FLUSH_TIME));
-        // The streams to earlier processes have ended before this one started.
-        if now >= self.started + OWNER_FLUSH_TIME {
-            state.inheritance.unrecovered.retain(|shard, epoch| !has_owner(view, *shard, *epoch));
-        }
-
-        let mut shards: BTreeSet<_> = state.inheritance.unrecovered.keys().copied().collect();
+    /// Returns the shards that may need this broker's copies.
+    pub fn needed_by(&self) -> BTreeSet<ShardId> {
+        let state = self.state.lock();
+        let mut shards: BTreeSet<_> = state.inheritance.unrecovered.iter().map(|membership| membership.shard).collect();
         for (&shard, newest) in &state.memberships {
             if newest.is_named || state.tails.has_writes(shard) {
                 shards.insert(shard);
@@ -310,11 +308,24 @@ impl JournalKeeper {
         shards
     }
 
+    /// Stops counting a shard as needing this broker, as far as the bucket shows that. A member that has lost its connection, or
+    /// has missed a takeover, does not hear it from an owner.
+    pub fn forget_ended_memberships(&self, shard: ShardId, journal: &JournalInBucket) {
+        let mut state = self.state.lock();
+        let has_ended = |membership: &JournalMembership| membership.shard == shard && journal.has_ended(membership);
+        state.memberships.retain(|_, newest| !has_ended(&newest.membership));
+        state.inheritance.unrecovered.retain(|membership| !has_ended(membership));
+
+        let is_fenced = state.own_rows.get(&shard).is_some_and(|epoch| *epoch < journal.fencing_epoch);
+        if is_fenced && !journal.members.contains(&self.own) {
+            state.own_rows.remove(&shard);
+        }
+    }
+
     /// Frees the writes of memberships that have ended without a last word from the owner, who still serves the shard.
     pub fn drop_flushed_tails(&self, current_view: &View, now: Instant) {
         let state = &mut *self.state.lock();
-        let flushed =
-            state.memberships.extract_if(.., |_, newest| newest.is_flushed(Some(current_view), now, DELETION_TIME));
+        let flushed = state.memberships.extract_if(.., |_, newest| newest.is_flushed(current_view, now));
         for (shard, newest) in flushed {
             let JournalMembership { epoch, joined, .. } = newest.membership;
             let Ok(last_write) = state.tails.trim(shard, epoch, joined, 0) else { continue };

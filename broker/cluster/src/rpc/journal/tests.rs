@@ -109,13 +109,12 @@ fn successors_answer_from_the_disk_and_accept_no_write_for_a_predecessor() {
 }
 
 #[test]
-fn predecessor_is_needed_until_its_shard_is_served_and_kept_until_it_is_replaced() {
+fn predecessor_is_kept_until_it_is_replaced() {
     let folder = left_behind();
     let keeper = start(&folder, 2);
-    assert!(has_marker(&folder) && keeper.needed_by(None, Instant::now()).contains(&SHARD));
+    assert!(has_marker(&folder) && keeper.needed_by().contains(&SHARD));
     keeper.forget_replaced_owners(&served(OWNER));
-    assert!(keeper.needed_by(Some(&served(OWNER)), Instant::now()).contains(&SHARD), "its owner may have just failed");
-    assert!(keeper.needed_by(Some(&served(OWNER)), Instant::now() + OWNER_FLUSH_TIME).is_empty());
+    assert!(keeper.needed_by().contains(&SHARD), "its owner may have just failed");
 
     let mut owner = Owner::join(&keeper, 20);
     owner.write(19, 21);
@@ -126,11 +125,53 @@ fn predecessor_is_needed_until_its_shard_is_served_and_kept_until_it_is_replaced
 }
 
 #[test]
+fn bucket_shows_whether_a_membership_has_ended() {
+    let journal = |member, last_write, fencing_epoch| JournalInBucket {
+        members: vec![process(member)],
+        last_write,
+        fencing_epoch,
+    };
+    let cases = [
+        ("the row names it", journal(1, 20, OWNER), true),
+        ("the next owner has not recovered the shard", journal(1, 10, OWNER + 1), true),
+        ("its row is on its way", journal(7, 9, OWNER), true),
+        ("its row was fenced", journal(7, 9, OWNER + 1), false),
+        ("a later row has replaced it", journal(7, 20, OWNER), false),
+    ];
+
+    for (case, journal, is_needed) in cases {
+        let folder = tempdir().expect("a folder");
+        let member = start(&folder, 1);
+        Owner::join(&member, 10).write(9, 11);
+        let left_folder = left_behind();
+        for keeper in [member, start(&left_folder, 2)] {
+            keeper.forget_ended_memberships(SHARD + 1, &journal);
+            assert!(keeper.needed_by().contains(&SHARD), "{case}");
+            keeper.forget_ended_memberships(SHARD, &journal);
+            assert_eq!(keeper.needed_by().contains(&SHARD), is_needed, "{case}");
+        }
+    }
+}
+
+#[test]
+fn former_owner_is_needed_until_it_is_fenced_and_its_row_is_gone() {
+    let folder = tempdir().expect("a folder");
+    let keeper = start(&folder, 1);
+    assert!(keeper.begin_own_row(SHARD, OWNER));
+    let is_needed = |members, fencing_epoch| {
+        keeper.forget_ended_memberships(SHARD, &JournalInBucket { members, last_write: 20, fencing_epoch });
+        keeper.needed_by().contains(&SHARD)
+    };
+    assert!(is_needed(Vec::new(), OWNER) && is_needed(vec![process(1)], OWNER + 1));
+    assert!(!is_needed(Vec::new(), OWNER + 1));
+}
+
+#[test]
 fn member_without_writes_is_needed_until_its_owner_dismisses_it() {
     for is_still_named in [true, false] {
         let folder = tempdir().expect("a folder");
         let keeper = start(&folder, 1);
-        let is_needed = || keeper.needed_by(None, Instant::now()).contains(&SHARD);
+        let is_needed = || keeper.needed_by().contains(&SHARD);
         let mut stream = Owner::join(&keeper, 10).stream;
         assert!(is_needed());
         stream.keep(JournalPart { durable: 10, writes: Vec::new(), is_still_named }).expect("kept");
@@ -146,7 +187,7 @@ fn writes_of_a_broken_stream_are_dropped_only_if_their_owner_goes_on_serving() {
     let folder = tempdir().expect("a folder");
     let keeper = start(&folder, 1);
     Owner::join(&keeper, 10).write(10, 11);
-    keeper.drop_flushed_tails(&served(OWNER), Instant::now() + OWNER_FLUSH_TIME);
+    keeper.drop_flushed_tails(&served(OWNER), Instant::now() + DELETION_TIME / 2);
     keeper.drop_flushed_tails(&View::default(), Instant::now() + 100 * DELETION_TIME);
     assert!(keeper.bytes() > 0);
     keeper.drop_flushed_tails(&served(OWNER), Instant::now() + DELETION_TIME);
@@ -165,7 +206,7 @@ fn marker_goes_with_the_logs_if_the_successor_is_no_member() {
 fn owner_is_needed_while_the_bucket_may_name_members() {
     let folder = tempdir().expect("a folder");
     let keeper = start(&folder, 1);
-    let is_needed = || keeper.needed_by(None, Instant::now()).contains(&SHARD);
+    let is_needed = || keeper.needed_by().contains(&SHARD);
     assert!(keeper.begin_own_row(SHARD, OWNER) && is_needed());
     keeper.end_own_row(SHARD, OWNER);
     assert!(!is_needed() && keeper.begin_own_row(SHARD, OWNER));
@@ -217,7 +258,7 @@ fn log_of_a_clean_stop_is_not_needed() {
     start(&folder, 2).remove_marker();
     let found = find(&JournalFolder::lock(folder.path()).expect("a folder"));
     assert!(!found.are_needed() && found.check_cluster("two").is_ok());
-    assert!(start(&folder, 3).needed_by(None, Instant::now()).is_empty());
+    assert!(start(&folder, 3).needed_by().is_empty());
 }
 
 #[test]

@@ -1,5 +1,4 @@
 use lockgate_cluster_state::journal::{JournalMember, MemberState, TailCopy, TailSource};
-use lockgate_cluster_state::{ShardView, View};
 
 use super::*;
 use crate::rpc::StreamEnd;
@@ -110,15 +109,12 @@ async fn stopping_member_is_needed_until_the_bucket_has_its_writes() {
     let to = JournalMember { incarnation: own, address: member.address.clone() };
     let membership = JournalMembership { member: own, shard: 3, epoch: 5, joined: 10 };
     let Following { parts, mut held, ended } = follow(&owner, &to, membership);
-    let served = View { shards: [(3, ShardView { owner: 0, incarnation: own, epoch: 5 })].into(), ..View::default() };
-    let is_needed_after =
-        |view, seconds| keeper.needed_by(view, tokio::time::Instant::now() + Duration::from_secs(seconds)).contains(&3);
     let mut send = async |part| {
         parts.send(part).expect("open");
         held.recv().await
     };
     assert_eq!(send(part(10, &[(11, "a")])).await, Some(11));
-    assert!(is_needed_after(Some(&served), 60));
+    assert!(keeper.needed_by().contains(&3));
     assert_eq!(send(part(11, &[])).await, Some(11));
     assert_eq!(keeper.bytes(), 0);
     assert_eq!(send(part(11, &[(12, "b")])).await, Some(12));
@@ -128,9 +124,9 @@ async fn stopping_member_is_needed_until_the_bucket_has_its_writes() {
     // The owner does not say what has become of write 12.
     drop(parts);
     assert_eq!(ended.await.expect("the end").to_string(), "it has closed the journal");
-    let unserved = View::default();
-    assert!(is_needed_after(Some(&served), 0) && is_needed_after(None, 60) && is_needed_after(Some(&unserved), 60));
-    assert!(!is_needed_after(Some(&served), 60), "the owner has kept the shard");
+    assert!(keeper.needed_by().contains(&3));
+    keeper.forget_ended_memberships(3, &JournalInBucket { members: Vec::new(), last_write: 13, fencing_epoch: 5 });
+    assert!(keeper.needed_by().is_empty());
     member.stop().await;
     owner.stop().await;
 }

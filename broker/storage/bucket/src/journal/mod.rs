@@ -12,6 +12,7 @@
 //!    skip offsets.
 
 mod packing;
+mod stored_row;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use slatedb::{Db, WriteBatch};
 use uuid::Uuid;
 
 pub use self::packing::{pack_write, unpack_write};
+pub use self::stored_row::{StoredJournalRow, read_stored_journal_row};
 use super::clock::ClusterClock;
 use super::keys;
 use super::load::ShardHeaders;

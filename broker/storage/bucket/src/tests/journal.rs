@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{
     AcceptedLoss, BucketSettings, JournalReader, PartitionMove, RecoveredJournal, SKIPPED_OFFSETS, Shard,
-    ShardEnvironment, ShardJournal,
+    ShardEnvironment, ShardJournal, read_stored_journal_row,
 };
 use super::{bucket_on, environment, in_memory, manual_environment, open_with, settings, store_of};
 
@@ -93,6 +93,30 @@ async fn records_in_the_journal_are_acknowledged_and_recovered() {
     // The members of the old owner are not asked again.
     next.close().await.expect("closed");
     open_with(&bucket, environment(BucketSettings::default())).await;
+}
+
+#[tokio::test]
+async fn row_is_read_without_opening_the_shard() {
+    let bucket = in_memory();
+    assert!(read_stored_journal_row(&bucket, 0).await.is_err(), "a lost shard may have named members");
+
+    let shard = open_with(&bucket, environment(settings())).await;
+    let store = store_of(shard.clone());
+    let mut last_write = 0;
+    for members in [Some(Bytes::from_static(b"the members")), None] {
+        shard.name_journal_members(members.clone()).expect("written");
+        // Returns when the bucket has the partition, and so also the row.
+        store.create(new_id(), options(1 << 20)).await.expect("created");
+        let row = read_stored_journal_row(&bucket, 0).await.expect("read");
+        assert_eq!(row.members, members);
+        assert!(row.last_write > last_write && row.fencing_epoch <= shard.epoch() as u64, "{row:?}");
+        last_write = row.last_write;
+    }
+
+    store.close().await.expect("closed");
+    let row = read_stored_journal_row(&bucket, 0).await.expect("read");
+    assert!(row.members.is_none() && row.last_write >= last_write, "{row:?}");
+    assert_eq!(row.fencing_epoch, shard.epoch() as u64);
 }
 
 /// All members are gone.

@@ -28,6 +28,7 @@ use super::installation::{Installation, OLD_KEY};
 const ARCHIVE: &str = "archive";
 /// For so long before a power cut, the load goes on and no flush completes.
 const FLUSHES_HELD: Duration = Duration::from_millis(100);
+const UNCLEAN_STOP: &str = "the stop is not clean";
 
 struct RandomDrill {
     drill: Drill,
@@ -252,12 +253,16 @@ fn stop(broker: &mut Broker, may_be_unclean: bool) -> Result<()> {
         return Ok(());
     }
 
+    let earlier_log = broker.log_text().len();
     let status = broker.stop()?;
     if status.success() {
         ensure!(!broker.is_disk_needed(), "the broker has stopped with status 0, and has left its marker");
     } else {
         // The signal may arrive before the process handles it.
         let is_early = status.signal() == Some(Signal::TERM.as_raw());
+        // A broker that is still starting has not compared the files of its last process with the bucket.
+        let log = &broker.log_text()[earlier_log..];
+        let may_be_unclean = may_be_unclean || log.contains(UNCLEAN_STOP) && !log.contains("broker stopping");
         ensure!(is_early || may_be_unclean && status.code() == Some(1), "the broker has stopped with {status}");
     }
     Ok(())
