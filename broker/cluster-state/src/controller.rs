@@ -91,7 +91,7 @@ pub(super) struct ControllerState {
     proof_requested_at: Option<ActiveTime>,
 
     view: Arc<View>,
-    /// The last view of the previous controller.
+    /// The last view of the previous controller, without the brokers that have left since.
     previous_view: Arc<View>,
     /// The previous controller, if `previous_view` is its view.
     predecessor: Option<Incarnation>,
@@ -188,7 +188,7 @@ impl ControllerState {
 
         match self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features) {
             HeartbeatOutcome::Outdated | HeartbeatOutcome::TooManyBrokers => return,
-            HeartbeatOutcome::Left => self.free_shards_of(at, incarnation),
+            HeartbeatOutcome::Left => self.broker_left(at, incarnation),
             HeartbeatOutcome::Known | HeartbeatOutcome::Registered => self.prepare_answer(at, incarnation, effects),
         }
         if incarnation != self.controller.incarnation {
@@ -196,7 +196,10 @@ impl ControllerState {
         }
     }
 
-    fn free_shards_of(&mut self, at: &Moment, incarnation: Incarnation) {
+    fn broker_left(&mut self, at: &Moment, incarnation: Incarnation) {
+        // Otherwise it would be listed and awaited again, as a broker that has not registered yet.
+        Arc::make_mut(&mut self.previous_view).brokers.retain(|_, broker| broker.incarnation != incarnation);
+
         for assignment in self.assignments.values_mut() {
             assignment.broker_left(at, incarnation);
         }

@@ -135,7 +135,11 @@ impl InvariantChecker {
         writes: impl Iterator<Item = &'a WriteOp>,
     ) -> Check {
         let is_named = stored.members.iter().flat_map(|row| &row.members).any(|named| named.incarnation == member);
-        let Some(acknowledged) = self.acknowledged.get(&shard).filter(|_| is_named) else { return Ok(()) };
+        if !is_named {
+            return Ok(());
+        }
+
+        let Some(acknowledged) = self.acknowledged.get(&shard) else { return Ok(()) };
         for write in writes {
             if let WriteOp::Append { offset, record } = write
                 && acknowledged.get(offset) == Some(record)

@@ -147,7 +147,10 @@ impl SimulatedCluster {
     pub(super) fn clean_up_logs(&mut self, index: usize) {
         let now = self.now(index);
         let host = &mut self.hosts[index];
-        let Some(node) = host.node.as_ref().filter(|_| host.disk.has_earlier_logs()) else { return };
+        let Some(node) = &host.node else { return };
+        if !host.disk.has_earlier_logs() {
+            return;
+        }
         if self.mutation == Some(Mutation::LogsDeletedEarly) && node.has_lease(now) {
             return self.remove_earlier_logs(index);
         }

@@ -201,6 +201,39 @@ fn simultaneous_drain_of_all_brokers_ends() {
     assert!(longest < 13_000, "{longest} ms");
 }
 
+#[test]
+fn broker_that_leaves_a_new_controller_is_not_listed_again() {
+    for seed in 0..SEEDS {
+        let mut cluster = start_healthy(seed, 3, 2);
+        cluster.conditions.replay_ms = (100, 200);
+        let first = controller(&cluster);
+        drain_and_stop(&mut cluster, first);
+        let is_successor = |cluster: &SimulatedCluster, host: usize| {
+            cluster.hosts[host]
+                .node
+                .as_ref()
+                .is_some_and(|node| node.id().is_some() && node.view().controller_id == node.id())
+        };
+        assert!(
+            cluster.run(cluster.time + 15_000, |cluster| (0..3).any(|host| is_successor(cluster, host))),
+            "seed {seed}"
+        );
+
+        let last = (0..3).find(|host| is_successor(&cluster, *host)).expect("a controller");
+        drain_and_stop(&mut cluster, 3 - first - last);
+        cluster.run_for(200);
+        let view = cluster.hosts[last].node.as_ref().expect("it runs").view();
+        assert_eq!(view.brokers.len(), 1, "seed {seed}: {view:?}");
+    }
+}
+
+fn drain_and_stop(cluster: &mut SimulatedCluster, host: usize) {
+    cluster.schedule(0, ScenarioAction::Drain(host));
+    assert!(cluster.run(cluster.time + 15_000, |cluster| cluster.hosts[host].drained), "host {host} still has shards");
+    cluster.schedule(0, ScenarioAction::Stop(host));
+    cluster.run_for(1);
+}
+
 /// Without a controller, brokers cannot know which others are left.
 #[test]
 fn drain_without_controller_ends() {

@@ -14,7 +14,7 @@
 //! A topic starts in the journal, and switches to the bucket when its stay is over and the bucket is cheaper. It returns to the
 //! journal if that becomes cheaper, or if the strain is too high. Each return because of strain doubles the stay.
 //!
-//! A topic also switches to the bucket, whatever that costs, if the [`DiskBudget`] has no room for it. The smallest topics get
+//! A topic also switches to the bucket, even at a higher price, if the [`DiskBudget`] has no room for it. The smallest topics get
 //! that room first. A topic whose producers the bucket limits is *held back*, and stays even without room: a busy disk slows
 //! them down less than the bucket would.
 //!
