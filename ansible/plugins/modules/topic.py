@@ -7,7 +7,7 @@ module: topic
 short_description: Manage a topic, or a list of topics
 description:
   - Configs that are not named stay as they are, unless O(reset_unlisted) is set.
-  - A change that shortens the life of records causes a warning before it is made.
+  - A change that shortens the life of records needs O(confirm_record_loss). Without O(deletion_protection), it causes a warning before it is made.
 options:
   name: &name {description: Name of the topic., type: str}
   partitions: &partitions {description: Number of partitions. It can only be raised. By default the broker's., type: int}
@@ -16,9 +16,13 @@ options:
   config: {description: Values by Kafka's names of topic configs. C(null) resets one to its default., type: dict, default: {}}
   state: {description: Whether the topic exists., type: str, choices: [present, absent], default: present}
   deletion_protection:
-    description: Refuses to delete the topic, and to lose records by resetting a config.
+    description: Refuses to delete the topic, and to change its configs so that it loses records.
     type: bool
     default: true
+  confirm_record_loss:
+    description: The new values of configs with which a protected topic may lose records. The refusal names them. The topic stays protected.
+    type: dict
+    default: {}
   topics:
     description: Many topics, instead of O(name). What an entry leaves out is taken from the task.
     type: list
@@ -31,6 +35,7 @@ options:
       config: {description: Configs in addition to the task's., type: dict}
       state: {description: As for the task., type: str, choices: [present, absent]}
       deletion_protection: {description: As for the task. With O(remove_unlisted) it is true for a topic that is present., type: bool}
+      confirm_record_loss: {description: As for the task., type: dict}
   remove_unlisted:
     description: Deletes the other topics with the O(prefix), except internal, Streams, retry, dead letter and mirrored ones.
     type: bool
@@ -56,14 +61,15 @@ spared: {description: The unlisted ones that stay and why., type: dict, returned
 notices: {description: The warnings as texts., type: list, returned: success}
 """
 
+import json
 from typing import Any
 
 from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import PROTECTION, REMOVAL, STATE, CommandLine, list_of, own_configs, text_of
 
-# Resetting one of these configs can make the broker delete records.
-RETENTION_CONFIGS = {"cleanup.policy", "retention.ms", "retention.bytes"}
 # In Kafka, this replication factor stands for the broker's default.
 DEFAULT_FACTOR = -1
+# The first release whose program refuses an unconfirmed loss of records.
+GUARDING_RELEASE = [0, 6]
 
 
 def normalized(text: str) -> Any:
@@ -144,14 +150,21 @@ def plan_config(cli: CommandLine, current: dict[str, Any]) -> tuple[dict[str, An
     return config, options
 
 
-def reset_loses_records(cli: CommandLine, options: list[str], reset_keys: set[str]) -> bool:
-    planned = cli.run("topic", "alter", "--dry-run", *options, "--", cli.params["name"])
-    if "reset_loses_records" in planned:
-        return bool(planned["reset_loses_records"])
+def texts_of(values: dict[str, Any]) -> dict[str, str | None]:
+    return {key: None if value is None else text_of(value) for key, value in values.items()}
 
-    # An older program lacks that field, and only prints a warning.
-    has_warned = any(warning.startswith("With retention.") for warning in cli.warnings)
-    return has_warned and bool(reset_keys & RETENTION_CONFIGS)
+
+def confirmed_values(entry: dict[str, Any]) -> dict[str, str]:
+    return {key: text_of(value) for key, value in entry["confirm_record_loss"].items()}
+
+
+def refuse_unconfirmed_loss(cli: CommandLine) -> None:
+    """Lets the program check the task's configs as it checks those of a protected topic in a list."""
+    cli.require_release(GUARDING_RELEASE, "changing the configs of a protected topic")
+    entry = {option: cli.params[option] for option in ("name", "state", "reset_unlisted", "deletion_protection")}
+    entry["config"] = texts_of(cli.params["config"])
+    entry["confirm_record_loss"] = confirmed_values(cli.params)
+    cli.run("apply", "topics", "--dry-run", data=json.dumps([entry]))
 
 
 def alter(cli: CommandLine, before: dict[str, Any]) -> dict[str, Any]:
@@ -161,9 +174,8 @@ def alter(cli: CommandLine, before: dict[str, Any]) -> dict[str, Any]:
         cli.fail(f"Topic {name} has {before['partitions']} partitions, which cannot be reduced to {partitions}.")
 
     config, options = plan_config(cli, before["config"])
-    reset_keys = set(before["config"]) - set(config)
-    if cli.params["deletion_protection"] and reset_keys and reset_loses_records(cli, options, reset_keys):
-        cli.fail(f"Topic {name} is protected from losing records. Keep the value, or write the new one out.")
+    if cli.params["deletion_protection"] and options:
+        refuse_unconfirmed_loss(cli)
 
     if partitions > before["partitions"]:
         options.append(f"--partitions={partitions}")
@@ -191,13 +203,11 @@ def apply_single(cli: CommandLine) -> None:
 def apply_list(cli: CommandLine, entries: list[dict[str, Any]]) -> None:
     if cli.params["remove_unlisted"]:
         cli.refuse_if_protected("Each unlisted topic")
-    for option in ("replication_factor", "reset_unlisted"):
-        if any(entry[option] for entry in entries):
-            cli.require_release([0, 5], f"{option} in a list")
+    cli.require_release(GUARDING_RELEASE, "a list of topics")
 
     for entry, given in zip(entries, cli.params["topics"]):
-        config = {**cli.params["config"], **entry["config"]}
-        entry["config"] = {key: None if value is None else text_of(value) for key, value in config.items()}
+        entry["config"] = texts_of({**cli.params["config"], **entry["config"]})
+        entry["confirm_record_loss"] = confirmed_values(entry)
         # The task turns deletion_protection off in order to delete unlisted topics. A listed topic stays protected unless its entry says otherwise.
         if cli.params["remove_unlisted"] and entry["state"] == "present":
             entry["deletion_protection"] = given["deletion_protection"] is not False
@@ -214,6 +224,7 @@ def main() -> None:
         "reset_unlisted": {"type": "bool", "default": False},
         "state": STATE,
         "deletion_protection": PROTECTION,
+        "confirm_record_loss": {"type": "dict", "default": {}},
     }
     cli = CommandLine({**single, **REMOVAL, "topics": list_of(single)}, mutually_exclusive=[("name", "topics")])
 

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use lockgate_client::Admin;
 use lockgate_client::admin::{
     Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, Partition, Topic, TopicId,
-    TopicPartition, loss_warnings, reset_loses_records,
+    TopicPartition, loss_warnings,
 };
 use serde::Serialize;
 
@@ -139,15 +139,6 @@ struct PartitionView {
 struct TopicChange<'a> {
     topics: &'a [String],
     dry_run: bool,
-}
-
-#[derive(Serialize)]
-struct TopicAlteration<'a> {
-    /// A list of one, so that the JSON has the same shape as [`TopicChange`].
-    topics: [&'a str; 1],
-    dry_run: bool,
-    /// Whether resetting a config shortens the life of existing records. Ansible refuses that for a protected topic.
-    reset_loses_records: bool,
 }
 
 pub(super) async fn run(command: TopicCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
@@ -368,8 +359,7 @@ async fn alter(
 ) -> CliResult {
     let mut failures = ItemErrors::default();
     let alteration = Alteration { resource: ConfigResource::Topic(topic.to_owned()), changes };
-    let losses = admin.record_losses(&alteration).await;
-    warn(loss_warnings(&losses));
+    warn(loss_warnings(&admin.record_losses(&alteration).await));
 
     if let Some(total) = partitions {
         warn(Vec::from_iter(admin.moved_keys_warning(topic, &alteration.changes).await));
@@ -392,9 +382,7 @@ async fn alter(
     failures.into_result()?;
 
     let verb = if dry_run { "Would alter" } else { "Altered" };
-    let reset_loses_records = reset_loses_records(&alteration, &losses);
-    let altered = TopicAlteration { topics: [topic], dry_run, reset_loses_records };
-    output.print_line(&altered, &format!("{verb} {topic}."))
+    print_change(output, verb, &TopicChange { topics: &[topic.to_owned()], dry_run })
 }
 
 fn print_change(output: Output, verb: &str, change: &TopicChange<'_>) -> CliResult {

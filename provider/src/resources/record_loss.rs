@@ -1,4 +1,5 @@
-//! Warns of changes that shorten the life of records, and stops an apply whose plan has not warned of them.
+//! Warns of changes that shorten the life of records, and stops an apply whose plan has not warned of them. For a topic with
+//! deletion protection it refuses them, unless the topic's `confirm_record_loss` has the new values.
 //!
 //! A topic's retention depends on both its own configs and the cluster's defaults. These are separate resources, which
 //! Terraform plans in any order. For example, a topic and the default both have a retention of 7 days. One run removes the
@@ -16,7 +17,7 @@
 //! - An *alteration* is a list of config changes for one topic, for one group, or for the cluster's defaults.
 //!   Kafka addresses the defaults as a [`ConfigResource::Broker`].
 //! - A *cleanup config* controls retention or cleanup.
-//! - A *reset* removes a config, so that the default applies. A topic with deletion protection may not lose records that way.
+//! - A *reset* removes a config, so that the default applies.
 //! - An alteration's *own* losses are those that it causes alone. Its *combined* losses include the effect of the changes
 //!   that were planned before it.
 //! - A *run* is one plan or apply.
@@ -26,8 +27,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use lockgate_client::Admin;
 use lockgate_client::admin::{
-    Alteration, CombinedChanges, ConfigChange, ConfigResource, RecordLoss, is_cleanup_config, loss_warnings,
-    reset_loses_records,
+    Alteration, CombinedChanges, ConfigChange, ConfigResource, LossToConfirm, RecordLoss, is_cleanup_config,
+    loss_warnings, losses_to_confirm, topic_key,
 };
 use lockgate_tfplugin::{Attribute, Diagnostic, Diagnostics, Field, Type};
 use tokio::sync::RwLock;
@@ -35,6 +36,7 @@ use tokio::sync::RwLock;
 use super::topic_state::ConfigField;
 use crate::session::{PlanConnection, Session};
 
+const PROTECTED: &str = "The topic is protected from losing records";
 const ORDER_ADVICE: &str =
     "If another change of this run keeps the records, put it first: with depends_on, or in an earlier apply.";
 const STOP_NOTE: &str =
@@ -73,14 +75,34 @@ pub(crate) struct RecordGuard {
 struct Run {
     /// The planned changes of cleanup configs, of topics and of the defaults.
     planned: CombinedChanges,
-    /// A planned default for retention or cleanup is known only after apply.
-    has_unknown_defaults: bool,
+    /// The planned defaults whose effect on the topics is not known.
+    unchecked_defaults: UncheckedDefaults,
     /// The topics with deletion protection.
-    protected: BTreeSet<String>,
-    /// By topic, the description of the records that it loses because a config is removed.
-    reset_losses: BTreeMap<String, String>,
+    protected: BTreeMap<String, Protection>,
+    /// By topic, what the planned changes delete.
+    losses: BTreeMap<String, LossToConfirm>,
     /// The topics and defaults that this run has already changed or created.
     applied: BTreeSet<ConfigResource>,
+}
+
+/// What the plan of a topic with deletion protection says about its records.
+pub(super) struct Protection {
+    /// The attribute `confirm_record_loss`.
+    pub(super) confirmed: BTreeMap<String, String>,
+    /// The keys that the topic sets itself, so that the defaults do not apply.
+    pub(super) own_keys: BTreeSet<String>,
+    /// Whether the plan creates the topic, which then has no records.
+    pub(super) is_new: bool,
+}
+
+/// Planned defaults that could not be compared with the topics, because a value is unknown or the cluster did not answer.
+/// Only the plan can refuse them, because Terraform does not show unchanged topics to the provider during the apply.
+#[derive(Default)]
+struct UncheckedDefaults {
+    /// The whole attribute `config` is unknown.
+    may_be_any: bool,
+    /// The names of the topic configs.
+    keys: BTreeSet<String>,
 }
 
 /// The warnings about a change, and the planned value of the attribute `record_loss`.
@@ -112,11 +134,11 @@ impl RecordGuard {
         }
     }
 
-    /// Registers a topic with deletion protection, even an unchanged one. Returns an error if a reset that was planned
+    /// Registers a topic with deletion protection, even an unchanged one. Returns an error if a change that was planned
     /// earlier makes the topic lose records.
-    pub(super) fn protect(&self, topic: &str) -> Option<Diagnostic> {
+    pub(super) fn protect(&self, topic: &str, protection: Protection) -> Option<Diagnostic> {
         let mut run = self.run();
-        run.protected.insert(topic.to_owned());
+        run.protected.insert(topic.to_owned(), protection);
         run.protection_error_of(topic)
     }
 
@@ -134,11 +156,23 @@ impl RecordGuard {
 
         let cleanup_alteration = Alteration { resource: resource.clone(), changes };
         let connection = session.plan_connection().await;
+        let is_connected = matches!(connection, PlanConnection::Ready(_));
+        if matches!(resource, ConfigResource::Broker(_)) {
+            let mut run = self.run();
+            run.unchecked_defaults.add_unknown(config);
+            if !is_connected {
+                run.unchecked_defaults.add_changes(&cleanup_alteration);
+            }
+            if let Some(error) = run.protection_error(resource) {
+                return LossPlan { diagnostics: error.into(), record_loss: Field::Null };
+            }
+        }
+
         let mut plan = match connection.client() {
             Some(admin) => {
                 let may_be_apply = !session.ownership().is_planning();
                 let find_and_report = async {
-                    let losses = self.combine(admin, &cleanup_alteration, has_unknown_values).await;
+                    let losses = self.combine(admin, &cleanup_alteration).await;
                     self.report_losses(&cleanup_alteration, &losses, may_be_apply)
                 };
                 self.in_order(resource, find_and_report).await
@@ -146,7 +180,6 @@ impl RecordGuard {
             None => LossPlan::default(),
         };
 
-        let is_connected = matches!(connection, PlanConnection::Ready(_));
         if has_unknown_values || !is_connected {
             let detail = "The retention or cleanup policy cannot be compared with the cluster's before the apply.";
             plan.diagnostics.push(Diagnostic::warning(format!("The change of {resource} may delete records"), detail));
@@ -156,8 +189,8 @@ impl RecordGuard {
     }
 
     /// Registers the alteration, and asks the cluster for its own and its combined losses.
-    async fn combine(&self, admin: &Admin, alteration: &Alteration, has_unknown_values: bool) -> FoundLosses {
-        let earlier_changes = self.run().register(alteration, has_unknown_values);
+    async fn combine(&self, admin: &Admin, alteration: &Alteration) -> FoundLosses {
+        let earlier_changes = self.run().register(alteration);
         let own = admin.record_losses(alteration).await;
         let is_only_change = earlier_changes == CombinedChanges::default();
         let combined =
@@ -165,7 +198,7 @@ impl RecordGuard {
         FoundLosses { own, combined }
     }
 
-    /// Returns an error if a protected topic loses records through a reset, and a warning for any other loss.
+    /// Returns an error for an unconfirmed loss of a protected topic, and a warning for any other loss.
     ///
     /// `may_be_apply` says that this may be the plan which Terraform repeats during the apply.
     fn report_losses(&self, alteration: &Alteration, losses: &FoundLosses, may_be_apply: bool) -> LossPlan {
@@ -174,7 +207,7 @@ impl RecordGuard {
         let mut warning_lines = loss_warnings(&losses.combined);
 
         let mut run = self.run();
-        run.register_reset_losses(alteration, &losses.combined, &warning_lines);
+        run.register_losses(alteration, &losses.combined);
         if let Some(error) = run.protection_error(resource) {
             return LossPlan { diagnostics: error.into(), record_loss: Field::Null };
         }
@@ -182,7 +215,7 @@ impl RecordGuard {
             return LossPlan::default();
         }
 
-        if let Some(note) = later_changes_note(alteration, &losses.combined) {
+        if let Some(note) = later_changes_note(alteration) {
             warning_lines.push(note.to_owned());
         }
 
@@ -230,15 +263,17 @@ impl RecordGuard {
         self.in_order(resource, check_and_send).await
     }
 
-    /// Fails if a protected topic loses records through a reset, or if there is a loss that the plan has not warned of.
+    /// Fails for an unconfirmed loss of a protected topic, and for a loss that the plan has not warned of.
     async fn check_losses(&self, admin: &Admin, alteration: &Alteration, plan_warned: bool) -> Result<(), Diagnostic> {
         let mut losses = admin.record_losses(alteration).await;
+        for loss in losses_to_confirm(alteration, &losses) {
+            if let Some(error) = self.run().unconfirmed_loss_error(&loss) {
+                return Err(error);
+            }
+        }
+
         if let Ok(losses) = &mut losses {
             let run = self.run();
-            if let Some(loss) = losses.iter().find(|loss| loss.is_by_reset() && run.protected.contains(&loss.topic)) {
-                return Err(protection_error(&loss.to_string()));
-            }
-
             // The plan may have warned of a combined loss at the other resource, so `plan_warned` does not apply to such a loss.
             losses.retain(|loss| !run.was_combined(&loss.topic));
         }
@@ -262,7 +297,7 @@ impl RecordGuard {
 
 impl Run {
     /// Adds a planned alteration. Returns the earlier ones that may change its effect.
-    fn register(&mut self, alteration: &Alteration, has_unknown_values: bool) -> CombinedChanges {
+    fn register(&mut self, alteration: &Alteration) -> CombinedChanges {
         // A topic is affected only by the defaults, not by other topics.
         if let ConfigResource::Topic(name) = &alteration.resource {
             self.planned.topics.insert(name.clone(), alteration.changes.clone());
@@ -272,25 +307,16 @@ impl Run {
         // The alteration changes the defaults. The first change of a key takes precedence, so the new changes go in front.
         let earlier_changes = self.planned.clone();
         self.planned.defaults = [alteration.changes.as_slice(), &earlier_changes.defaults].concat();
-        if has_unknown_values {
-            self.has_unknown_defaults = true;
-        }
         earlier_changes
     }
 
-    /// Remembers the losses that resets cause. They are errors for protected topics, including topics that are planned later.
-    fn register_reset_losses(&mut self, alteration: &Alteration, losses: &Losses, warning_lines: &[String]) {
-        if let Ok(losses) = losses {
-            for loss in losses.iter().filter(|loss| loss.is_by_reset()) {
-                self.reset_losses.insert(loss.topic.clone(), loss.to_string());
-            }
+    /// Remembers the losses. They are errors for protected topics, including topics that are planned later.
+    fn register_losses(&mut self, alteration: &Alteration, losses: &Losses) {
+        for loss in losses_to_confirm(alteration, losses) {
+            self.losses.insert(loss.topic.clone(), loss);
         }
-
-        // A reset of a topic's own config counts even if the losses could not be read.
-        if let ConfigResource::Topic(topic) = &alteration.resource
-            && reset_loses_records(alteration, losses)
-        {
-            self.reset_losses.insert(topic.clone(), warning_lines.join(" "));
+        if losses.is_err() && matches!(alteration.resource, ConfigResource::Broker(_)) {
+            self.unchecked_defaults.add_changes(alteration);
         }
     }
 
@@ -315,26 +341,70 @@ impl Run {
         match resource {
             ConfigResource::Topic(topic) => self.protection_error_of(topic),
             ConfigResource::Broker(_) | ConfigResource::Group(_) => {
-                self.protected.iter().find_map(|topic| self.protection_error_of(topic))
+                self.protected.keys().find_map(|topic| self.protection_error_of(topic))
             }
         }
     }
 
-    /// The error if the topic is protected, and a reset makes it lose records or gives it a default that is not known yet.
+    /// The error if the topic is protected, and has an unconfirmed loss or follows a default that could not be checked.
     fn protection_error_of(&self, name: &str) -> Option<Diagnostic> {
-        if !self.protected.contains(name) {
-            return None;
-        }
-        if let Some(loss) = self.reset_losses.get(name) {
-            return Some(protection_error(loss));
+        let protection = self.protected.get(name)?;
+        if let Some(loss) = self.losses.get(name)
+            && let Some(error) = self.unconfirmed_loss_error(loss)
+        {
+            return Some(error);
         }
 
-        let planned_changes = self.planned.topics.get(name).map(Vec::as_slice).unwrap_or_default();
-        let has_reset = planned_changes.iter().any(|(_, change)| *change == ConfigChange::Delete);
-        if has_reset && self.has_unknown_defaults {
-            return Some(protection_error(&format!("The default for topic {name} is known only after apply.")));
+        if !self.unchecked_defaults.concern(protection) {
+            return None;
         }
-        None
+        let detail = format!(
+            "Topic {name} follows a default for retention or cleanup whose effect is known only after apply. Change \
+             lockgate_cluster_config in a later apply, when its values are known and the cluster answers, or give the topic a \
+             value of its own."
+        );
+        Some(Diagnostic::error(PROTECTED, detail))
+    }
+
+    /// The error if the topic of the loss is protected, and does not confirm it.
+    fn unconfirmed_loss_error(&self, loss: &LossToConfirm) -> Option<Diagnostic> {
+        let LossToConfirm { topic, description, values } = loss;
+        if loss.is_confirmed_by(&self.protected.get(topic)?.confirmed) {
+            return None;
+        }
+
+        let values: Vec<_> = values.iter().map(|(name, value)| format!("{name:?} = {value:?}")).collect();
+        let detail = format!(
+            "{description} If you want that, add this to the lockgate_topic of {topic}, which stays protected:\n\n  \
+             confirm_record_loss = {{ {} }}\n\nA value that is removed from config gives way to the cluster's default. \
+             {ORDER_ADVICE}",
+            values.join(", ")
+        );
+        Some(Diagnostic::error(PROTECTED, detail))
+    }
+}
+
+impl UncheckedDefaults {
+    fn add_unknown(&mut self, config: &ConfigField) {
+        if config.is_unknown() {
+            self.may_be_any = true;
+        }
+        for (key, value) in config.known().into_iter().flatten() {
+            if value.is_unknown() && is_cleanup_config(key) {
+                self.keys.insert(topic_key(key).to_owned());
+            }
+        }
+    }
+
+    fn add_changes(&mut self, cleanup_alteration: &Alteration) {
+        for (key, _) in &cleanup_alteration.changes {
+            self.keys.insert(topic_key(key).to_owned());
+        }
+    }
+
+    /// Whether the topic may have records, and follows one of these defaults.
+    fn concern(&self, topic: &Protection) -> bool {
+        !topic.is_new && (self.may_be_any || !self.keys.is_subset(&topic.own_keys))
     }
 }
 
@@ -349,11 +419,12 @@ fn has_unknown_cleanup_values(config: &ConfigField) -> bool {
 
 /// The sentence that extends a warning to topics and defaults that change between the plan and the apply. It is needed because
 /// the apply knows only that the plan has warned, and not which losses the warning listed.
-fn later_changes_note(alteration: &Alteration, losses: &Losses) -> Option<&'static str> {
+fn later_changes_note(alteration: &Alteration) -> Option<&'static str> {
     let changes_defaults = !matches!(alteration.resource, ConfigResource::Topic(_));
+    let has_reset = alteration.changes.iter().any(|(_, change)| *change == ConfigChange::Delete);
     if changes_defaults {
         Some("The same happens to every topic that has no value of its own at the time of the apply.")
-    } else if reset_loses_records(alteration, losses) {
+    } else if has_reset {
         Some("If the cluster's default is lower at the time of the apply, the topic gets that.")
     } else {
         None
@@ -368,12 +439,4 @@ fn own_losses_note(own_losses: &Losses, warning_lines: &[String]) -> Option<Stri
         return None;
     }
     Some(format!("If it is applied before the other changes of this run: {}", new_lines.join(" ")))
-}
-
-fn protection_error(loss: &str) -> Diagnostic {
-    let detail = format!(
-        "A value that is removed from config gives way to the cluster's default. {loss} Keep the value; or if you want to lose \
-         the records, write the new value out. {ORDER_ADVICE}"
-    );
-    Diagnostic::error("The topic is protected from losing records", detail)
 }

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use lockgate_client::admin::{Alteration, ConfigResource, NewTopic};
+use lockgate_client::admin::{Alteration, ConfigResource, NewTopic, confirmation_key_problem};
 use lockgate_client::{Error, ErrorCode};
 use lockgate_common::tiered_storage;
 use lockgate_tfplugin::{
@@ -20,6 +20,7 @@ use lockgate_tfplugin::{
 };
 use tonic::async_trait;
 
+use super::record_loss::Protection;
 use super::refusals::Cause;
 use super::topic_plan::{
     deletion_protection_error, existing_topic_error, fewer_partitions_error, is_configuration_error, name_problem,
@@ -30,8 +31,8 @@ use super::topic_state::{
     recreation_warning, refreshed_state,
 };
 use super::{
-    check_cluster, check_count, connection_for_change, connection_for_read, dead_letter_warning, private_state,
-    read_error, record_loss, request_error, unreachable_warning,
+    check_cluster, check_count, connection_for_change, connection_for_read, dead_letter_warning, invalid_attribute,
+    private_state, read_error, record_loss, request_error, unreachable_warning,
 };
 use crate::cluster::{ClusterAdmin, TopicInfo};
 use crate::ownership::ObjectNames;
@@ -48,6 +49,7 @@ model! {
         replication_factor: Field<Number>,
         config: ConfigField,
         deletion_protection: Field<bool>,
+        confirm_record_loss: ConfigField,
         adopt_existing: Field<bool>,
         id: Field<String>,
         topic_id: Field<String>,
@@ -90,11 +92,17 @@ fn schema() -> Schema {
             Attribute::optional(
                 "deletion_protection",
                 Type::Bool,
-                "Refuses every plan and apply that would delete the topic and its records, or that would lose records by \
-                 removing a value such as `retention.ms`, here or in `lockgate_cluster_config`. To delete it, \
-                 first apply with `false`. Default `true`.",
+                "Refuses every plan and apply that would delete the topic, or that would make it lose records by a change of \
+                 a value such as `retention.ms`, here or in `lockgate_cluster_config`. To delete it, first apply with \
+                 `false`. Default `true`.",
             )
             .default(true),
+            Attribute::optional(
+                "confirm_record_loss",
+                Type::string_map(),
+                "The new values with which a protected topic may lose records, such as `{ \"retention.ms\" = 3600000 }`. The \
+                 plan's error names them. Other values and the deletion are still refused. It can be removed after the apply.",
+            ),
             Attribute::optional(
                 "adopt_existing",
                 Type::Bool,
@@ -137,6 +145,9 @@ impl Resource for TopicResource {
         check_count("partitions", &config.partitions, i64::from(i32::MAX), &mut diagnostics);
         if config.replication_factor.as_i64() != Some(DEFAULT_REPLICATION_FACTOR) {
             check_count("replication_factor", &config.replication_factor, i64::from(i16::MAX), &mut diagnostics);
+        }
+        for problem in config_keys(&config.confirm_record_loss).filter_map(confirmation_key_problem) {
+            diagnostics.push(invalid_attribute("confirm_record_loss", problem));
         }
         diagnostics
     }
@@ -229,17 +240,16 @@ impl Resource for TopicResource {
 
         // A broker may describe a new topic, or its new partitions, only a moment later.
         let final_description = match creation {
-            Creation::Described(info) if has_partitions(Some(&info), &planned) => Ok(Some(info)),
+            Creation::Described(info) if has_partitions(&info, &planned) => Ok(info),
             Creation::Described(_) | Creation::Undescribed | Creation::Adopted => {
-                wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await
+                wait_for_partitions(&*connection.admin, &planned).await
             }
         };
 
         let private = private_state(&connection, PrivateState::default());
         match final_description {
-            Ok(Some(info)) => created_state(planned, &info, private),
-            Ok(None) => invisible_outcome(planned, None, private),
-            Err(error) => invisible_outcome(planned, Some(error), private),
+            Ok(info) => created_state(planned, &info, private),
+            Err(timeout) => invisible_outcome(planned, &timeout, private),
         }
     }
 
@@ -293,15 +303,14 @@ impl Resource for TopicResource {
             return ResourceOutcome::new(Some(state), private).with(error);
         }
 
-        let last_description = wait_for_topic(&*connection.admin, name, |info| has_partitions(info, &planned)).await;
-        if changes_replication && let Ok(Some(info)) = &last_description {
+        let description = wait_for_partitions(&*connection.admin, &planned).await;
+        if changes_replication && let Ok(info) = &description {
             // Lockgate still reports one replica. Noting that keeps a refresh from overwriting the new factor.
             private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
         }
-        let visibility_warning = match last_description {
-            Ok(Some(_)) => None,
-            Ok(None) | Err(_) => Some(invisible_change_warning(name)),
-        };
+        let visibility_warning = description
+            .err()
+            .map(|timeout| timeout.warning(format!("The change of topic {name:?} is not visible yet")));
 
         let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
         ResourceOutcome::new(Some(planned), private).with(visibility_warning).with(dead_letters)
@@ -338,12 +347,12 @@ impl Resource for TopicResource {
         }
 
         // A topic of the same name can be created only when the brokers no longer have this one.
-        let last_description = wait_for_topic(&*connection.admin, &name, |info| info.is_none()).await;
-        let is_gone = matches!(last_description, Ok(None));
-        if !is_gone {
-            tracing::warn!(topic = name, "deleted topic still visible");
-        }
-        ResourceOutcome::deleted().with(dead_letter_warning(connection.admin.deletion_warnings(&name).await))
+        let absence = wait_for_topic(&*connection.admin, &name, |info| info.is_none().then_some(())).await;
+        let visibility_warning =
+            absence.err().map(|timeout| timeout.warning(format!("The deletion of topic {name:?} is not visible yet")));
+
+        let dead_letters = dead_letter_warning(connection.admin.deletion_warnings(&name).await);
+        ResourceOutcome::deleted().with(visibility_warning).with(dead_letters)
     }
 
     async fn import(&self, id: &str) -> Result<TopicModel, Diagnostic> {
@@ -574,8 +583,16 @@ impl TopicResource {
         if !is_protected {
             return None;
         }
-        // This gives an error if the topic loses records because a change that was planned earlier removes a config.
-        self.session.records.protect(plan.state.name.text())
+
+        let config = &plan.state.config;
+        let own_keys = config.known().into_iter().flatten().filter(|(_, value)| !value.is_null());
+        let protection = Protection {
+            confirmed: plan.state.confirm_record_loss.entries(),
+            own_keys: own_keys.map(|(key, _)| key.clone()).collect(),
+            is_new: plan.is_create() && !plan.state.adopt_existing.is_true(),
+        };
+        // This gives an error if the topic loses records by a change of the defaults that was planned earlier.
+        self.session.records.protect(plan.state.name.text(), protection)
     }
 
     /// Records that this plan needs the topic, if its name is known. Returns an error if another resource plans to delete it.
@@ -600,6 +617,10 @@ impl TopicResource {
         let deletion_conflict = self.register_planned_deletion(prior);
         creation_conflict.or(deletion_conflict)
     }
+}
+
+fn config_keys(config: &ConfigField) -> impl Iterator<Item = &str> {
+    config.known().into_iter().flatten().map(|(key, _)| key.as_str())
 }
 
 /// The prior state, if the plan deletes that topic and creates another one.
@@ -647,13 +668,10 @@ fn take_loss_marker(planned: &mut TopicModel) -> bool {
 /// The outcome for a topic that was created, but that the brokers do not describe yet.
 fn invisible_outcome(
     planned: TopicModel,
-    last_error: Option<Error>,
+    timeout: &VisibilityTimeout,
     private: PrivateState,
 ) -> ResourceOutcome<TopicModel> {
-    let cause = last_error.map(|error| format!(" Last error: {error}")).unwrap_or_default();
-    let name = planned.name.text();
-    let detail = format!("It was created, but the brokers do not show it yet.{cause}");
-    let warning = Diagnostic::warning(format!("Topic {name:?} is not visible yet"), detail);
+    let warning = timeout.warning(format!("Topic {:?} is not visible yet", planned.name.text()));
 
     // The topic exists, so it has to be in the state. Unknown attributes are null until the next refresh sets them.
     let state = TopicModel {
@@ -663,11 +681,6 @@ fn invisible_outcome(
         ..planned
     };
     ResourceOutcome::new(Some(state), private).with(warning)
-}
-
-fn invisible_change_warning(name: &str) -> Diagnostic {
-    let detail = "The change was made, but the brokers do not show it yet.";
-    Diagnostic::warning(format!("The change of topic {name:?} is not visible yet"), detail)
 }
 
 /// The planned number of partitions, if it is greater than the prior one or there is no prior one.
@@ -708,25 +721,47 @@ fn object_name(topic: &str) -> String {
     format!("topic {topic}")
 }
 
-/// Whether the topic exists with at least the planned number of partitions. If the broker chooses the number, one is enough.
-fn has_partitions(description: Option<&TopicInfo>, planned: &TopicModel) -> bool {
-    let planned_count = planned.partitions.as_i64().unwrap_or(1);
-    description.is_some_and(|info| info.partitions >= planned_count)
+/// Whether the topic has at least the planned number of partitions. If the broker chooses the number, one is enough.
+fn has_partitions(description: &TopicInfo, planned: &TopicModel) -> bool {
+    description.partitions >= planned.partitions.as_i64().unwrap_or(1)
 }
 
-/// Waits until the brokers' description of a topic meets a condition, up to [`VISIBILITY_TIMEOUT`]. Returns the last
-/// description, even after a timeout. `None` means that the brokers do not have the topic.
-async fn wait_for_topic(
+/// The brokers have accepted a change, and have not described it within [`VISIBILITY_TIMEOUT`].
+struct VisibilityTimeout {
+    last_error: Option<Error>,
+}
+
+impl VisibilityTimeout {
+    fn warning(&self, summary: String) -> Diagnostic {
+        let seconds = VISIBILITY_TIMEOUT.as_secs();
+        let cause = self.last_error.as_ref().map(|error| format!(" Last error: {error}")).unwrap_or_default();
+        let detail = format!(
+            "The brokers have accepted the change, but do not show it after {seconds} s. Check it with another plan.{cause}"
+        );
+        Diagnostic::warning(summary, detail)
+    }
+}
+
+/// Waits until the brokers describe the topic with its planned partitions.
+async fn wait_for_partitions(admin: &dyn ClusterAdmin, planned: &TopicModel) -> Result<TopicInfo, VisibilityTimeout> {
+    wait_for_topic(admin, planned.name.text(), |info| info.filter(|info| has_partitions(info, planned))).await
+}
+
+/// Waits until `accept` returns a value for the brokers' description of a topic, which is `None` if they do not have it.
+async fn wait_for_topic<T>(
     admin: &dyn ClusterAdmin,
     name: &str,
-    condition: impl Fn(Option<&TopicInfo>) -> bool,
-) -> Result<Option<TopicInfo>, Error> {
+    accept: impl Fn(Option<TopicInfo>) -> Option<T>,
+) -> Result<T, VisibilityTimeout> {
     let deadline = tokio::time::Instant::now() + VISIBILITY_TIMEOUT;
     loop {
-        let description = admin.describe_topic(name).await;
-        let is_met = description.as_ref().is_ok_and(|info| condition(info.as_ref()));
-        if is_met || tokio::time::Instant::now() >= deadline {
-            return description;
+        let last_error = match admin.describe_topic(name).await.map(&accept) {
+            Ok(Some(accepted)) => return Ok(accepted),
+            Ok(None) => None,
+            Err(error) => Some(error),
+        };
+        if tokio::time::Instant::now() >= deadline {
+            return Err(VisibilityTimeout { last_error });
         }
         tokio::time::sleep(VISIBILITY_CHECK_INTERVAL).await;
     }
@@ -832,6 +867,26 @@ mod tests {
         assert!(updated.diagnostics.has_errors());
         let state = updated.state.expect("still there");
         assert_eq!((state.partitions, state.config), (2.into(), Field::Null));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_that_the_brokers_do_not_show_in_time_cause_a_warning() {
+        let cluster = FakeCluster::default();
+        let topics = topic_resource(&cluster).await;
+        let config = TopicModel { partitions: 1.into(), deletion_protection: false.into(), ..orders() };
+        let (state, private) = create_topic(&topics, &config).await;
+        let has_warning = |outcome: ResourceOutcome<TopicModel>| {
+            outcome.diagnostics.iter().any(|warning| warning.summary.ends_with("is not visible yet"))
+        };
+
+        // The state claims partitions that the brokers never describe.
+        let prior = TopicModel { partitions: 2.into(), ..state.clone() };
+        let planned = TopicModel { config: self::config(&[("segment.ms", "5")]), ..prior.clone() };
+        assert!(has_warning(topics.update(prior, planned.clone(), planned, private.clone()).await));
+
+        topics.session.ownership().reset();
+        cluster.contents().errors.insert("describe_topic", ErrorCode::RequestTimedOut);
+        assert!(has_warning(topics.delete(state, private).await));
     }
 
     #[tokio::test]
@@ -969,11 +1024,12 @@ mod tests {
             name: "a b".into(),
             partitions: 0.into(),
             replication_factor: 40_000.into(),
+            confirm_record_loss: config(&[("retention.ms", "7"), ("retention", "7")]),
             ..TopicModel::default()
         };
         let diagnostics = topics.validate(&invalid);
         let paths: Vec<_> = diagnostics.iter().map(|d| d.path.clone().expect("a path").to_string()).collect();
-        assert_eq!(paths, ["name", "partitions", "replication_factor"]);
+        assert_eq!(paths, ["name", "partitions", "replication_factor", "confirm_record_loss"]);
         let unknown = TopicModel { name: Field::Unknown, partitions: Field::Unknown, ..TopicModel::default() };
         assert!(topics.validate(&unknown).is_empty());
     }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_client::Admin;
 use lockgate_client::admin::{
-    Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, NewPartitions, NewTopic, loss_warnings,
-    reset_loses_records,
+    Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, LossToConfirm, NewPartitions, NewTopic,
+    confirmation_key_problem, loss_warnings, losses_to_confirm,
 };
 use serde::Deserialize;
 
@@ -21,6 +21,7 @@ const BATCH_SIZE: usize = 200;
 
 /// A topic in the list.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Entry {
     name: String,
     partitions: Option<i32>,
@@ -31,8 +32,11 @@ pub(super) struct Entry {
     #[serde(default)]
     reset_unlisted: bool,
     state: State,
-    /// Forbids deleting the topic, and resetting a config if that would lose records.
+    /// Forbids deleting the topic, and changing its configs so that it loses records.
     deletion_protection: bool,
+    /// The values of configs with which the topic may lose records although it is protected.
+    #[serde(default)]
+    confirm_record_loss: BTreeMap<String, String>,
 }
 
 impl ListEntry for Entry {
@@ -233,9 +237,23 @@ fn diff_configs(entry: &Entry, topic: &Existing) -> ConfigDiff {
     diff
 }
 
+fn unconfirmed_loss_refusal(loss: &LossToConfirm) -> String {
+    let LossToConfirm { topic, description, values } = loss;
+    let values: Vec<_> = values.iter().map(|(name, value)| format!("{name}: {value:?}")).collect();
+    format!(
+        "Topic {topic} is protected from losing records. {description} If you want that, add to the topic: \
+         confirm_record_loss: {{{}}}",
+        values.join(", ")
+    )
+}
+
 impl Plan {
     /// Plans what one entry of the list needs. `existing` is its topic, if the cluster has it.
     async fn add_entry(&mut self, admin: &Admin, entry: &Entry, existing: Option<&Existing>) {
+        for problem in entry.confirm_record_loss.keys().filter_map(|key| confirmation_key_problem(key)) {
+            self.refusals.push(format!("Topic {}: {problem}", entry.name));
+        }
+
         match (entry.state, existing) {
             (State::Present, None) => self.create(entry),
             (State::Present, Some(topic)) => self.alter(admin, entry, topic).await,
@@ -317,10 +335,10 @@ impl Plan {
         let alteration = Alteration { resource: ConfigResource::Topic(name.clone()), changes };
         // Only a query: how the new configs, such as a shorter retention, would lose records.
         let losses = admin.record_losses(&alteration).await;
-        if entry.deletion_protection && reset_loses_records(&alteration, &losses) {
-            self.refusals.push(format!(
-                "Topic {name} is protected from losing records. Keep the value, or write the new one out."
-            ));
+        for loss in losses_to_confirm(&alteration, &losses) {
+            if entry.deletion_protection && !loss.is_confirmed_by(&entry.confirm_record_loss) {
+                self.refusals.push(unconfirmed_loss_refusal(&loss));
+            }
         }
 
         warn(loss_warnings(&losses));

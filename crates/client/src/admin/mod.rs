@@ -66,7 +66,10 @@ pub use offsets::{CommittedOffset, Lag, OffsetSpec, TopicPartition};
 pub use progress::PartitionProgress;
 pub use quotas::{Quota, QuotaAlteration, QuotaEntity, QuotaName};
 pub(crate) use record_loss::CLEANUP_CONFIGS;
-pub use record_loss::{CombinedChanges, RecordLoss, is_cleanup_config, loss_warnings, reset_loses_records};
+pub use record_loss::{
+    CombinedChanges, LossToConfirm, RecordLoss, confirmation_key_problem, is_cleanup_config, loss_warnings,
+    losses_to_confirm, topic_key,
+};
 pub use share_groups::ShareOffset;
 pub use topics::{CreatedTopic, NewPartitions, NewTopic, Partition, Topic, TopicId};
 pub use transactions::{PartitionProducer, Transaction, TransactionFilter, TransactionListing};

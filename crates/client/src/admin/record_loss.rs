@@ -50,6 +50,9 @@ const COMPACTION_CONFIGS: [TopicConfig; 2] = [
 /// How many topics get a warning of their own. The others are summed up in one line.
 const LISTED_TOPICS: usize = 20;
 
+/// What a user confirms for a reset whose new value could not be read.
+const UNREAD_DEFAULT: &str = "default";
+
 /// Changes, each with the name of its config.
 type Changes = Vec<(String, ConfigChange)>;
 
@@ -72,8 +75,16 @@ pub struct RecordLoss {
     enables_compaction: bool,
     /// The limits that the change lowers.
     lowered: Limits,
-    /// Whether a reset lowers a limit further than the explicitly set values do.
-    is_by_reset: bool,
+}
+
+/// A loss of records that the tools refuse for a topic with deletion protection, until the user confirms its values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LossToConfirm {
+    pub topic: String,
+    /// Whole sentences that say what is lost.
+    pub description: String,
+    /// The new values that cause the loss, by the names of their configs.
+    pub values: BTreeMap<String, String>,
 }
 
 /// A topic's limits, by the names of their configs. Unlimited ones, and those that its cleanup policy ignores, are left out.
@@ -97,13 +108,22 @@ struct LogOffsets {
 
 /// Converts the name of a broker config to that of the matching topic config: `log.retention.ms` to `retention.ms`.
 /// The name of a topic config stays as it is.
-fn topic_key(key: &str) -> &str {
+pub fn topic_key(key: &str) -> &str {
     key.trim_start_matches("log.").trim_start_matches("cleaner.")
 }
 
 /// Whether a config of a topic or of the brokers decides how long records live.
 pub fn is_cleanup_config(key: &str) -> bool {
     CLEANUP_CONFIGS.iter().chain(&COMPACTION_CONFIGS).any(|config| config.name == topic_key(key))
+}
+
+/// Explains why a loss of records cannot be confirmed with this key, if it cannot.
+pub fn confirmation_key_problem(key: &str) -> Option<String> {
+    let names: Vec<_> = CLEANUP_CONFIGS.iter().chain(&COMPACTION_CONFIGS).map(|config| config.name).collect();
+    if names.contains(&key) {
+        return None;
+    }
+    Some(format!("confirm_record_loss has the unknown key {key:?}. Its keys are: {}.", names.join(", ")))
 }
 
 /// The limits that a topic has after changes of its own configs and of those of all brokers. `entries` are its configs now.
@@ -209,10 +229,6 @@ fn compacts(limits: &Limits) -> bool {
     COMPACTION_CONFIGS.iter().any(|config| limits.contains_key(config.name))
 }
 
-fn without_resets(changes: &Changes) -> Changes {
-    changes.iter().filter(|(_, change)| *change != ConfigChange::Delete).cloned().collect()
-}
-
 /// A topic's `retention.bytes`, and the sizes that it is compared with.
 struct SizeLimit {
     max_bytes: i64,
@@ -239,24 +255,27 @@ impl RecordLoss {
         let new_limits = limits_after(entries, &topic_changes, &changes.defaults);
         let lowered_limits = lowered(&old_limits, new_limits);
 
-        // A reset is the cause if a limit would be higher had the resets been left out.
-        let limits_without_resets =
-            limits_after(entries, &without_resets(&topic_changes), &without_resets(&changes.defaults));
-        let lowered_by_resets = lowered(&limits_without_resets, lowered_limits.clone());
-
         Self {
             topic: topic.to_owned(),
             records: 0,
             expired: 0,
             enables_compaction: compacts(&lowered_limits) && !compacts(&old_limits),
-            is_by_reset: !lowered_by_resets.is_empty(),
             lowered: lowered_limits,
         }
     }
 
-    /// Whether the topic has records, and a reset shortens their life.
-    pub fn is_by_reset(&self) -> bool {
-        self.is_by_reset && self.records > 0
+    /// The new values that cause the loss, by the names of their configs.
+    fn causing_values(&self) -> BTreeMap<String, String> {
+        let mut values = BTreeMap::new();
+        for (name, limit) in &self.lowered {
+            let is_compaction_limit = COMPACTION_CONFIGS.iter().any(|config| config.name == *name);
+            if self.enables_compaction && is_compaction_limit {
+                values.insert(CLEANUP_POLICY.name.to_owned(), "compact".to_owned());
+            } else {
+                values.insert((*name).to_owned(), limit.to_string());
+            }
+        }
+        values
     }
 
     /// Lists those of `configs` that the change lowers, as in `retention.ms=1000 and retention.bytes=5`. `None` if there are none.
@@ -301,14 +320,35 @@ impl fmt::Display for RecordLoss {
     }
 }
 
-/// Whether a reset in the alteration loses records. If the losses are unknown, any reset of a cleanup config counts.
-pub fn reset_loses_records(alteration: &Alteration, losses: &Result<Vec<RecordLoss>>) -> bool {
-    match losses {
-        Ok(losses) => losses.iter().any(RecordLoss::is_by_reset),
-        Err(_) => {
-            alteration.changes.iter().any(|(key, change)| is_cleanup_config(key) && *change == ConfigChange::Delete)
-        }
+impl LossToConfirm {
+    /// Whether `confirmed` has each value. A list such as `compact,delete` confirms each of its items.
+    pub fn is_confirmed_by(&self, confirmed: &BTreeMap<String, String>) -> bool {
+        self.values.iter().all(|(name, value)| {
+            let Some(confirmed_value) = confirmed.get(name) else { return false };
+            value.split(',').all(|item| confirmed_value.split(',').any(|other| other.trim() == item.trim()))
+        })
     }
+}
+
+/// The losses of the topics that have records. If they could not be counted, each change of a topic's cleanup configs is
+/// taken for a loss.
+pub fn losses_to_confirm(alteration: &Alteration, losses: &Result<Vec<RecordLoss>>) -> Vec<LossToConfirm> {
+    if let Ok(losses) = losses {
+        let to_confirm = losses.iter().filter(|loss| loss.records > 0).map(|loss| LossToConfirm {
+            topic: loss.topic.clone(),
+            description: loss.to_string(),
+            values: loss.causing_values(),
+        });
+        return to_confirm.collect();
+    }
+
+    let ConfigResource::Topic(topic) = &alteration.resource else { return Vec::new() };
+    let mut values = BTreeMap::new();
+    for (key, change) in alteration.changes.iter().filter(|(key, _)| is_cleanup_config(key)) {
+        let value = if let ConfigChange::Set(value) = change { value } else { UNREAD_DEFAULT };
+        values.insert(key.clone(), value.to_owned());
+    }
+    vec![LossToConfirm { topic: topic.clone(), description: loss_warnings(losses).join(" "), values }]
 }
 
 /// The warnings to show: one for each of the first topics and a summary of the rest, or the reason why counting failed.
@@ -502,6 +542,32 @@ mod tests {
             synonyms: values.iter().map(synonym).collect(),
             documentation: None,
             type_code: 0,
+        }
+    }
+
+    #[test]
+    fn a_loss_is_confirmed_only_by_the_values_that_cause_it() {
+        let entries = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("delete.retention.ms", "5")]
+            .map(|(name, value)| entry(name, &[(ConfigSource::Topic, name, value)]));
+        let changes = [("retention.ms", "7"), ("cleanup.policy", "compact,delete")]
+            .map(|(name, value)| (name.to_owned(), ConfigChange::Set(value.to_owned())))
+            .to_vec();
+        let alteration = Alteration { resource: ConfigResource::Topic("orders".to_owned()), changes: changes.clone() };
+        let topics = BTreeMap::from([("orders".to_owned(), changes)]);
+        let empty = RecordLoss::new("orders", &entries, &CombinedChanges { topics, defaults: Vec::new() });
+        assert!(losses_to_confirm(&alteration, &Ok(vec![empty.clone()])).is_empty());
+
+        let counted = Ok(vec![RecordLoss { records: 1, ..empty }]);
+        let uncounted = Err(crate::Error::Settings("refused".to_owned()));
+        for losses in [counted, uncounted] {
+            let loss = losses_to_confirm(&alteration, &losses).pop().expect("a loss");
+            let is_confirmed_by = |retention: &str, policy: &str| {
+                let values = [("retention.ms", retention), ("cleanup.policy", policy)];
+                loss.is_confirmed_by(&values.map(|(name, value)| (name.to_owned(), value.to_owned())).into())
+            };
+            assert!(is_confirmed_by("7", "delete, compact"));
+            assert!(!is_confirmed_by("70", "compact,delete") && !is_confirmed_by("7", "delete"));
+            assert!(!loss.is_confirmed_by(&BTreeMap::new()));
         }
     }
 

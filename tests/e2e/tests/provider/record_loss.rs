@@ -1,4 +1,4 @@
-//! Changes that delete records: the plan and the command line say so, and a protected topic refuses the silent one.
+//! Changes that delete records: the plan and the command line say so, and a protected topic refuses them until they are confirmed.
 
 use anyhow::{Result, ensure};
 use lockgate_harness::batch::Batch;
@@ -15,10 +15,19 @@ use super::{block, with};
 
 const COMPACT: &str = "\"cleanup.policy\" = \"compact\"";
 
+/// Two topics without protection.
 fn topics(config: &str) -> String {
     format!(
-        "resource \"lockgate_topic\" \"t\" {{\n  name = \"orders\"\n  config = {{ {config} }}\n}}\n
-         resource \"lockgate_topic\" \"plain\" {{\n  name = \"plain\"\n}}\n"
+        r#"resource "lockgate_topic" "t" {{
+          name = "orders"
+          config = {{ {config} }}
+          deletion_protection = false
+        }}
+        resource "lockgate_topic" "plain" {{
+          name = "plain"
+          deletion_protection = false
+        }}
+        "#
     )
 }
 
@@ -45,13 +54,7 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
     let lost = "With retention.ms=604800000, topic orders loses 2 of its 3 records now";
 
     step("plan changes that delete records");
-    configure(&topics(""))?;
-    terraform.run(&["apply", "-auto-approve"])?.refused(1, &format!("the cluster's default. {lost}"))?;
-    prompt.prints("lockgate config describe --topic orders", "cleanup.policy compact")?;
-    for config in [
-        topics("\"cleanup.policy\" = \"delete\""),
-        topics("").replace("config =", "deletion_protection = false\nconfig ="),
-    ] {
+    for config in [topics("\"cleanup.policy\" = \"delete\""), topics("")] {
         configure(&config)?;
         terraform.plans("0 to add, 1 to change, 0 to destroy")?.includes(lost)?;
     }
@@ -77,12 +80,6 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
     prompt.prints(&alter("topic alter plain -c retention.ms=3600000 -c retention.bytes=1000000"), later)?;
     prompt.prints(&alter("topic alter orders -c delete.retention.ms=5"), "or tombstones sooner")?;
     prompt.prints(&alter("topic alter orders -p 20"), "move its keys for good")?;
-    for (change, is_reset) in [("--delete-config cleanup.policy", "true"), ("-c cleanup.policy=delete", "false")] {
-        prompt.prints(
-            &format!("lockgate --json topic alter orders {change} --dry-run | jq .reset_loses_records"),
-            is_reset,
-        )?;
-    }
     let harmless = prompt.run(&alter("topic alter plain -c retention.ms=-1 -p 20"))?;
     ensure!(!harmless.contains("warning"), "{harmless}");
 
@@ -99,6 +96,7 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
 
 const FOREVER: &str = "\"retention.ms\" = -1";
 const WEEK: &str = "\"retention.ms\" = 604800000";
+const HOUR: &str = "\"retention.ms\" = 3600000";
 const DEFAULT_FOREVER: &str = "\"log.retention.ms\" = -1";
 const DEFAULT_HOUR: &str = "\"log.retention.ms\" = 3600000";
 const PROTECTED: &str = "The topic is protected from losing records";
@@ -134,12 +132,41 @@ fn unprotected(first: First, topic: &str, defaults: &str) -> String {
     ordered(first, topic, defaults).replace("name ", "deletion_protection = false\nname ")
 }
 
+fn confirmed(config: &str, values: &str) -> String {
+    config.replace("name ", &format!("confirm_record_loss = {{ {values} }}\nname "))
+}
+
 /// Applies a configuration, and gives its topic young records.
 fn filled(config: &str) -> Result<ProviderFixture> {
     let fixture = ProviderFixture::new()?;
     fixture.applying(config)?.succeeded()?;
     fixture.prompt()?.run("seq 3 | lockgate produce orders")?;
     Ok(fixture)
+}
+
+#[test]
+fn protected_topic_loses_records_only_by_a_confirmed_value() -> Result<()> {
+    step("lower the topic's value, and the default");
+    let fixture = filled(&ordered(First::Topic, "", ""))?;
+    let typo = ordered(First::Topic, "\"retention.ms\" = 7", "");
+    fixture.applying(&typo)?.refused(1, "confirm_record_loss = { \"retention.ms\" = \"7\" }")?;
+    fixture.applying(&confirmed(&typo, HOUR))?.refused(1, PROTECTED)?;
+    for first in [First::Topic, First::Defaults] {
+        fixture.applying(&ordered(first, "", DEFAULT_HOUR))?.refused(1, PROTECTED)?;
+    }
+
+    step("lower it by a value that is known only after apply");
+    let late = ordered(First::Topic, "\"retention.ms\" = terraform_data.u.output", "")
+        + "resource \"terraform_data\" \"u\" { input = 7 }";
+    fixture.applying(&late)?.refused(1, PROTECTED)?;
+    fixture.prompt()?.prints("lockgate config describe --topic orders --all | grep retention.ms", "604800000")?;
+
+    step("confirm the value");
+    fixture
+        .applying(&confirmed(&ordered(First::Defaults, "", DEFAULT_HOUR), HOUR))?
+        .succeeded()?
+        .includes(HOUR_LOSS)?;
+    fixture.run(&["plan", "-destroy", "-target=lockgate_topic.t"])?.refused(1, "protected from deletion")
 }
 
 #[test]
@@ -156,7 +183,7 @@ fn protected_topic_loses_nothing_through_a_removed_value() -> Result<()> {
     };
     let other = "\"segment.ms\" = terraform_data.u.output";
     plan(other, "")?.refused(1, PROTECTED)?;
-    plan(&format!("{other}, \"retention.ms\" = 3600000"), "")?.succeeded()?.includes(HOUR_LOSS)?;
+    plan(&format!("{other}, \"retention.ms\" = 3600000"), "")?.refused(1, HOUR_LOSS)?;
     plan("\"retention.ms\" = terraform_data.u.output", "")?.succeeded()?.includes("may delete records")?;
 
     step("move the value to the defaults, and remove it there");
@@ -168,7 +195,8 @@ fn protected_topic_loses_nothing_through_a_removed_value() -> Result<()> {
     fixture.applying("resource \"lockgate_topic\" \"t\" { name = \"orders\" }")?.refused(1, PROTECTED)?;
 
     step("remove the value while the default is unknown");
-    fixture.applying(&ordered(First::Defaults, WEEK, DEFAULT_FOREVER))?.succeeded()?.includes("deletes records")?;
+    let week = confirmed(&ordered(First::Defaults, WEEK, DEFAULT_FOREVER), WEEK);
+    fixture.applying(&week)?.succeeded()?.includes("deletes records")?;
     plan("", "\"log.retention.ms\" = terraform_data.u.output")?.refused(1, "is known only after apply")
 }
 
