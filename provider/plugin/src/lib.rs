@@ -4,6 +4,8 @@
 //! each, and calls [`serve()`]. This layer does the handshake, mutual TLS, the wire encoding, the part of planning that follows
 //! from the schema, and the RPCs. It knows nothing of Kafka.
 
+mod checked;
+mod codec;
 mod diagnostics;
 mod function;
 mod handshake;

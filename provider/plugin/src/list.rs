@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use tonic::{Status, async_trait};
 
+use super::codec::Codec;
 use super::proto::tfplugin6::{
     ListResourceEvent, ResourceIdentityData, ResourceIdentitySchema, resource_identity_schema,
 };
 use super::schema::object_type;
-use super::server::encode;
+use super::server::{encode, encoded};
 use super::{Attribute, Diagnostic, Diagnostics, DynResource, PrivateState, Type, Value};
 
 /// Defines the identity of one type of resource, and lists the existing resources of that type.
@@ -68,11 +69,11 @@ impl ListEntry {
         self.handler.import_id(identity).await
     }
 
-    /// Lists the first `limit` resources, with their states if `state_type` is given.
+    /// Lists the first `limit` resources, with their states if `state_codec` is given.
     pub(super) async fn events(
         &self,
         resource: &dyn DynResource,
-        state_type: Option<&Type>,
+        state_codec: Option<&Codec>,
         limit: usize,
     ) -> Result<Vec<ListResourceEvent>, Status> {
         let (ids, mut diagnostics) = match self.handler.list().await {
@@ -90,7 +91,7 @@ impl ListEntry {
 
             // An import gives enough of the state for the identity. The complete state takes a read.
             let partial_state = resource.import(id).await.map_err(|error| Status::internal(error.detail))?;
-            let state = match state_type {
+            let state = match state_codec {
                 Some(_) => read_state(resource, partial_state, &mut diagnostics).await,
                 None => Some(partial_state),
             };
@@ -100,7 +101,7 @@ impl ListEntry {
             let identity = self.identity(&state)?;
             let is_new_identity = seen_identities.insert(identity.clone());
             if is_new_identity {
-                events.push(resource_event(id, identity, &state, state_type)?);
+                events.push(resource_event(id, identity, &state, state_codec)?);
             }
         }
 
@@ -116,16 +117,16 @@ async fn read_state(resource: &dyn DynResource, partial_state: Value, diagnostic
     outcome.state
 }
 
-/// The event for one resource. It includes the state only if `state_type` is given.
+/// The event for one resource. It includes the state only if `state_codec` is given.
 fn resource_event(
     import_id: &str,
     identity: Option<ResourceIdentityData>,
     state: &Value,
-    state_type: Option<&Type>,
+    state_codec: Option<&Codec>,
 ) -> Result<ListResourceEvent, Status> {
     let mut event = ListResourceEvent { identity, display_name: import_id.to_owned(), ..ListResourceEvent::default() };
-    if let Some(state_type) = state_type {
-        event.state = encode(state, state_type)?;
+    if let Some(state_codec) = state_codec {
+        event.state = encoded(state_codec.encode(state, &[]))?;
     }
     Ok(event)
 }

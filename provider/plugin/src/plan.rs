@@ -93,7 +93,7 @@ pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, c
 }
 
 /// The value of an attribute, with null for everything in it that is write-only.
-fn without_write_only(attribute: &Attribute, value: &Value) -> Value {
+pub(super) fn without_write_only(attribute: &Attribute, value: &Value) -> Value {
     if attribute.write_only {
         return Value::Null;
     }

@@ -3,6 +3,11 @@
 use super::proto::tfplugin6 as wire;
 use super::{Type, Value};
 
+/// The version of a schema that has checked objects. States of version 0 have these objects with their attributes' types.
+pub(super) const CHECKED_OBJECTS_VERSION: i64 = 1;
+/// The type that takes any value, in the JSON form of schemas.
+const ANY_TYPE: &[u8] = b"\"dynamic\"";
+
 /// Whether a nested attribute is an object, or a list or map of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NestingMode {
@@ -163,12 +168,32 @@ impl Attribute {
         !self.required && !self.optional
     }
 
+    /// Whether Terraform hides the value. It can hide a checked object only as a whole.
     pub fn is_sensitive(&self) -> bool {
-        self.sensitive
+        self.sensitive || self.checked_attributes().iter().any(Self::is_sensitive)
     }
 
+    /// Whether Terraform keeps the value out of the state. It can do that for a checked object only as a whole.
     pub fn is_write_only(&self) -> bool {
-        self.write_only
+        self.write_only || self.checked_attributes().iter().any(Self::is_write_only)
+    }
+
+    /// For an object that is write-only as a whole, the computed attribute that has all of it but the write-only values.
+    pub fn stored_name(&self) -> Option<String> {
+        if self.is_checked_object() && self.is_write_only() { Some(format!("stored_{}", self.name)) } else { None }
+    }
+
+    /// Whether the provider, and not Terraform, converts the configured value. See [`super::codec`].
+    pub(super) fn is_checked_object(&self) -> bool {
+        !self.checked_attributes().is_empty()
+    }
+
+    /// The attributes in a checked object; none for other attributes.
+    fn checked_attributes(&self) -> &[Self] {
+        match &self.shape {
+            AttributeShape::Nested(_, attributes) if !self.is_read_only() => attributes,
+            _ => &[],
+        }
     }
 
     /// Whether the value can change without replacing the resource.
@@ -204,24 +229,34 @@ impl Attribute {
         let mut nested_type = None;
         match &self.shape {
             AttributeShape::Plain(kind) => plain_type = kind.to_wire(),
+            AttributeShape::Nested(..) if self.is_checked_object() => plain_type = ANY_TYPE.to_vec(),
             AttributeShape::Nested(nesting, attributes) => {
                 nested_type = Some(nested_type_on_wire(*nesting, attributes))
             }
         }
 
+        // Terraform has no value of a write-only object to put into a generated configuration, or in place of an ignored
+        // change. So it may be null, and the plan asks for it only in a new resource.
+        let may_be_null = self.stored_name().is_some();
         wire::schema::Attribute {
             name: self.name.to_owned(),
             r#type: plain_type,
             description: self.description.to_owned(),
-            required: self.required,
-            optional: self.optional,
+            required: self.required && !may_be_null,
+            optional: self.optional || may_be_null,
             computed: self.computed,
-            sensitive: self.sensitive,
+            sensitive: self.is_sensitive(),
             description_kind: wire::StringKind::Markdown.into(),
             deprecated: false,
             nested_type,
-            write_only: self.write_only,
+            write_only: self.is_write_only(),
         }
+    }
+
+    /// The attribute with the stored name, if there is one.
+    fn stored_to_wire(&self) -> Option<wire::schema::Attribute> {
+        let stored = Self::computed(self.name, self.value_type(), "The object without its write-only values.");
+        Some(wire::schema::Attribute { name: self.stored_name()?, ..stored.to_wire() })
     }
 }
 
@@ -251,9 +286,9 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// A schema of version 0.
     pub fn new(description: &'static str, attributes: Vec<Attribute>) -> Self {
-        Self { version: 0, description, attributes }
+        let version = if attributes.iter().any(Attribute::is_checked_object) { CHECKED_OBJECTS_VERSION } else { 0 };
+        Self { version, description, attributes }
     }
 
     pub fn description(&self) -> &'static str {
@@ -270,11 +305,12 @@ impl Schema {
     }
 
     pub(super) fn to_wire(&self) -> wire::Schema {
+        let stored_attributes = self.attributes.iter().filter_map(Attribute::stored_to_wire);
         wire::Schema {
             version: self.version,
             block: Some(wire::schema::Block {
                 version: self.version,
-                attributes: self.attributes.iter().map(Attribute::to_wire).collect(),
+                attributes: self.attributes.iter().map(Attribute::to_wire).chain(stored_attributes).collect(),
                 description: self.description.to_owned(),
                 description_kind: wire::StringKind::Markdown.into(),
                 deprecated: false,
@@ -295,7 +331,7 @@ mod tests {
                 Attribute::required("name", Type::String, "Its name.").replaces(),
                 Attribute::optional("secret", Type::String, "A secret.").sensitive().write_only(),
                 Attribute::optional("on", Type::Bool, "On?").default(true),
-                Attribute::nested("tls", vec![Attribute::optional("ca", Type::String, "CA.")], "TLS."),
+                Attribute::nested("tls", vec![Attribute::optional("key", Type::String, "Key.").sensitive()], "TLS."),
                 Attribute::computed_list("parts", vec![Attribute::computed("id", Type::Number, "Id.")], "Parts."),
                 Attribute::required_map("hosts", vec![Attribute::optional("zone", Type::String, "Zone.")], "Hosts."),
             ],
@@ -305,11 +341,11 @@ mod tests {
         assert!(name.required && !name.optional && name.r#type == b"\"string\"");
         assert!(secret.sensitive && secret.write_only && secret.optional);
         assert!(on.optional && on.computed, "a default needs both, or Terraform refuses the planned value");
-        let nested = tls.nested_type.expect("tls is nested");
-        assert!(tls.r#type.is_empty(), "an attribute has a type or a nested type, never both");
-        assert_eq!((nested.nesting, nested.attributes.len()), (1, 1));
-        assert_eq!(parts.nested_type.expect("parts is nested").nesting, 2);
-        assert!(hosts.required && hosts.nested_type.expect("hosts is nested").nesting == 4);
+        assert!(parts.r#type.is_empty(), "an attribute has a type or a nested type, never both");
+        let nested = parts.nested_type.expect("parts is nested");
+        assert_eq!((nested.nesting, nested.attributes.len()), (2, 1));
+        assert!(tls.sensitive && tls.r#type == ANY_TYPE && tls.nested_type.is_none());
+        assert!(hosts.required && !hosts.sensitive && hosts.r#type == ANY_TYPE);
     }
 
     #[test]

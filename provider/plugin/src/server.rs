@@ -15,13 +15,14 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status, async_trait};
 
+use super::codec::{Codec, Origin, Received};
 use super::list::ListEntry;
 use super::proto::tfplugin6::provider_server::Provider as ProviderRpc;
 use super::proto::tfplugin6::{self, *};
 use super::provider::DynProvider;
 use super::{
     AttributePath, Diagnostic, Diagnostics, DynDataSource, DynResource, PrivateState, Provider, ResourceOutcome,
-    Schema, Signature, Type, Value, plan, wire,
+    ResourcePlan, Schema, Signature, Type, Value, WireError, plan, wire,
 };
 
 type RpcResult<T> = Result<Response<T>, Status>;
@@ -32,33 +33,73 @@ const CREATED_BY: &str = "created_by";
 /// A type of resource or data source with its schema, which is made once.
 struct TypeEntry<T: ?Sized> {
     handler: Arc<T>,
-    schema: Schema,
-    value_type: Type,
+    codec: Codec,
 }
 
 impl<T: ?Sized> TypeEntry<T> {
     fn new(handler: Arc<T>, schema: Schema) -> Self {
-        Self { handler, value_type: schema.value_type(), schema }
+        Self { handler, codec: Codec::new(schema) }
     }
 
-    fn decode(&self, value: Option<&DynamicValue>) -> Result<Value, Status> {
-        decode(value, &self.value_type)
+    fn decode_config(&self, config: Option<&DynamicValue>) -> Result<Received, Status> {
+        decoded(self.codec.decode(config, Origin::Config))
     }
 
-    fn encode(&self, value: &Value) -> Result<Option<DynamicValue>, Status> {
-        encode(value, &self.value_type)
+    fn decode_state(&self, state: Option<&DynamicValue>) -> Result<Received, Status> {
+        decoded(self.codec.decode(state, Origin::State))
+    }
+
+    fn encode(&self, state: &Value, earlier: &[&Received]) -> Result<Option<DynamicValue>, Status> {
+        encoded(self.codec.encode(state, earlier))
+    }
+}
+
+impl TypeEntry<dyn DynResource> {
+    /// Sets each required write-only object that the configuration leaves out to what `value_of` returns for its name.
+    fn complete_config(&self, config: &mut Received, value_of: impl Fn(&str) -> Value) {
+        for attribute in self.codec.write_only_objects() {
+            if attribute.required && !config.value.is_null() && config.value.attr(attribute.name).is_null() {
+                config.value.set_attr(attribute.name, value_of(attribute.name));
+            }
+        }
+    }
+
+    /// Makes the plan of a create or an update, as far as it follows from the schema.
+    fn plan_by_schema(&self, prior: &Value, mut proposed: Value, config: &mut Received) -> ResourcePlan<Value> {
+        for attribute in self.codec.write_only_objects() {
+            let name = attribute.name;
+            if attribute.required && config.value.attr(name).is_null() {
+                if prior.is_null() {
+                    config.errors.push(Diagnostic::error("Missing argument", format!("A new resource needs {name}.")));
+                }
+                config.value.set_attr(name, prior.attr(name).clone());
+            }
+            proposed.set_attr(name, config.value.attr(name).clone());
+        }
+        plan::plan_by_schema(&self.codec.schema, not_null(prior.clone()), &proposed, config.value.clone())
     }
 }
 
 impl TypeEntry<dyn DynDataSource> {
+    fn validate(&self, config: Option<&DynamicValue>) -> Result<DiagnosticsResponse, Status> {
+        let diagnostics = validate_with(self.decode_config(config)?, |config| self.handler.validate(config));
+        Ok(DiagnosticsResponse { diagnostics: diagnostics.to_wire() })
+    }
+
     async fn read(&self, request: &ReadDataSourceRequest) -> Result<ReadDataSourceResponse, Status> {
+        let config = self.decode_config(request.config.as_ref())?;
         let mut response = ReadDataSourceResponse::default();
-        match self.handler.read(self.decode(request.config.as_ref())?).await {
-            Ok(state) => response.state = self.encode(&state)?,
+        match self.handler.read(config.value.clone()).await {
+            Ok(state) => response.state = self.encode(&state, &[&config])?,
             Err(error) => response.diagnostics = Diagnostics::from(error).to_wire(),
         }
         Ok(response)
     }
+}
+
+/// The errors in the checked objects of a configuration. Without any, the result of the provider's own validation.
+fn validate_with(config: Received, validate: impl FnOnce(Value) -> Diagnostics) -> Diagnostics {
+    if config.errors.has_errors() { config.errors } else { validate(config.value) }
 }
 
 fn data_source_entries(handlers: Vec<Arc<dyn DynDataSource>>) -> BTreeMap<String, TypeEntry<dyn DynDataSource>> {
@@ -71,7 +112,7 @@ fn data_source_entries(handlers: Vec<Arc<dyn DynDataSource>>) -> BTreeMap<String
 }
 
 fn schemas_on_wire<T: ?Sized>(entries: &BTreeMap<String, TypeEntry<T>>) -> HashMap<String, tfplugin6::Schema> {
-    entries.iter().map(|(name, entry)| (name.clone(), entry.schema.to_wire())).collect()
+    entries.iter().map(|(name, entry)| (name.clone(), entry.codec.schema.to_wire())).collect()
 }
 
 /// A function with its signature, which is made once.
@@ -90,8 +131,7 @@ enum ImportOutcome {
 /// Serves a provider.
 pub(super) struct GrpcProvider {
     provider: Box<dyn DynProvider>,
-    schema: Schema,
-    value_type: Type,
+    codec: Codec,
     resources: BTreeMap<String, TypeEntry<dyn DynResource>>,
     data_sources: BTreeMap<String, TypeEntry<dyn DynDataSource>>,
     ephemeral_resources: BTreeMap<String, TypeEntry<dyn DynDataSource>>,
@@ -114,15 +154,13 @@ impl GrpcProvider {
             (handler.name().to_owned(), FunctionEntry { handler, signature })
         });
 
-        let schema = provider.schema();
         Self {
             functions: functions.collect(),
             resources: resources.collect(),
             data_sources: data_source_entries(provider.data_sources()),
             ephemeral_resources: data_source_entries(provider.ephemeral_resources()),
             lists: lists.collect(),
-            value_type: schema.value_type(),
-            schema,
+            codec: Codec::new(provider.schema()),
             provider: Box::new(provider),
             token: random_token(),
         }
@@ -175,7 +213,7 @@ impl GrpcProvider {
         };
 
         let identity = self.identity(&type_name, &state)?;
-        let resource = ImportedResource { type_name, state: entry.encode(&state)?, private: Vec::new(), identity };
+        let resource = ImportedResource { type_name, state: entry.encode(&state, &[])?, private: Vec::new(), identity };
         Ok(ImportOutcome::Imported(resource))
     }
 
@@ -195,14 +233,22 @@ fn random_token() -> String {
     RandomState::new().hash_one(()).to_string()
 }
 
-pub(super) fn decode(value: Option<&DynamicValue>, kind: &Type) -> Result<Value, Status> {
-    wire::decode(value, kind).map_err(|e| Status::invalid_argument(format!("Terraform sent an invalid value: {e}")))
+fn decode(value: Option<&DynamicValue>, kind: &Type) -> Result<Value, Status> {
+    decoded(wire::decode(value, kind))
 }
 
-/// Encodes a value for a response. The result is always `Some`, because the fields of the generated messages are optional.
+fn decoded<T>(result: Result<T, WireError>) -> Result<T, Status> {
+    result.map_err(|error| Status::invalid_argument(format!("Terraform sent an invalid value: {error}")))
+}
+
 pub(super) fn encode(value: &Value, kind: &Type) -> Result<Option<DynamicValue>, Status> {
+    encoded(wire::encode(value, kind))
+}
+
+/// An encoded value for a response. The result is always `Some`, because the fields of the generated messages are optional.
+pub(super) fn encoded(result: Result<DynamicValue, WireError>) -> Result<Option<DynamicValue>, Status> {
     // Only a mistake in the provider makes a value that its own schema refuses.
-    wire::encode(value, kind).map(Some).map_err(|error| {
+    result.map(Some).map_err(|error| {
         Status::internal(format!("the provider returned a value that does not match its schema: {error}"))
     })
 }
@@ -217,18 +263,17 @@ fn decode_private(bytes: &[u8]) -> Result<PrivateState, Status> {
 }
 
 /// An error for each write-only attribute that is set. It is for Terraform before 1.11, which would store such values.
-fn write_only_errors(attributes: &[super::Attribute], parent: &AttributePath, config: &Value) -> Diagnostics {
+fn write_only_errors(attributes: &[super::Attribute], config: &Value) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
-    for attribute in attributes.iter().filter(|attribute| !config.attr(attribute.name).is_null()) {
-        let path = parent.clone().attribute(attribute.name);
-        diagnostics.extend(write_only_errors(attribute.object_attributes(), &path, config.attr(attribute.name)));
-        if attribute.write_only {
+    for attribute in attributes {
+        let name = attribute.name;
+        if attribute.is_write_only() && !config.attr(name).is_null() {
             let detail = format!(
-                "{path} is write-only, which needs Terraform 1.11 or later: this version would keep it in the state. \
+                "{name} is write-only, which needs Terraform 1.11 or later: this version would keep it in the state. \
                  Upgrade Terraform, or use an attribute that is not write-only."
             );
             let error = Diagnostic::error("Write-only attributes are not supported by this Terraform", detail);
-            diagnostics.push(error.at(path));
+            diagnostics.push(error.at(AttributePath::root(name)));
         }
     }
     diagnostics
@@ -242,7 +287,7 @@ impl ProviderRpc for GrpcProvider {
         let list_resource_schemas = self.lists.keys().map(|name| (name.clone(), list_schema.to_wire())).collect();
 
         Ok(Response::new(GetProviderSchemaResponse {
-            provider: Some(self.schema.to_wire()),
+            provider: Some(self.codec.schema.to_wire()),
             resource_schemas: schemas_on_wire(&self.resources),
             data_source_schemas: schemas_on_wire(&self.data_sources),
             ephemeral_resource_schemas: schemas_on_wire(&self.ephemeral_resources),
@@ -261,17 +306,18 @@ impl ProviderRpc for GrpcProvider {
         &self,
         request: Request<ValidateProviderConfigRequest>,
     ) -> RpcResult<ValidateProviderConfigResponse> {
-        let config = decode(request.get_ref().config.as_ref(), &self.value_type)?;
-        let diagnostics = self.provider.validate(config).to_wire();
+        let config = decoded(self.codec.decode(request.get_ref().config.as_ref(), Origin::Config))?;
+        let diagnostics = validate_with(config, |config| self.provider.validate(config)).to_wire();
         Ok(Response::new(ValidateProviderConfigResponse { diagnostics }))
     }
 
     async fn configure_provider(&self, request: Request<ConfigureProviderRequest>) -> RpcResult<DiagnosticsResponse> {
         let request = request.into_inner();
         tracing::debug!(terraform = request.terraform_version, "provider configuration received");
-        let config = decode(request.config.as_ref(), &self.value_type)?;
-        let diagnostics = self.provider.configure(config).await.to_wire();
-        Ok(Response::new(DiagnosticsResponse { diagnostics }))
+        let config = decoded(self.codec.decode(request.config.as_ref(), Origin::Config))?;
+        let diagnostics =
+            if config.errors.has_errors() { config.errors } else { self.provider.configure(config.value).await };
+        Ok(Response::new(DiagnosticsResponse { diagnostics: diagnostics.to_wire() }))
     }
 
     async fn validate_resource_config(
@@ -280,12 +326,16 @@ impl ProviderRpc for GrpcProvider {
     ) -> RpcResult<DiagnosticsResponse> {
         let request = request.into_inner();
         let entry = self.resource(&request.type_name)?;
-        let config = entry.decode(request.config.as_ref())?;
+        let mut config = entry.decode_config(request.config.as_ref())?;
 
-        let mut diagnostics = entry.handler.validate(config.clone());
+        let mut diagnostics = Diagnostics::new();
         if !request.client_capabilities.unwrap_or_default().write_only_attributes_allowed {
-            diagnostics.extend(write_only_errors(entry.schema.attributes(), &AttributePath::default(), &config));
+            diagnostics.extend(write_only_errors(entry.codec.schema.attributes(), &config.value));
         }
+
+        // Only the plan has the state, whose value stands in for a missing one.
+        entry.complete_config(&mut config, |_| Value::Unknown);
+        diagnostics.extend(validate_with(config, |config| entry.handler.validate(config)));
         Ok(Response::new(DiagnosticsResponse { diagnostics: diagnostics.to_wire() }))
     }
 
@@ -294,9 +344,7 @@ impl ProviderRpc for GrpcProvider {
         request: Request<ValidateConfigRequest>,
     ) -> RpcResult<DiagnosticsResponse> {
         let request = request.into_inner();
-        let entry = self.data_source(&request.type_name)?;
-        let config = entry.decode(request.config.as_ref())?;
-        Ok(Response::new(DiagnosticsResponse { diagnostics: entry.handler.validate(config).to_wire() }))
+        self.data_source(&request.type_name)?.validate(request.config.as_ref()).map(Response::new)
     }
 
     async fn upgrade_resource_state(
@@ -307,10 +355,10 @@ impl ProviderRpc for GrpcProvider {
         let entry = self.resource(&request.type_name)?;
 
         let mut response = UpgradeResourceStateResponse::default();
-        if request.version > entry.schema.version {
+        if request.version > entry.codec.schema.version {
             let detail = format!(
                 "The state of this {} has schema version {}, but this provider supports up to {}. Upgrade the provider.",
-                request.type_name, request.version, entry.schema.version
+                request.type_name, request.version, entry.codec.schema.version
             );
             let error = Diagnostic::error("The state was written by a newer provider", detail);
             response.diagnostics = Diagnostics::from(error).to_wire();
@@ -318,8 +366,11 @@ impl ProviderRpc for GrpcProvider {
         }
 
         let stored_json = request.raw_state.map(|raw| raw.json).unwrap_or_default();
-        match wire::decode_json(&stored_json, &entry.value_type) {
-            Ok(state) => response.upgraded_state = entry.encode(&entry.handler.upgrade(state))?,
+        match entry.codec.decode_stored(&stored_json, request.version) {
+            Ok(stored) => {
+                let state = entry.handler.upgrade(stored.value.clone());
+                response.upgraded_state = entry.encode(&state, &[&stored])?;
+            }
             Err(error) => {
                 let error = Diagnostic::error("The stored state cannot be read", error.to_string());
                 response.diagnostics = Diagnostics::from(error).to_wire();
@@ -331,14 +382,14 @@ impl ProviderRpc for GrpcProvider {
     async fn read_resource(&self, request: Request<ReadResourceRequest>) -> RpcResult<ReadResourceResponse> {
         let request = request.into_inner();
         let entry = self.resource(&request.type_name)?;
-        let state = entry.decode(request.current_state.as_ref())?;
+        let prior = entry.decode_state(request.current_state.as_ref())?;
         let private = decode_private(&request.private)?;
         self.detect_reuse(&private);
 
-        let outcome = entry.handler.read(state, private).await;
+        let outcome = entry.handler.read(prior.value.clone(), private).await;
         let state = outcome.state.unwrap_or(Value::Null);
         Ok(Response::new(ReadResourceResponse {
-            new_state: entry.encode(&state)?,
+            new_state: entry.encode(&state, &[&prior])?,
             identity: self.identity(&request.type_name, &state)?,
             diagnostics: outcome.diagnostics.to_wire(),
             private: outcome.private.encode(),
@@ -351,17 +402,17 @@ impl ProviderRpc for GrpcProvider {
     ) -> RpcResult<PlanResourceChangeResponse> {
         let request = request.into_inner();
         let entry = self.resource(&request.type_name)?;
-        let prior = entry.decode(request.prior_state.as_ref())?;
-        let proposed = entry.decode(request.proposed_new_state.as_ref())?;
-        let config = entry.decode(request.config.as_ref())?;
+        let prior = entry.decode_state(request.prior_state.as_ref())?;
+        let proposed = entry.decode_state(request.proposed_new_state.as_ref())?.value;
+        let mut config = entry.decode_config(request.config.as_ref())?;
         let mut private = decode_private(&request.prior_private)?;
         self.detect_reuse(&private);
 
         let is_destroy = proposed.is_null();
         if is_destroy {
-            let diagnostics = entry.handler.plan_destroy(prior, &mut private).await.to_wire();
+            let diagnostics = entry.handler.plan_destroy(prior.value, &mut private).await.to_wire();
             return Ok(Response::new(PlanResourceChangeResponse {
-                planned_state: entry.encode(&Value::Null)?,
+                planned_state: entry.encode(&Value::Null, &[])?,
                 planned_private: private.encode(),
                 diagnostics,
                 requires_replace: Vec::new(),
@@ -370,10 +421,15 @@ impl ProviderRpc for GrpcProvider {
         }
 
         // The schema adds defaults and unknown values to Terraform's proposal. The resource may then change that plan.
-        let mut plan = plan::plan_by_schema(&entry.schema, not_null(prior), &proposed, config);
+        let mut plan = entry.plan_by_schema(&prior.value, proposed, &mut config);
+        if config.errors.has_errors() {
+            let diagnostics = config.errors.to_wire();
+            return Ok(Response::new(PlanResourceChangeResponse { diagnostics, ..Default::default() }));
+        }
+
         let diagnostics = entry.handler.plan(&mut plan, &mut private).await.to_wire();
         Ok(Response::new(PlanResourceChangeResponse {
-            planned_state: entry.encode(&plan.state)?,
+            planned_state: encoded(entry.codec.encode_plan(&plan.state, &prior, &config))?,
             identity: self.identity(&request.type_name, &plan.state)?,
             requires_replace: plan.requires_replace.iter().map(AttributePath::to_wire).collect(),
             planned_private: private.encode(),
@@ -387,24 +443,28 @@ impl ProviderRpc for GrpcProvider {
     ) -> RpcResult<ApplyResourceChangeResponse> {
         let request = request.into_inner();
         let entry = self.resource(&request.type_name)?;
-        let prior = entry.decode(request.prior_state.as_ref())?;
-        let planned = entry.decode(request.planned_state.as_ref())?;
-        let config = entry.decode(request.config.as_ref())?;
+        let prior = entry.decode_state(request.prior_state.as_ref())?;
+        let planned = entry.decode_state(request.planned_state.as_ref())?;
+        let mut config = entry.decode_config(request.config.as_ref())?;
+        entry.complete_config(&mut config, |name| planned.value.attr(name).clone());
         let private = decode_private(&request.planned_private)?;
 
-        let ResourceOutcome { state, private, diagnostics } = if planned.is_null() {
-            entry.handler.delete(prior, private).await
-        } else if prior.is_null() {
-            let mut outcome = entry.handler.create(planned, config).await;
+        let ResourceOutcome { state, private, diagnostics } = if planned.value.is_null() {
+            entry.handler.delete(prior.value.clone(), private).await
+        } else if prior.value.is_null() {
+            let mut outcome = entry.handler.create(planned.value.clone(), config.value).await;
             self.mark_created_here(&mut outcome.private);
             outcome
+        } else if planned.value == prior.value {
+            // Only the type of a null in a checked object has changed.
+            ResourceOutcome::new(Some(planned.value.clone()), private)
         } else {
-            entry.handler.update(prior, planned, config, private).await
+            entry.handler.update(prior.value.clone(), planned.value.clone(), config.value, private).await
         };
 
         let state = state.unwrap_or(Value::Null);
         Ok(Response::new(ApplyResourceChangeResponse {
-            new_state: entry.encode(&state)?,
+            new_state: entry.encode(&state, &[&planned, &prior])?,
             identity: self.identity(&request.type_name, &state)?,
             private: private.encode(),
             diagnostics: diagnostics.to_wire(),
@@ -470,8 +530,7 @@ impl ProviderRpc for GrpcProvider {
         let identity_type = &self.list(&request.type_name)?.identity_type;
 
         // Identities have only one version, so an upgrade just converts the stored JSON to msgpack.
-        let stored_identity = DynamicValue { json: request.raw_state.unwrap_or_default().json, msgpack: Vec::new() };
-        let value = decode(Some(&stored_identity), identity_type)?;
+        let value = decoded(wire::decode_json(&request.raw_state.unwrap_or_default().json, identity_type))?;
         let identity = Some(ResourceIdentityData { data: encode(&value, identity_type)? });
         Ok(Response::new(UpgradeResourceIdentityResponse { identity }))
     }
@@ -486,8 +545,8 @@ impl ProviderRpc for GrpcProvider {
         let ListResourceRequest { type_name, include_state, limit } = request.into_inner();
         let entry = self.resource(&type_name)?;
         let limit = usize::try_from(limit).unwrap_or_default();
-        let state_type = if include_state { Some(&entry.value_type) } else { None };
-        let events = self.list(&type_name)?.events(&*entry.handler, state_type, limit).await?;
+        let state_codec = if include_state { Some(&entry.codec) } else { None };
+        let events = self.list(&type_name)?.events(&*entry.handler, state_codec, limit).await?;
 
         let stream_items: Vec<_> = events.into_iter().map(Ok).collect();
         Ok(Response::new(tokio_stream::iter(stream_items)))
@@ -497,10 +556,8 @@ impl ProviderRpc for GrpcProvider {
         &self,
         request: Request<ReadDataSourceRequest>,
     ) -> RpcResult<DiagnosticsResponse> {
-        let entry = self.ephemeral_resource(&request.get_ref().type_name)?;
-        let config = entry.decode(request.get_ref().config.as_ref())?;
-        let diagnostics = entry.handler.validate(config).to_wire();
-        Ok(Response::new(DiagnosticsResponse { diagnostics }))
+        let request = request.into_inner();
+        self.ephemeral_resource(&request.type_name)?.validate(request.config.as_ref()).map(Response::new)
     }
 
     async fn open_ephemeral_resource(
@@ -568,12 +625,8 @@ mod tests {
     fn a_nested_write_only_value_is_an_error_for_an_older_terraform() {
         let secret = Attribute::optional("secret", Type::String, "").write_only();
         let attributes = [Attribute::nested("login", vec![secret], "")];
-        let paths = |secret: Value| {
-            let config = Value::object([("login", Value::object([("secret", secret)]))]);
-            let errors = write_only_errors(&attributes, &AttributePath::default(), &config);
-            errors.iter().filter_map(|error| Some(error.path.as_ref()?.to_string())).collect::<Vec<_>>()
-        };
-        assert_eq!(paths("hunter2".into()), ["login.secret"]);
-        assert!(paths(Value::Null).is_empty());
+        let has_errors = |login: Value| write_only_errors(&attributes, &Value::object([("login", login)])).has_errors();
+        assert!(has_errors(Value::object([("secret", Value::from("hunter2"))])));
+        assert!(!has_errors(Value::Null));
     }
 }

@@ -32,15 +32,19 @@ impl WireError {
 
 /// Decodes a value of a message. A missing one is null.
 pub(super) fn decode(dynamic: Option<&DynamicValue>, kind: &Type) -> Result<Value, WireError> {
+    from_msgpack(unpack(dynamic)?, kind, &AttributePath::default())
+}
+
+/// Parses a value of a message, without regard to its type.
+pub(super) fn unpack(dynamic: Option<&DynamicValue>) -> Result<rmpv::Value, WireError> {
     match dynamic {
-        None => Ok(Value::Null),
-        Some(value) if !value.msgpack.is_empty() => decode_msgpack(&value.msgpack, kind),
-        Some(value) if !value.json.is_empty() => decode_json(&value.json, kind),
-        Some(_) => Ok(Value::Null),
+        Some(value) if !value.msgpack.is_empty() => parse_msgpack(&value.msgpack),
+        Some(value) if !value.json.is_empty() => Ok(json_to_msgpack(&parse_json(&value.json)?)),
+        Some(_) | None => Ok(rmpv::Value::Nil),
     }
 }
 
-fn decode_msgpack(msgpack: &[u8], kind: &Type) -> Result<Value, WireError> {
+fn parse_msgpack(msgpack: &[u8]) -> Result<rmpv::Value, WireError> {
     let root = AttributePath::default();
     let mut rest = msgpack;
     let packed =
@@ -48,21 +52,53 @@ fn decode_msgpack(msgpack: &[u8], kind: &Type) -> Result<Value, WireError> {
     if !rest.is_empty() {
         return Err(WireError::new(&root, format!("{} bytes follow the msgpack value", rest.len())));
     }
-    from_msgpack(packed, kind, &root)
+    Ok(packed)
+}
+
+pub(super) fn parse_json(json: &[u8]) -> Result<Json, WireError> {
+    serde_json::from_slice(json).map_err(|e| WireError::new(&AttributePath::default(), format!("not JSON: {e}")))
 }
 
 /// Decodes a value from JSON. Attributes that are not in the type are left out: a state may have an older schema.
 pub(super) fn decode_json(json: &[u8], kind: &Type) -> Result<Value, WireError> {
-    let root = AttributePath::default();
-    let json: Json = serde_json::from_slice(json).map_err(|e| WireError::new(&root, format!("not JSON: {e}")))?;
-    from_json(json, kind, &root)
+    from_json(parse_json(json)?, kind, &AttributePath::default())
+}
+
+/// Converts JSON without regard to its type. Numbers become text, as in [`to_msgpack`].
+pub(super) fn json_to_msgpack(json: &Json) -> rmpv::Value {
+    match json {
+        Json::Null => rmpv::Value::Nil,
+        Json::Bool(value) => rmpv::Value::Boolean(*value),
+        Json::Number(number) => number.to_string().into(),
+        Json::String(text) => text.as_str().into(),
+        Json::Array(elements) => rmpv::Value::Array(elements.iter().map(json_to_msgpack).collect()),
+        Json::Object(entries) => {
+            rmpv::Value::Map(entries.iter().map(|(key, value)| (key.as_str().into(), json_to_msgpack(value))).collect())
+        }
+    }
+}
+
+/// Prepares a received value for being sent back: its numbers become text, as in [`to_msgpack`].
+pub(super) fn with_numbers_as_text(packed: rmpv::Value) -> rmpv::Value {
+    match packed {
+        rmpv::Value::Integer(number) => number.to_string().into(),
+        rmpv::Value::F64(number) if number.is_finite() => number.to_string().into(),
+        rmpv::Value::Array(elements) => rmpv::Value::Array(elements.into_iter().map(with_numbers_as_text).collect()),
+        rmpv::Value::Map(entries) => {
+            rmpv::Value::Map(entries.into_iter().map(|(key, value)| (key, with_numbers_as_text(value))).collect())
+        }
+        other => other,
+    }
 }
 
 /// Encodes a value as msgpack. Attributes that are missing in an object are null.
 pub(super) fn encode(value: &Value, kind: &Type) -> Result<DynamicValue, WireError> {
-    let packed = to_msgpack(value, kind, &AttributePath::default())?;
+    pack(&to_msgpack(value, kind, &AttributePath::default())?)
+}
+
+pub(super) fn pack(packed: &rmpv::Value) -> Result<DynamicValue, WireError> {
     let mut msgpack = Vec::new();
-    rmpv::encode::write_value(&mut msgpack, &packed)
+    rmpv::encode::write_value(&mut msgpack, packed)
         .map_err(|e| WireError::new(&AttributePath::default(), format!("cannot be written as msgpack: {e}")))?;
     Ok(DynamicValue { msgpack, json: Vec::new() })
 }
@@ -71,7 +107,7 @@ fn mismatch(kind: &Type, path: &AttributePath, found: &impl std::fmt::Display) -
     WireError::new(path, format!("expected {}, found {found}", kind.noun()))
 }
 
-fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePath) -> Result<Value, WireError> {
+pub(super) fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePath) -> Result<Value, WireError> {
     match (packed, kind) {
         (rmpv::Value::Nil, _) => Ok(Value::Null),
         (rmpv::Value::Ext(..), _) => Ok(Value::Unknown),
@@ -128,7 +164,7 @@ fn object_from_msgpack(
     Ok(Value::Map(object))
 }
 
-fn list_or_set(elements: Vec<Value>, kind: &Type) -> Value {
+pub(super) fn list_or_set(elements: Vec<Value>, kind: &Type) -> Value {
     if matches!(kind, Type::Set(_)) { Value::set(elements) } else { Value::List(elements) }
 }
 
@@ -139,7 +175,7 @@ fn text_key(key: rmpv::Value, path: &AttributePath) -> Result<String, WireError>
     }
 }
 
-fn from_json(json: Json, kind: &Type, path: &AttributePath) -> Result<Value, WireError> {
+pub(super) fn from_json(json: Json, kind: &Type, path: &AttributePath) -> Result<Value, WireError> {
     match (json, kind) {
         (Json::Null, _) => Ok(Value::Null),
         (Json::Bool(b), Type::Bool) => Ok(Value::Bool(b)),
@@ -195,7 +231,7 @@ fn decimal(text: &str, path: &AttributePath) -> Result<Value, WireError> {
     }
 }
 
-fn to_msgpack(value: &Value, kind: &Type, path: &AttributePath) -> Result<rmpv::Value, WireError> {
+pub(super) fn to_msgpack(value: &Value, kind: &Type, path: &AttributePath) -> Result<rmpv::Value, WireError> {
     Ok(match (value, kind) {
         (Value::Null, _) => rmpv::Value::Nil,
         // Terraform encodes a plain unknown value as the extension type 0, and ignores its content.

@@ -62,6 +62,11 @@ fn attributes(owner: &str, attributes: &[Attribute], found: &mut Vec<String>) {
                 self::attributes(&place, nested, found);
             }
         }
+        if let Some(stored_name) = attribute.stored_name()
+            && !owner.contains('.')
+        {
+            found.push(format!("{owner}.{stored_name} may be read"));
+        }
         found.push(place);
     }
 }

@@ -56,6 +56,15 @@ fn list<'a>(
         let description = attribute.description();
         let _ = write!(text, "- `{name}` ({}) {description}", facts(attribute));
         if let AttributeShape::Nested(_, inner) = attribute.shape() {
+            if let Some(stored_name) = attribute.stored_name()
+                && parent.is_empty()
+            {
+                let _ = write!(
+                    text,
+                    " Needs Terraform 1.11 or later. Plan and state have it without its secrets, as `{stored_name}`. If it is \
+                     null, an existing resource keeps what it has."
+                );
+            }
             let path = if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") };
             let _ = write!(text, " (see [below for nested schema](#{}))", anchor(&path));
             nested.push((path, inner));

@@ -65,7 +65,7 @@ resource "lockgate_topic" "orders" {{
 fn use_ssh_config(terraform: &mut Terraform, key: &Path) -> Result<()> {
     let resources = terraform.resources()?;
     let (_, fleet) = resources.iter().find(|(name, _)| name.contains("lockgate_fleet")).context("no fleet")?;
-    let hosts = fleet["hosts"].as_object().context("no hosts")?;
+    let hosts = fleet["hosts"]["value"].as_object().context("no hosts")?;
     let known = hosts.iter().map(|(name, host)| Some((host["address"].as_str()?, fleet["host_keys"][name].as_str()?)));
     let known = known.map(|host| host.map(|(address, key)| format!("{address} {key}\n"))).collect::<Option<String>>();
     terraform.write("known_hosts", &known.context("a host has no key")?)?;

@@ -30,6 +30,7 @@ mod sharing;
 mod size;
 mod test_command;
 mod topic;
+mod unknown_keys;
 mod user;
 mod visibility;
 
