@@ -4,6 +4,7 @@
 //! This file has the schema and turns results into Terraform's states. [`requests`] talks to Connect.
 //! `Session::connect` returns the client for Kafka Connect, and opens no connection.
 
+mod plain_secrets;
 mod requests;
 
 use std::time::Duration;
@@ -65,7 +66,8 @@ impl Resource for ConnectorResource {
                 Attribute::required(
                     "config",
                     Type::string_map(),
-                    "All configs that are not secret, with `connector.class`. Keys that are neither here nor in `secrets_wo` are removed. \
+                    "All configs that are not secret, with `connector.class`. The plan refuses a password, key or token here, also \
+                     inside a URL, unless it is a reference to a config provider. Keys that are neither here nor in `secrets_wo` are removed. \
                      For a connector's JSON, write `jsondecode(file(PATH)).config`, or without `.config` if it has only the configs.",
                 ),
                 Attribute::optional(
@@ -129,16 +131,25 @@ impl Resource for ConnectorResource {
             return invalid_attribute("config", missing_value(key)).into();
         }
 
-        if !needs_validation(plan) {
-            return Diagnostics::new();
+        if let Some(error) = plain_secrets::error(&plan.state.config, /* password_keys */ &[]) {
+            return error.into();
         }
 
+        let is_validated = needs_validation(plan);
         match self.session.connect() {
-            Ok(Some(client)) => {
+            Ok(Some(client)) if is_validated => {
                 Connector::new(client, &plan.config, PLAN_RETRY_TIMEOUT)
                     .validate(plan.prior.as_ref(), &plan.config)
                     .await
             }
+            Ok(Some(client)) => {
+                // The workers may not exist yet, so the plan does not wait for them. The apply asks again.
+                let connector = Connector::new(client, &plan.config, Duration::ZERO);
+                let password_keys = connector.password_keys(&plan.state).await.unwrap_or_default();
+                let password_keys: Vec<_> = password_keys.iter().map(String::as_str).collect();
+                plain_secrets::error(&plan.state.config, &password_keys).into()
+            }
+            Err(_) if !is_validated => Diagnostics::new(),
             // The provider's settings for Connect are not known yet.
             Ok(None) => Diagnostics::new(),
             Err(problem) => Diagnostic::error("Invalid provider configuration", problem).into(),

@@ -22,7 +22,7 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, StringSet
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{CLASS, ConnectorModel, NOT_SHOWN, error, missing_value};
+use super::{CLASS, ConnectorModel, NOT_SHOWN, error, missing_value, plain_secrets};
 use crate::resources::invalid_attribute;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -87,18 +87,6 @@ fn keep_present_secrets(wanted: &mut Configs, prior: &ConnectorModel, plain: &Co
             wanted_value.clone_from(present_value);
         }
     }
-}
-
-/// Warns of a password that is a plain config. A value `${…}` is harmless, since it only refers to one of Connect's config
-/// providers.
-fn plain_password_warning(key: &str, plain_configs: &Configs) -> Option<Diagnostic> {
-    let value = plain_configs.get(key)?;
-    if value.starts_with("${") || value == NOT_SHOWN {
-        return None;
-    }
-
-    let detail = format!("{key} is a password, and config is stored in plan and state. Move it to secrets_wo.");
-    Some(Diagnostic::warning("A secret is in config", detail).at(AttributePath::root("config")))
 }
 
 /// Computes the attribute `config` after a refresh. `present` must not include the keys of the known secrets.
@@ -355,11 +343,12 @@ impl Connector {
             validations.iter().filter(|validation| validation.is_password).map(|validation| validation.key).collect();
         let changes_secret = changed_keys.iter().any(|key| !plain.contains_key(*key) || password_keys.contains(key));
 
-        let mut diagnostics = Diagnostics::new();
-        for key in password_keys {
-            diagnostics.extend(plain_password_warning(key, &plain));
+        // The problems may quote a secret that is in `config`, so they wait until it is gone.
+        if let Some(error) = plain_secrets::error(&config.config, &password_keys) {
+            return error.into();
         }
 
+        let mut diagnostics = Diagnostics::new();
         for KeyValidation { key, problems, .. } in validations {
             for problem in problems.iter().filter_map(Value::as_str) {
                 let problem = format!("{key}: {}", self.redact(problem));
@@ -372,6 +361,25 @@ impl Connector {
             }
         }
         diagnostics
+    }
+
+    /// The keys that the connector's class declares as passwords. None if Connect does not list its configs.
+    pub(super) async fn password_keys(&self, config: &ConnectorModel) -> Result<Vec<String>, String> {
+        let Some(class) = config.config.entries().remove(CLASS) else { return Ok(Vec::new()) };
+        let target = path("connector-plugins", &class) + "/config";
+        let definitions = self.request("GET", &target, None).await.map_err(|failure| self.describe(&failure))?;
+
+        let definitions = definitions.unwrap_or_default();
+        let passwords = elements(&definitions).iter().filter(|definition| definition["type"] == "PASSWORD");
+        Ok(passwords.filter_map(|definition| definition["name"].as_str()).map(str::to_owned).collect())
+    }
+
+    /// Fails if `config` has a secret, which the plan has missed because it did not reach Connect.
+    async fn refuse_plain_secrets(&self, config: &ConnectorModel) -> Result<(), String> {
+        let password_keys = self.password_keys(config).await?;
+        let password_keys: Vec<_> = password_keys.iter().map(String::as_str).collect();
+        let keys = plain_secrets::find(&config.config, &password_keys);
+        if keys.is_empty() { Ok(()) } else { Err(plain_secrets::message(&keys)) }
     }
 
     /// Reads the connector, and warns if it has failed.
@@ -416,6 +424,8 @@ impl Connector {
             return Err(format!("It already exists. To manage it here: terraform import ADDRESS {}", self.name));
         }
 
+        self.refuse_plain_secrets(config).await?;
+
         let mut body = json!({"name": self.name, "config": self.wanted(config)});
         if config.paused.is_true() {
             body["initial_state"] = json!("PAUSED");
@@ -443,6 +453,7 @@ impl Connector {
         let present = self.configs().await?.unwrap_or_default();
         self.remember_possible_secrets(prior, config, &present);
         let wanted = self.wanted_update(prior, config, &present)?;
+        self.refuse_plain_secrets(config).await?;
 
         // A pause comes before the new configs, and a resume after them. So a connector that is being paused never runs with
         // the new configs, and one that is being resumed never runs with the old ones.

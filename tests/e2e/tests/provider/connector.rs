@@ -53,6 +53,20 @@ fn example_is_valid() -> Result<()> {
 }
 
 #[test]
+fn plan_refuses_a_password_in_config_without_a_worker() -> Result<()> {
+    let terraform = Terraform::new(&format!(
+        r#"resource "lockgate_connector" "c" {{
+          name                 = "c"
+          config               = {{ "connector.class" = "Any", "database.password" = "{SECRET}" }}
+          validate_during_plan = false
+        }}"#
+    ))?;
+    let output = terraform.run(&["plan"])?;
+    ensure!(!output.text.contains(SECRET), "{}", output.text);
+    output.refused(1, "has a secret in: database.password. Move it to secrets_wo")
+}
+
+#[test]
 #[ignore = "make test-connect"]
 fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> Result<()> {
     step("start the broker and the worker");
