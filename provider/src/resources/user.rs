@@ -311,7 +311,7 @@ impl Resource for UserResource {
         };
 
         match connection.admin.alter_credentials(username, &credentials_to_set, &mechanisms_to_delete).await {
-            Ok(()) if planned.changes_hash(&prior) => {
+            Ok(()) if planned.changes_hash(&prior) && !credentials_to_set.is_empty() => {
                 ResourceOutcome::new(Some(planned), with_last_restore(&*connection.admin, private).await)
             }
             Ok(()) => ResourceOutcome::new(Some(planned), private),
@@ -408,15 +408,18 @@ impl UserResource {
         let unwanted_credentials = prior.object_names().difference(&planned.object_names()).cloned().collect();
         let needed_elsewhere = ownership.release(&unwanted_credentials, /* kept_by_plan */ &ObjectNames::new());
 
-        let mechanisms_to_set = planned.mechanisms_to_set(prior, &released_elsewhere);
+        let mut mechanisms_to_set = planned.mechanisms_to_set(prior, &released_elsewhere);
         let mechanisms_to_delete = planned.mechanisms_to_delete(prior, &needed_elsewhere);
 
         // Taking the password out of the configuration looks like a change of the password, but the credentials stay as they are.
         let only_forgets_password = released_elsewhere.is_empty()
             && planned.password(config).is_none()
             && planned.can_reuse_credentials_of(prior);
-        let has_nothing_to_set = mechanisms_to_set.is_empty() || only_forgets_password;
-        if has_nothing_to_set && mechanisms_to_delete.is_empty() {
+        if only_forgets_password {
+            mechanisms_to_set.clear();
+        }
+
+        if mechanisms_to_set.is_empty() && mechanisms_to_delete.is_empty() {
             return None;
         }
         Some(CredentialChanges { mechanisms_to_set, mechanisms_to_delete })
@@ -869,6 +872,20 @@ mod tests {
         let updated = users.update(state, plan.state, alice(), private).await;
         assert!(updated.diagnostics.is_empty());
         assert_eq!(stored_credentials(&cluster)[0].2, "one");
+    }
+
+    #[tokio::test]
+    async fn a_mechanism_can_be_removed_together_with_the_password() {
+        let cluster = FakeCluster::default();
+        let users = user_resource(&cluster).await;
+        let both = UserModel { mechanisms: mechanisms(&["SCRAM-SHA-256", "SCRAM-SHA-512"]), ..with_password("one", 1) };
+        let (state, private) = create_user(&users, &both).await;
+        let one = UserModel { mechanisms: mechanisms(&["SCRAM-SHA-256"]), ..alice() };
+        let (plan, _) = plan_user(&users, Some(&state), &one).await;
+        users.session.ownership().reset();
+        let updated = users.update(state, plan.state, one, private).await;
+        assert!(updated.diagnostics.is_empty(), "{:?}", updated.diagnostics);
+        assert_eq!(stored_credentials(&cluster), [(ScramMechanism::Sha256, 8192, "one".to_owned())]);
     }
 
     #[tokio::test]
