@@ -65,8 +65,11 @@ impl Profile {
 
     /// Merges the profile's sections of both files. Returns `None` if neither file has one.
     fn find(name: &str, variables: &Variables) -> Result<Option<Self>> {
-        let config_section = if name == "default" { name.to_owned() } else { format!("profile {name}") };
-        let config_settings = read_section(config_path(variables), &config_section)?;
+        let mut config_settings = read_section(config_path(variables), &format!("profile {name}"))?;
+        // The config file may also have the default profile without the word `profile`.
+        if config_settings.is_none() && name == "default" {
+            config_settings = read_section(config_path(variables), name)?;
+        }
         let credential_settings = read_section(credentials_path(variables), name)?;
         if config_settings.is_none() && credential_settings.is_none() {
             return Ok(None);
@@ -183,6 +186,18 @@ mod tests {
         check(Some("prod"), CredentialSource::Command);
         check(Some("tool"), CredentialSource::Process("/opt/tool --account a=b"));
         check(Some("half"), CredentialSource::None);
+    }
+
+    #[test]
+    fn default_profile_may_have_the_word_profile() {
+        let home = tempfile::tempdir().expect("a folder");
+        let path = home.path().join("config");
+        let variables = Variables::from([("AWS_CONFIG_FILE", path.to_str().expect("text"))]);
+        for config in ["[default]\nregion = a\n", "[default]\nregion = b\n[profile default]\nregion = a\n"] {
+            std::fs::write(&path, config).expect("written");
+            let profile = Profile::read(&variables).expect("readable").expect("there is one");
+            assert_eq!(profile.region(), Some("a"), "{config}");
+        }
     }
 
     #[test]
