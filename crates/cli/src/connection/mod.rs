@@ -83,8 +83,8 @@ impl ConnectionArgs {
     pub(super) fn resolved(&self) -> CliResult<Settings> {
         let explicit_settings = self.settings()?;
         let environment_settings = Settings::from_env(|name| std::env::var(name).ok())?;
+        let Some(path) = &self.properties else { return complete_flags(explicit_settings, environment_settings) };
         let settings = explicit_settings.or(environment_settings)?;
-        let Some(path) = &self.properties else { return Ok(settings) };
 
         // A file that was written for Kafka's tools may lack the servers, because those tools take them from a flag.
         if settings.is_empty() {
@@ -168,6 +168,35 @@ impl ConnectionArgs {
     }
 }
 
+/// Completes the settings of the flags from the environment, and notes if that leaves `LOCKGATE_CLUSTER` unused.
+fn complete_flags(mut flags: Settings, environment: Settings) -> CliResult<Settings> {
+    // Some commands resolve their settings twice, but the note is printed once.
+    static NOTE: Once = Once::new();
+
+    // A server name without a CA can only be meant for the cluster, which has one.
+    let has_only_server_name = flags.tls.as_ref().is_some_and(|tls| {
+        tls.server_name.is_some()
+            && *tls == TlsSettings { server_name: tls.server_name.clone(), ..TlsSettings::default() }
+    });
+    if has_only_server_name && flags.cluster.is_none() && flags.sasl.is_none() {
+        flags.cluster.clone_from(&environment.cluster);
+    }
+
+    // Servers alone may be those of another cluster, such as a Kafka without TLS.
+    let has_cluster_variable = environment.cluster.is_some();
+    let settings = flags.or(environment)?;
+    let is_anonymous = settings.cluster.is_none() && settings.tls.is_none() && settings.sasl.is_none();
+    if has_cluster_variable && is_anonymous {
+        NOTE.call_once(|| {
+            eprintln!(
+                "Note: --bootstrap-servers replaces LOCKGATE_CLUSTER, so there is no TLS and no login. Add --cluster for the \
+                 cluster's own."
+            );
+        });
+    }
+    Ok(settings)
+}
+
 /// Reads a properties file, and notes the keys in it that have no effect.
 fn load_properties(path: &Path) -> CliResult<Settings> {
     // Some commands resolve their settings twice, but the note is printed once.
@@ -228,6 +257,21 @@ mod tests {
         assert_eq!(settings.tls.expect("tls").ca_file, Some("/file-ca".into()));
         let sasl = settings.sasl.expect("sasl");
         assert_eq!((sasl.username.as_deref(), sasl.password), (Some("bob"), None));
+    }
+
+    #[test]
+    fn servers_are_those_of_the_environments_cluster_only_with_a_server_name() {
+        let cluster_of = |tls_server_name: Option<String>| {
+            let args = ConnectionArgs {
+                bootstrap_servers: Some("flag:1".into()),
+                tls_server_name,
+                ..ConnectionArgs::default()
+            };
+            let environment = Settings { cluster: Some("file:///data".into()), ..Settings::default() };
+            complete_flags(args.settings().expect("valid"), environment).expect("valid").cluster
+        };
+        assert_eq!(cluster_of(Some("broker".into())).as_deref(), Some("file:///data"));
+        assert_eq!(cluster_of(None), None);
     }
 
     #[test]
