@@ -27,6 +27,12 @@ enum FormatPiece {
     DeliveryCount,
 }
 
+impl RecordFormat {
+    pub(super) fn has_timestamp(&self) -> bool {
+        self.0.contains(&FormatPiece::Timestamp)
+    }
+}
+
 impl std::str::FromStr for RecordFormat {
     type Err = String;
 

@@ -24,6 +24,7 @@ use lockgate_common::clock::{Clock, SystemClock};
 
 use super::period::Period;
 use super::{ConsumeArgs, POLL_TIMEOUT, Printer, RecordSource, partition_of};
+use crate::append_times::AppendTimes;
 use crate::failure::{CliError, CliResult};
 use crate::offsets::offsets;
 use crate::unreadable::ReadCheck;
@@ -39,6 +40,8 @@ pub(super) struct LogReader {
     /// How to ask for end offsets: the last stable offset for `read_committed`, else the latest offset.
     end: OffsetSpec,
     period: Period,
+    /// `None` without a period.
+    append_times: Option<AppendTimes>,
     /// The end offsets when the command started. `None` without `--exit-at-end`.
     first_ends: Option<Offsets>,
     /// The first offset after the period. A partition is added when that offset becomes known.
@@ -61,6 +64,7 @@ impl LogReader {
         let first_ends = if args.exit_at_end { Some(offsets(&admin, &partitions, end_spec).await?) } else { None };
         let consumer = consumer(args, isolation, &admin).await?;
         let mut reader = Self {
+            append_times: args.has_period().then(|| AppendTimes::new(admin.clone())),
             admin,
             consumer,
             read_check,
@@ -265,6 +269,9 @@ impl RecordSource for LogReader {
         }
 
         let mut records = self.poll(POLL_TIMEOUT).await?;
+        if let Some(append_times) = &mut self.append_times {
+            append_times.correct(&mut records).await?;
+        }
         self.end_partitions_past_period(&records).await?;
         records.retain(|record| self.is_in_period(record));
         Ok(Some(records))

@@ -22,6 +22,7 @@ use self::log::LogReader;
 pub(super) use self::log::at_end;
 use self::period::Period;
 use self::share::{Acknowledgement, ShareReader};
+use super::append_times::AppendTimes;
 use super::connection::ConnectionArgs;
 use super::escapes::unescape;
 use super::failure::{CliError, CliResult};
@@ -149,6 +150,10 @@ impl ConsumeArgs {
     pub(super) fn needs_one_thread(&self) -> bool {
         self.group.is_some() && self.max_messages.is_some()
     }
+
+    fn has_period(&self) -> bool {
+        self.since.is_some() || self.until.is_some()
+    }
 }
 
 enum Reader {
@@ -186,6 +191,8 @@ struct Printer<'a> {
     args: &'a ConsumeArgs,
     decoder: RecordDecoder<'a>,
     output: Output,
+    /// `None` if no times are printed, or if the reader has corrected them for `--since` or `--until`.
+    append_times: Option<AppendTimes>,
     /// How many records may still be printed.
     left: u64,
 }
@@ -193,7 +200,9 @@ struct Printer<'a> {
 impl<'a> Printer<'a> {
     fn new(args: &'a ConsumeArgs, admin: &Admin, output: Output) -> Self {
         let decoder = args.decoding.decoder(admin.schema_registry());
-        Self { args, decoder, output, left: args.max_messages.unwrap_or(u64::MAX) }
+        let prints_times = output.is_json() || args.format.has_timestamp();
+        let append_times = (prints_times && !args.has_period()).then(|| AppendTimes::new(admin.clone()));
+        Self { args, decoder, output, append_times, left: args.max_messages.unwrap_or(u64::MAX) }
     }
 
     /// Prints records until the source is finished, `--max-messages` is reached, the output is closed, or the user presses
@@ -224,6 +233,9 @@ impl<'a> Printer<'a> {
     async fn print(&mut self, records: &mut [ConsumerRecord]) -> CliResult<usize> {
         let count = usize::try_from(self.left).unwrap_or(usize::MAX).min(records.len());
         self.decoder.decode(&mut records[..count]).await?;
+        if let Some(append_times) = &mut self.append_times {
+            append_times.correct(&mut records[..count]).await?;
+        }
         self.left -= count as u64;
 
         let mut out = BufWriter::new(io::stdout().lock());

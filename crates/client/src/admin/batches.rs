@@ -67,10 +67,15 @@ impl PartitionLeader {
     /// Returns the batch that has this offset.
     pub async fn fetch(&mut self, offset: i64) -> Result<Bytes> {
         // A broker sends the first batch whatever its size, so a limit of one byte asks for exactly one batch.
+        self.fetch_batches(offset, 1).await
+    }
+
+    /// Returns the batch that has this offset, and further ones up to `max_bytes`. The last one may be incomplete.
+    pub async fn fetch_batches(&mut self, offset: i64, max_bytes: i32) -> Result<Bytes> {
         let partition = FetchPartition::default()
             .with_partition(self.partition.partition)
             .with_fetch_offset(offset)
-            .with_partition_max_bytes(1);
+            .with_partition_max_bytes(max_bytes);
         let topic =
             FetchTopic::default().with_topic(topic_name(&self.partition.topic)).with_partitions(vec![partition]);
         let request = FetchRequest::default()
