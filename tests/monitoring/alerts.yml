@@ -828,6 +828,20 @@ tests:
       - {series: 'lockgate_group_reading{group="sink",topic="t"}', values: '1x60'}
     promql_expr_test:
       - {expr: 'last_over_time(ALERTS{alertstate="firing",alertname=~"LockgateGroup.*"}[1h])', eval_time: 60m, exp_samples: []}
+  # A service on a quiet topic crashes, and its coordinator fails over. The other group assigns its own partitions.
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_group_lag{group="crashed",topic="t"}', values: '0x4 1x35'}
+      - {series: 'lockgate_group_lag_seconds{group="crashed",topic="t"}', values: '0x4 60+60x9 stale 720+60x24'}
+      - {series: 'lockgate_group_reading{group="crashed",topic="t"}', values: '1x4 stale'}
+      - {series: 'lockgate_group_lag{group="flink",topic="t"}', values: '2000+500x40'}
+      - {series: 'lockgate_group_lag_seconds{group="flink",topic="t"}', values: '30x40'}
+    alert_rule_test:
+      - eval_time: 27m
+        alertname: LockgateGroupLags
+        exp_alerts:
+          - exp_labels: {group: "crashed", topic: "t", reason: "no_members", severity: "warning"}
+            exp_annotations: {summary: "The group crashed has no member that reads t, and is behind by 23m 0s"}
   # The member of the first group leaves after five minutes, its coordinator fails over, and the record is skipped after half an hour.
   - interval: 1m
     input_series:

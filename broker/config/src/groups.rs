@@ -42,9 +42,6 @@ pub struct GroupSettings {
     /// Subscriptions by regular expression are resolved again at least this often, and when topics change
     /// (milliseconds). Kafka's `group.consumer.regex.refresh.interval.ms`.
     pub consumer_regex_refresh_interval_ms: u64,
-    /// Whether [groups without members](monitoring.md#alerts-on-consumers) raise an alert when their lag grows. With
-    /// `false`, only those with `alert.max.lag.ms` do, and those that have committed for less than an hour raise none.
-    pub alert_without_members: bool,
     /// Groups that raise no alerts on their lag, commits or lost records. `*` stands for any text.
     pub alert_exempt: Vec<String>,
 }
@@ -90,7 +87,6 @@ impl Default for GroupSettings {
             consumer_assignors: vec!["uniform".to_owned(), "range".to_owned()],
             consumer_migration_policy: MigrationPolicy::Bidirectional,
             consumer_regex_refresh_interval_ms: 600_000,
-            alert_without_members: true,
             alert_exempt: vec!["console-consumer-*".to_owned()],
         }
     }

@@ -26,8 +26,13 @@ const TOP_LEVEL: &str = "";
 pub(super) const TOPIC_DEFAULTS: &str = "topic_defaults";
 /// In the schema, this key stands for a section name that the user chooses, as in `[mirror_credentials.NAME]`.
 pub(super) const ANY_NAME: &str = "NAME";
-/// Settings that config files may still have.
-const REMOVED_SETTINGS: [&str; 2] = ["cluster.accept_journal_loss", "cluster.journal_wait_ms"];
+const JOURNAL_IS_NEVER_GIVEN_UP: &str = "only `lockgate broker forget` gives a journal up";
+/// Settings that config files may still have, each with the reason for its removal.
+const REMOVED_SETTINGS: [(&str, &str); 3] = [
+    ("cluster.accept_journal_loss", JOURNAL_IS_NEVER_GIVEN_UP),
+    ("cluster.journal_wait_ms", JOURNAL_IS_NEVER_GIVEN_UP),
+    ("groups.alert_without_members", "a group that may lag says so in its config `alert.max.lag.ms`"),
+];
 /// The page of the manual that maps Kafka's settings to Lockgate's.
 const KAFKA_SETTINGS_PAGE: &str = "https://github.com/lockgate/lockgate/blob/main/docs/server-properties.md";
 
@@ -287,8 +292,9 @@ fn kafka_name_hint(key: &str, value: &Value) -> Option<String> {
 
 /// A hint with the schema's key that is most similar to an unknown one, to append to the problem's sentence.
 pub(super) fn suggest_key(section_key: &str, key: &str, schema: &Table) -> String {
-    if REMOVED_SETTINGS.contains(&join(section_key, key).as_str()) {
-        return " any more, because only `lockgate broker forget` gives a journal up; remove it".to_owned();
+    let full_key = join(section_key, key);
+    if let Some((_, reason)) = REMOVED_SETTINGS.iter().find(|(removed_key, _)| *removed_key == full_key) {
+        return format!(" any more, because {reason}; remove it");
     }
     match schema.keys().min_by_key(|valid_key| strsim::osa_distance(valid_key, key)) {
         Some(nearest_key) => format!("; did you mean `{}`?", join(section_key, nearest_key)),

@@ -323,6 +323,10 @@ fn auto_is_allowed_for_clusters_in_clouds() {
             "`cluster.journal_wait_ms` is not a setting any more, because only `lockgate broker forget` gives a journal up; remove it",
         ),
         (
+            "url = 's3://b/p'\n[groups]\nalert_without_members = false",
+            "`groups.alert_without_members` is not a setting any more, because a group that may lag says so in its config `alert.max.lag.ms`; remove it",
+        ),
+        (
             "url = 's3://b/p'\nsuspect_after_ms = 3",
             "`cluster.suspect_after_ms` must be from 1500 to 6000; a broker that is silent for 6 s counts as failed in any case",
         ),

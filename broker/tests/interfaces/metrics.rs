@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lockgate_monitoring::metrics::{
-    AutoChoice, Exemption, Metrics, ObservedCluster, ObservedGroup, ObservedRequests, ObservedShard, ObservedState,
+    AutoChoice, Metrics, ObservedCluster, ObservedGroup, ObservedRequests, ObservedShard, ObservedState,
     ObservedThrottle, PartitionLag, RequestOutcome, Stall,
 };
 
@@ -68,7 +68,7 @@ fn observed() -> ObservedState {
             rebalances: 1,
             has_only_sums: false,
             max_lag_seconds: Some(1),
-            exemption: Some(Exemption::All),
+            is_exempt: true,
             lags: vec![
                 PartitionLag {
                     topic: "orders".into(),

@@ -241,11 +241,20 @@ groups:
         for: 3m
         labels: {severity: warning, reason: max_lag}
         annotations: {summary: "The group {{ $labels.group }} is behind on {{ $labels.topic }} by {{ $value | humanizeDuration }}, above its alert.max.lag.ms"}
-      # For groups without members, and for all groups on brokers before 0.5.0.
+      - alert: LockgateGroupLags
+        expr: >-
+          last_over_time(group:lockgate_group_lag_seconds:max[2m]) > 300 and deriv(group:lockgate_group_lag_seconds:max[10m]) > 0.02
+          unless on (cluster, group, topic) last_over_time(lockgate_group_reading[2m])
+          unless on (cluster, group, topic) partition:lockgate_group_stalled:timestamp
+          unless on (cluster, group) (last_over_time(lockgate_group_max_lag_seconds[2m]) or last_over_time(lockgate_group_exempt[2m]))
+        for: 15m
+        labels: {severity: warning, reason: no_members}
+        annotations: {summary: "The group {{ $labels.group }} has no member that reads {{ $labels.topic }}, and is behind by {{ $value | humanizeDuration }}"}
+      # For records without a timestamp.
       - alert: LockgateGroupLags
         expr: >-
           last_over_time(group:lockgate_group_lag:sum[2m]) > 1000 and deriv(group:lockgate_group_lag:sum[15m]) > 0
-          unless on (cluster, group, topic) lockgate_group_reading
+          unless on (cluster, group, topic) (lockgate_group_reading or last_over_time(group:lockgate_group_lag_seconds:max[2m]))
           unless on (cluster, group) (lockgate_group_max_lag_seconds or lockgate_group_exempt)
         for: 15m
         labels: {severity: warning}

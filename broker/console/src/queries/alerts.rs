@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::extensions::{LimitUsage, NoticedDamage};
-use lockgate_monitoring::metrics::{Exemption, ObservedGroup, ObservedShare, ObservedState};
+use lockgate_monitoring::metrics::{ObservedGroup, ObservedShare, ObservedState};
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, SAMPLE_MS, Sample};
@@ -19,6 +19,8 @@ const STALLED_SECONDS: u64 = 780;
 const FAR_BEHIND_SECONDS: u64 = 300;
 const RECORD_STUCK_AFTER: Duration = Duration::from_secs(600);
 const RECORDS_DISCARDED_FOR: Duration = Duration::from_secs(900);
+/// The rules report a group without members when it has been 5 minutes behind for 15 minutes.
+const UNATTENDED_SECONDS: u64 = 20 * 60;
 /// A growing lag raises an alert only if it was above this many records at the start of the compared time.
 const MIN_GROWING_LAG: i64 = 1_000;
 /// How many samples show whether a lag grows. The lag is sampled once a minute, so they span 15 minutes.
@@ -126,7 +128,7 @@ pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl 
 
     // These are the groups that have metrics of their own. The broker's settings can exempt a group from alerts.
     for group in &state.single_groups {
-        if !is_visible(&group.group) || group.exemption == Some(Exemption::All) {
+        if !is_visible(&group.group) || group.is_exempt {
             continue;
         }
         if lags(group, history) {
@@ -155,8 +157,9 @@ fn lags(group: &ObservedGroup, history: &History) -> bool {
     if group.members > 0 {
         return is_growing && seconds_behind > FAR_BEHIND_SECONDS;
     }
-    let is_exempt = matches!(group.exemption, Some(Exemption::WithoutMembers | Exemption::All));
-    is_growing && !is_exempt
+    // Consumers that assign their own partitions are no members.
+    let is_catching_up = group.lags.iter().any(|lag| lag.is_catching_up);
+    is_growing || (seconds_behind > UNATTENDED_SECONDS && !is_catching_up)
 }
 
 /// Whether a member has a partition with unread records, and has committed no progress for too long.

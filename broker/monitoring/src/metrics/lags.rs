@@ -20,16 +20,8 @@ pub struct ObservedGroup {
     pub has_only_sums: bool,
     /// The group's config `alert.max.lag.ms`, in seconds.
     pub max_lag_seconds: Option<u64>,
-    pub exemption: Option<Exemption>,
-}
-
-/// The alerts that a group does not raise, by the broker's settings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exemption {
-    /// The alert for a lag that grows while no member reads the topic.
-    WithoutMembers,
-    /// All alerts on lag, commits and lost records.
-    All,
+    /// Whether the group raises no alerts on lag, commits and lost records.
+    pub is_exempt: bool,
 }
 
 /// How far a group is behind in one partition.
@@ -100,12 +92,8 @@ pub(super) fn write(scrape: &mut Scrape, groups: &[ObservedGroup]) {
     scrape.by_label("lockgate_group_max_lag_seconds", "The group's config alert.max.lag.ms", "group", limits);
 
     scrape.family("lockgate_group_exempt", "1 for the alerts that a group does not raise");
-    for ObservedGroup { group, exemption, .. } in groups {
-        match exemption {
-            Some(Exemption::WithoutMembers) => scrape.sample(&[("group", group), ("alerts", &"without_members")], 1),
-            Some(Exemption::All) => scrape.sample(&[("group", group), ("alerts", &"all")], 1),
-            None => {}
-        }
+    for ObservedGroup { group, .. } in groups.iter().filter(|group| group.is_exempt) {
+        scrape.sample(&[("group", group), ("alerts", &"all")], 1);
     }
 }
 

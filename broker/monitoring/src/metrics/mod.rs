@@ -39,7 +39,7 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 
 pub use cluster::{ObservedCluster, ObservedRestorePoints, ObservedShard};
 pub use format::MetricsFormat;
-pub use lags::{Exemption, ObservedGroup, PartitionLag, Stall};
+pub use lags::{ObservedGroup, PartitionLag, Stall};
 pub use log_limiter::LogLimiter;
 pub use logs::ObservedLogs;
 pub use mirrors::{ObservedMirror, ObservedMirrorTopic};

@@ -10,6 +10,7 @@
 //!
 //! A partition's *readable* offsets are those from its log start offset to its high watermark.
 
+mod membership;
 mod progress;
 
 use std::collections::HashMap;
@@ -23,9 +24,10 @@ use lockgate_common::extensions::{BacklogQuery, ReadPosition, matches_pattern};
 use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
 use lockgate_coordinator::group::{CommittedOffset, GroupSeries, PartitionOwner};
 use lockgate_log::store::{Offset, PartitionId};
-use lockgate_monitoring::metrics::{Exemption, ObservedGroup, PartitionLag, Stall};
+use lockgate_monitoring::metrics::{ObservedGroup, PartitionLag, Stall};
 use tokio::time::sleep;
 
+use self::membership::Membership;
 use self::progress::{Progress, Retention};
 use super::observer::ServerObserver;
 
@@ -42,6 +44,7 @@ pub(super) struct LagRound {
     groups: HashMap<Arc<str>, HashMap<PartitionId, Progress>>,
     /// Lost records by group and topic.
     lost: HashMap<(Arc<str>, Arc<str>), i64>,
+    memberships: HashMap<Arc<str>, Membership>,
 }
 
 impl LagRound {
@@ -206,7 +209,9 @@ impl ServerObserver {
     /// Adds one group's progress and lost records to the round.
     fn advance_group<'a>(&self, series: &'a GroupSeries, round: &mut NewRound<'a>) {
         let group = &series.group;
-        let has_alerts = self.exemption(series, round.image) != Some(Exemption::All);
+        let has_alerts = !self.is_exempt(series, round.image, round.last);
+        let membership = round.last.memberships.get(group).copied().unwrap_or_default();
+        round.result.memberships.insert(group.clone(), membership.after_round(series.members));
 
         let mut partitions = HashMap::with_capacity(series.offsets.len() + series.uncommitted.len());
         // `series.uncommitted` has the assigned partitions without a commit, each with the offset -1.
@@ -278,22 +283,16 @@ impl ServerObserver {
         }
     }
 
-    /// Says from which alerts a group is exempt; `None` if all apply. A group with a configured maximum lag is never exempt.
-    fn exemption(&self, series: &GroupSeries, image: &CatalogImage) -> Option<Exemption> {
-        let settings = &self.services.config.groups;
+    /// Whether a group raises no alerts. A group with a configured maximum lag is never exempt.
+    fn is_exempt(&self, series: &GroupSeries, image: &CatalogImage, round: &LagRound) -> bool {
         if group_config::max_lag(&series.group, image).is_some() {
-            return None;
-        }
-        if settings.alert_exempt.iter().any(|pattern| matches_pattern(pattern, &series.group)) {
-            return Some(Exemption::All);
-        }
-        if settings.alert_without_members {
-            return None;
+            return false;
         }
 
-        // A group is short-lived if all its commits were within one hour.
-        let is_abandoned = series.members == 0 && series.is_short_lived;
-        Some(if is_abandoned { Exemption::All } else { Exemption::WithoutMembers })
+        let patterns = &self.services.config.groups.alert_exempt;
+        let membership = round.memberships.get(&series.group).copied().unwrap_or_default();
+        patterns.iter().any(|pattern| matches_pattern(pattern, &series.group))
+            || membership.is_abandoned(series.members, series.is_short_lived)
     }
 
     /// Builds a group's metrics from its current offsets and the results of the last round.
@@ -305,7 +304,7 @@ impl ServerObserver {
             lags: self.lags(&series),
             has_only_sums: series.has_only_sums,
             max_lag_seconds: group_config::max_lag(&series.group, image).map(|lag| lag.as_secs()),
-            exemption: self.exemption(&series, image),
+            is_exempt: self.is_exempt(&series, image, &self.lag_round.load()),
             group: series.group,
         }
     }
@@ -339,7 +338,10 @@ impl ServerObserver {
     ) -> Option<PartitionLag> {
         let readable = self.readable(committed)?;
         let progress = round.progress(&series.group, partition_id(committed));
-        let lag = committed.lag(&readable);
+        let lag = match progress {
+            Some(progress) => progress.unread_records(readable, committed),
+            None => committed.lag(&readable),
+        };
         let owner = owner(series, committed);
         // A share group lists no owners of partitions, so any of its members counts as a reader.
         let is_share_group = committed.snapshot.is_some();

@@ -45,6 +45,8 @@ fn with_group(topic_options: &str) -> Result<WatchedCluster> {
     let watched = WatchedCluster::start(|_| Options::default())?;
     watched.prompt.run(&format!("lockgate topic create orders {topic_options}"))?;
     watched.prompt.until("lockgate group reset-offsets billing --topic orders --to-earliest", "")?;
+    // Without a limit, a group that has no members and has committed for less than an hour raises no alerts.
+    watched.prompt.run(&format!("lockgate config set --group billing alert.max.lag.ms={}", 24 * HOUR_MS))?;
     watched.until_true("lockgate_group_lost_records_total == 0")?;
     Ok(watched)
 }

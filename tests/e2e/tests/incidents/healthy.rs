@@ -28,7 +28,6 @@ fn options() -> Options {
     Options {
         top: vec!["topic_deletion_grace_ms = 86400000".to_owned(), "log.bucket = true".to_owned()],
         cluster: ["acknowledge = 'journal'", "backup_interval_ms = 3600000"].map(str::to_owned).into(),
-        groups: vec!["alert_without_members = false".to_owned()],
         real_timing: true,
         ..Options::default()
     }

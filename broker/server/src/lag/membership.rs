@@ -1,0 +1,44 @@
+//! Tells a service that has crashed from a group that somebody has used for one look at a topic.
+//!
+//! A group is a service once it has had members for an hour. Its commits show that even after a failover, but only if it
+//! has committed after its first hour. A consumer of a quiet topic may not, so the coordinator also counts the time.
+
+use std::time::Duration;
+
+use super::ROUND_INTERVAL;
+
+const SERVICE_AFTER: Duration = Duration::from_secs(3_600);
+
+/// For how long this broker has seen a group with members.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Membership(Duration);
+
+impl Membership {
+    pub(super) fn after_round(self, members: usize) -> Self {
+        if members > 0 { Self(self.0 + ROUND_INTERVAL) } else { self }
+    }
+
+    /// Whether the group was used only briefly, and has been left. `is_short_lived` says that all its commits were in one hour.
+    pub(super) fn is_abandoned(self, members: usize, is_short_lived: bool) -> bool {
+        members == 0 && is_short_lived && self.0 < SERVICE_AFTER
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn group_that_has_had_members_for_an_hour_is_not_abandoned() {
+        let mut membership = Membership::default();
+        assert!(!membership.is_abandoned(0, false), "its commits span an hour");
+        assert!(!membership.is_abandoned(1, true), "it has a member");
+
+        for _ in 0..SERVICE_AFTER.as_secs() / ROUND_INTERVAL.as_secs() {
+            membership = membership.after_round(0);
+            assert!(membership.is_abandoned(0, true));
+            membership = membership.after_round(2);
+        }
+        assert!(!membership.after_round(0).is_abandoned(0, true));
+    }
+}
