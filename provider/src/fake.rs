@@ -182,6 +182,7 @@ impl ClusterAdmin for FakeCluster {
             differing_settings: Vec::new(),
             held_features: Vec::new(),
             journal_losses: Vec::new(),
+            retention_resumes_ms: None,
             remembered_defaults: Vec::new(),
         })
     }

@@ -260,7 +260,7 @@ impl Default for Config {
             mask_min_insync_replicas: None,
             super_users: vec!["User:admin".to_owned(), "User:terraform".to_owned()],
             connections_max_reauth_ms: 0,
-            topic_deletion_grace_ms: 0,
+            topic_deletion_grace_ms: 86_400_000,
             maintenance_interval_ms: 15_000,
             scrub_bytes_per_second: 4 << 20,
             cluster: ClusterSettings::default(),

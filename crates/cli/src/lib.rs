@@ -2,6 +2,7 @@
 //! crates.
 
 mod acl;
+mod append_times;
 mod apply;
 mod backup;
 mod bench;
@@ -47,6 +48,7 @@ mod schema;
 mod table;
 mod topic;
 mod transaction;
+mod unacknowledged;
 mod unreadable;
 mod user;
 mod whoami;

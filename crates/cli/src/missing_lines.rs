@@ -26,10 +26,12 @@ impl MissingLines {
         };
 
         let ranges = if is_refused { &mut self.refused } else { &mut self.unknown };
-        match ranges.last_mut() {
-            Some(last) if last.end == line => last.end += 1,
-            _ => ranges.push(line..line + 1),
-        }
+        push(ranges, line);
+    }
+
+    /// Adds a line whose delivery was not awaited.
+    pub(super) fn add_unknown(&mut self, line: u64) {
+        push(&mut self.unknown, line);
     }
 
     pub(super) fn sentences(&self) -> Vec<String> {
@@ -45,6 +47,13 @@ impl MissingLines {
             sentences.push(format!("Nothing after line {} was sent.", self.last_sent));
         }
         sentences
+    }
+}
+
+fn push(ranges: &mut Vec<Range<u64>>, line: u64) {
+    match ranges.last_mut() {
+        Some(last) if last.end == line => last.end += 1,
+        _ => ranges.push(line..line + 1),
     }
 }
 

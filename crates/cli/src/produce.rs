@@ -27,6 +27,7 @@ use super::progress::Progress;
 use super::record_line::{LineFormat, RecordContent};
 use super::record_schema::{EncodingArgs, RecordEncoder};
 use super::refused::explain_refusal;
+use super::unacknowledged::DeliveryWatch;
 
 /// Maximum number of unacknowledged records. krafka limits their bytes.
 pub(super) const IN_FLIGHT: usize = 100_000;
@@ -339,7 +340,9 @@ impl LineSender<'_> {
 
             let sent = SentLine { line: line_number, bytes: line.len() as u64, unseparated: content.unseparated };
             let pending_record = self.enqueue(content, sent).await?;
-            pending.send(pending_record).await.expect("the receiver waits for all records");
+            if pending.send(pending_record).await.is_err() {
+                return Err(CliError::Interrupted);
+            }
         }
         Ok(SendEnd::EndOfInput)
     }
@@ -374,10 +377,21 @@ impl LineSender<'_> {
             missing: MissingLines::default(),
         };
         let mut result = Ok(());
+        let mut watch = DeliveryWatch::new(self.admin, Duration::from_millis(self.args.producer.linger));
+        let mut give_up = pin!(wait_for_interrupted_sending());
 
         while let Some(PendingRecord { delivery, sent }) = pending.recv().await {
             produced.missing.last_sent = sent.line;
-            if let Err(error) = delivery.await {
+            let delivery_result = tokio::select! {
+                biased;
+                delivery_result = watch.wait(delivery) => delivery_result,
+                () = &mut give_up => {
+                    produced.missing.add_unknown(sent.line);
+                    abandon(&mut pending, &mut produced.missing);
+                    return Outcome { produced, result: result.and(Err(CliError::Interrupted)) };
+                }
+            };
+            if let Err(error) = delivery_result {
                 produced.missing.add(sent.line, &error);
                 if result.is_ok() {
                     self.delivery_failed.notify_one();
@@ -404,6 +418,23 @@ impl LineSender<'_> {
     /// Makes the error for a line that could not be written.
     async fn send_error(&self, sent: &SentLine, error: &KrafkaError) -> CliError {
         explain_refusal(self.admin, &self.args.topic, &format!("line {}", sent.line), sent.bytes, error).await
+    }
+}
+
+/// Ends when the records that were queued at Ctrl-C have had their time.
+async fn wait_for_interrupted_sending() {
+    if tokio::signal::ctrl_c().await.is_err() {
+        return std::future::pending().await;
+    }
+    tokio::time::sleep(CLOSE_TIMEOUT).await;
+}
+
+/// Stops awaiting the records that are still queued.
+fn abandon(pending: &mut mpsc::Receiver<PendingRecord>, missing: &mut MissingLines) {
+    pending.close();
+    while let Ok(PendingRecord { sent, .. }) = pending.try_recv() {
+        missing.add_unknown(sent.line);
+        missing.last_sent = sent.line;
     }
 }
 

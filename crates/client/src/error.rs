@@ -221,6 +221,9 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::NotLeaderOrFollower | ErrorCode::LeaderNotAvailable => {
             "The partition has no leader at the moment, as during a failover; try again, or see lockgate cluster status."
         }
+        ErrorCode::KafkaStorageError => {
+            "The broker's disk is full, or the partition's data is missing or damaged; see lockgate cluster status."
+        }
         ErrorCode::NotCoordinator => "The coordinator is moving to another broker, as during a failover; try again.",
         ErrorCode::NotController => {
             "This cluster answers the request at another of its brokers; add that broker's address to the bootstrap servers."

@@ -10,7 +10,7 @@ use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{
-    BACKLOG_TAG, BACKUP_TAG, CLIENTS_TAG, CREDENTIALS_TAG, Command, DAMAGE_TAG, DEAD_LETTER_CHECK_TAG,
+    ACCEPT_GAPS_TAG, BACKLOG_TAG, BACKUP_TAG, CLIENTS_TAG, CREDENTIALS_TAG, Command, DAMAGE_TAG, DEAD_LETTER_CHECK_TAG,
     DELETED_TOPICS_TAG, DISMISS_LOSS_TAG, DismissLossRequest, FINALIZE_TAG, FREE_TAG, FinalizeRequest, Guard,
     IDENTITY_TAG, IdentityQuery, JournalLoss, LOGS_TAG, MIRROR_TAG, NAMESPACE_TAG, USAGE_TAG, UsageQuery,
     WAITING_LETTERS_TAG,
@@ -50,6 +50,7 @@ pub(crate) async fn respond(
         FREE_TAG => run(access, field, |request| services.free(access, leases, request)).await,
         FINALIZE_TAG => run(access, field, |_: FinalizeRequest| finalize(services, access)).await,
         DISMISS_LOSS_TAG => run(access, field, |_: DismissLossRequest| dismiss_loss(services, access)).await,
+        ACCEPT_GAPS_TAG => run(access, field, |request| services.accept_gaps(access, request)).await,
         _ => return None,
     })
 }

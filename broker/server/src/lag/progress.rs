@@ -22,7 +22,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use lockgate_common::extensions::Backlog;
+use lockgate_common::extensions::{Backlog, lag_without_gaps};
 use lockgate_coordinator::group::CommittedOffset;
 use lockgate_log::LogConfig;
 use lockgate_log::store::Offset;
@@ -86,6 +86,8 @@ struct Delay {
     seconds: Option<u64>,
     /// The used retention of the group's next record.
     retention_used: f64,
+    /// The offsets ahead of the group that the partition has skipped, as the leader last reported them.
+    gaps: Vec<Range<Offset>>,
 }
 
 /// The used retention at one offset of the group. Two measurements in a row show whether the group is catching up.
@@ -173,6 +175,13 @@ impl Progress {
         }
     }
 
+    /// The number of records among these offsets that the group has not read.
+    pub(super) fn unread_records(&self, offsets: Range<Offset>, committed: &CommittedOffset) -> i64 {
+        let lag = committed.lag(&offsets);
+        let Some(delay) = &self.delay else { return lag };
+        lag_without_gaps(lag, &(offsets.start.max(committed.offset)..offsets.end), &delay.gaps)
+    }
+
     pub(super) fn retention_used(&self) -> f64 {
         self.delay.as_ref().map_or(0.0, |delay| delay.retention_used)
     }
@@ -223,7 +232,7 @@ impl Progress {
         // Offsets below the last round's log start offset were counted in earlier rounds.
         let first_uncounted = self.readable.start.max(self.next_record(committed.offset));
         let deleted_offsets = first_uncounted.min(log_start)..log_start;
-        unread_in(deleted_offsets, committed)
+        self.unread_records(deleted_offsets, committed)
     }
 
     /// Stores the group's offset and the partition's bounds of a new round. Returns whether the backlog has to be updated.
@@ -273,7 +282,8 @@ impl Progress {
     /// Stores the leader's answer for the offset of the last [`Self::advance`]. `backlog` is `None` if the answer is missing.
     pub(super) fn measure(&mut self, backlog: Option<Backlog>, retention: Retention) {
         let Some(delay) = &mut self.delay else { return };
-        let Some(Backlog { log_start, seconds, retention_used: used_by_record, next_offset }) = backlog else {
+        let Some(Backlog { log_start, seconds, retention_used: used_by_record, next_offset, gaps, .. }) = backlog
+        else {
             delay.seconds = None;
             delay.reported_lag = None;
             return;
@@ -293,6 +303,10 @@ impl Progress {
         let has_uncounted_loss = log_start > first_uncounted;
         let next_offset = if has_uncounted_loss { None } else { next_offset };
         delay.record_measurement(used_by_record, next_offset);
+        // For the same reason, gaps that were just deleted stay known until the next round.
+        if !has_uncounted_loss {
+            delay.gaps = gaps;
+        }
     }
 }
 
@@ -307,6 +321,7 @@ impl Delay {
             reported_lag: None,
             seconds: None,
             retention_used: 0.0,
+            gaps: Vec::new(),
         }
     }
 
@@ -421,7 +436,13 @@ mod tests {
     }
 
     fn backlog(next_offset: Offset, retention_used: f64) -> Option<Backlog> {
-        Some(Backlog { log_start: 0, seconds: Some(1), retention_used, next_offset: Some(next_offset) })
+        Some(Backlog {
+            log_start: 0,
+            seconds: Some(1),
+            retention_used,
+            next_offset: Some(next_offset),
+            ..Backlog::default()
+        })
     }
 
     /// A group at the offset 10 of 100, about which the leader has told this.
@@ -479,6 +500,15 @@ mod tests {
 
         let just_deleted = backlog(100, 0.0).map(|backlog| Backlog { log_start: 100, ..backlog });
         assert_eq!(behind(just_deleted).newly_lost(&at(10), 100), 90);
+    }
+
+    #[test]
+    fn skipped_offsets_are_neither_lag_nor_lost() {
+        let gaps = vec![40..50, 60..80];
+        let progress = behind(backlog(10, 0.0).map(|backlog| Backlog { gaps, ..backlog }));
+        assert_eq!(progress.unread_records(0..100, &at(10)), 60);
+        assert_eq!(progress.unread_records(0..100, &at(80)), 20);
+        assert_eq!(progress.newly_lost(&at(10), 55), 35);
     }
 
     #[tokio::test(start_paused = true)]

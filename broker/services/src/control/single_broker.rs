@@ -61,6 +61,7 @@ impl ClusterControl for SingleBrokerControl {
             differing_settings: Vec::new(),
             held_features: Vec::new(),
             journal_losses: Vec::new(),
+            retention_resumes_ms: None,
             remembered_defaults: remembered_defaults::in_force(&image, std::slice::from_ref(&self.topic_defaults)),
         };
         ready(encode_status(&status)).boxed()

@@ -5,13 +5,14 @@
 //! its timestamp.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, stream};
 use lockgate_auth::Access;
 use lockgate_cluster_state::Address;
-use lockgate_common::extensions::{Backlog, BacklogQuery, ReadPosition};
+use lockgate_common::extensions::{Backlog, BacklogQuery, ReadPosition, SKIPPED_OFFSETS};
 use lockgate_log::Partition;
 use lockgate_log::store::{Offset, PartitionId};
 use parking_lot::Mutex;
@@ -102,6 +103,22 @@ impl Arrivals {
     }
 }
 
+/// The offsets that a partition has skipped after a position. `before_next_record` reaches from there to the next record.
+fn gaps(partition: &Partition, before_next_record: Range<Offset>) -> Vec<Range<Offset>> {
+    let is_wide = |offsets: &Range<Offset>| offsets.end - offsets.start >= SKIPPED_OFFSETS;
+    let high_watermark = partition.bounds().high_watermark;
+    if !is_wide(&(before_next_record.start..high_watermark)) {
+        return Vec::new();
+    }
+
+    let mut gaps = partition.empty_segments();
+    gaps.retain(|gap| gap.start >= before_next_record.end);
+    // This also finds a gap whose segment compaction has merged with others.
+    gaps.insert(0, before_next_record);
+    gaps.retain(is_wide);
+    gaps
+}
+
 impl Services {
     /// Samples the high watermarks. It has to be called at regular intervals.
     pub fn note_arrivals(&self) {
@@ -184,7 +201,9 @@ impl Services {
         let image = self.cluster.catalog.image();
         let partition = self.cluster.partition(image.topic(&position.topic)?, position.partition).ok()?;
         let log_start = partition.bounds().log_start;
-        let (offset, timestamp) = match self.next_record(&partition, position.offset.max(log_start)).await? {
+        let lost = Some(self.lost_records(partition.id(), position.offset, log_start));
+        let from = position.offset.max(log_start);
+        let (offset, timestamp) = match self.next_record(&partition, from).await? {
             NextRecord::Found { offset, timestamp } => (offset, timestamp),
             NextRecord::NoneBelow(high_watermark) => {
                 // The consumer has caught up.
@@ -193,6 +212,8 @@ impl Services {
                     seconds: Some(0),
                     retention_used: 0.0,
                     next_offset: Some(high_watermark),
+                    lost,
+                    gaps: gaps(&partition, from..high_watermark),
                 });
             }
         };
@@ -207,7 +228,21 @@ impl Services {
             // The fraction of `retention.ms` or `retention.bytes` that is used up. From 1 on, the record may be deleted.
             retention_used: partition.retention_used(offset, age_ms.unwrap_or(0)),
             next_offset: Some(offset),
+            lost,
+            gaps: gaps(&partition, from..offset),
         })
+    }
+
+    /// Counts the deleted offsets from a position on, without the markers, aborted records and gaps at the position.
+    fn lost_records(&self, id: PartitionId, position: Offset, log_start: Offset) -> i64 {
+        // The coordinator asks about each group that is behind, so the cache usually knows what was there.
+        let first_record = match self.admin.health.timestamps.lock().get(&(id, position)) {
+            Some(NextRecord::Found { offset, .. } | NextRecord::NoneBelow(offset)) => *offset,
+            // A consumer that has read all of a transaction stays at its marker.
+            None if position == log_start - 1 => log_start,
+            None => position,
+        };
+        log_start.saturating_sub(first_record).max(0)
     }
 
     /// Finds the next record in the cache, or else in the log. Returns `None` if the read fails.

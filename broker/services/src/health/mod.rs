@@ -1,6 +1,7 @@
 //! Tells operators what is wrong: the problems of each broker, and how far consumers are behind.
 
 mod backlog;
+mod storage;
 
 use std::time::Duration;
 
@@ -88,9 +89,17 @@ impl Services {
                 })
             }
             // The entry is this broker's own. A single broker has no address.
-            _ => self.admin.health.problems.lock().clone(),
+            _ => self.own_problems(),
         };
         broker["problems"] = json!(problems);
+    }
+
+    /// The stored list is some seconds old. The storage is checked again, because it decides a command's exit status.
+    fn own_problems(&self) -> Vec<BrokerProblem> {
+        let mut problems = self.admin.health.problems.lock().clone();
+        problems.retain(|problem| !problem.is_storage_failure());
+        problems.extend(self.storage_problems());
+        problems
     }
 
     /// Returns `None` if the broker does not answer, and an empty list if its release does not know the query.

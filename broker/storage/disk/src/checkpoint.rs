@@ -14,16 +14,18 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use lockgate_log::descriptors::are_exhausted;
 use lockgate_log::store::{Offset, StateEntry, StoreError};
 
 use super::fs::FileSystem;
 use super::index::EncodedIndex;
+use super::missing::{gaps_after, read_cleaned, write_cleaned};
 use super::partition::{IndexedPart, LocalPartition, write_error};
 use super::preallocation::cut_zeros;
 use super::segment::{INDEX_EXTENSION, LOG_EXTENSION, TIME_INDEX_EXTENSION, file_path};
-use super::state::{LogPosition, PartitionState, read_checksummed, replace_file, write_checksummed};
+use super::state::{CleanedOffsets, LogPosition, PartitionState, read_checksummed, replace_file, write_checksummed};
 use super::{rejected, unknown};
 
 pub(super) const STATE_FILE: &str = "state";
@@ -156,6 +158,13 @@ impl LocalPartition {
         }
 
         if !indexed_segments.is_empty() {
+            // With its first closed segment, a partition gets the list that tells compaction from missing segments.
+            let fs = &*self.shared.fs;
+            if indexed_segments.len() == closed_segments.len() && read_cleaned(fs, self.folder())?.is_none() {
+                let gaps = gaps_after(fs, closed_segments.iter().map(Arc::as_ref))?;
+                write_cleaned(fs, self.folder(), &CleanedOffsets(gaps))?;
+            }
+
             self.sync_folder()?;
             // The files are durable now, so the segments can drop their indexes from memory.
             for segment in &indexed_segments {

@@ -11,17 +11,19 @@
 //! *replay* it is to write them to those files.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use lockgate_log::descriptors::retry_while_exhausted;
-use lockgate_log::store::{LoadedLog, OpenPartition, PartitionId, PartitionOptions, StoreError};
+use lockgate_log::store::{LoadedLog, Offset, OpenPartition, PartitionId, PartitionOptions, StoreError};
 
 use super::checkpoint::{STATE_FILE, read_state};
 use super::fs::{FileSystem, Volume};
+use super::missing;
 use super::partition::{LocalPartition, write_error};
-use super::recovery::{FileTrust, first_append_ms, recover};
+use super::recovery::{FileTrust, Recovery, first_append_ms, recover};
 use super::segment::{LOG_EXTENSION, base_of, file_path};
 use super::state::{PartitionState, overwrite_checksummed, read_checksummed, write_checksummed};
 use super::wal::{ReplayScope, release_segments, replay};
@@ -314,9 +316,17 @@ pub(super) fn open_partition(
         shared.wal.finish_write();
         replay(&*shared.fs, &shared.data, ReplayScope::Partition(id))?;
     }
-    let (recovered_log, state) = recover(&*shared.fs, &folder, trust)?;
+    let Recovery { log: recovered_log, state, missing } =
+        recover(&*shared.fs, &folder, trust, options.may_be_compacted)?;
     // The recovered files are durable, so the write-ahead log no longer has to keep this partition's entries.
     shared.wal.forget(id);
+
+    entry.opened.lock().missing.clone_from(&missing);
+    if !missing.is_empty() {
+        let offsets = missing::list(&missing);
+        let text = format!("{}: the segments with the offsets {offsets} are missing; restore them", folder.display());
+        return Err(StoreError::Corrupt(text.into()));
+    }
 
     let loaded_log = LoadedLog {
         log_start: recovered_log.log_start,
@@ -330,6 +340,24 @@ pub(super) fn open_partition(
     let handle = LocalPartition::new(id, shared, entry.clone(), folder, options, recovered_log, first_append);
     entry.opened.lock().handle = Some(handle.clone());
     Ok((handle, loaded_log))
+}
+
+/// Fills the offsets whose missing segments have made the partition's last opening fail, and returns them.
+pub(super) fn fill_missing_offsets(
+    shared: &StoreContext,
+    entry: &PartitionEntry,
+    folder: &Path,
+) -> Result<Vec<Range<Offset>>, StoreError> {
+    let _structure = entry.structure.lock();
+    if entry.opened.lock().missing.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    // Files may have been restored since, and must not be replaced. Only a partition without a list of cleaned offsets
+    // would depend on whether it is compacted, and the opening has stored that list.
+    let Recovery { missing, .. } = recover(&*shared.fs, folder, FileTrust::Unsynced, false)?;
+    missing::fill(&*shared.fs, folder, &missing, shared.clock.now_ms())?;
+    Ok(missing)
 }
 
 /// What a new opening has to know about the one before it.

@@ -256,6 +256,14 @@ impl IndexFiles {
     }
 }
 
+/// The last entry of an `.index` file, unchecked; `None` if the file is empty.
+pub(super) fn last_offset_entry(offsets: &dyn DataFile) -> io::Result<Option<OffsetEntry>> {
+    let Some(last_position) = offsets.size()?.checked_sub(OFFSET_ENTRY_LEN as u64) else { return Ok(None) };
+    let mut bytes = [0; OFFSET_ENTRY_LEN];
+    read_entry(offsets, last_position as usize, &mut bytes, ReadMode::Blocking)?;
+    Ok(Some(offset_entry(&bytes)))
+}
+
 /// The largest timestamp in a `.timeindex` file; -1 if it is empty.
 pub(super) fn newest_timestamp(times: &dyn DataFile) -> io::Result<i64> {
     let len = times.size()?;

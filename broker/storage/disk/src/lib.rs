@@ -11,6 +11,7 @@
 //!     <base offset>.index      sparse offset index of a closed segment; can be rebuilt
 //!     <base offset>.timeindex  sparse time index of a closed segment; can be rebuilt
 //!     <base offset>.<end>.cut  the bytes that recovery cut from the end
+//!     cleaned                  offsets that compaction has emptied at the ends of segments
 //!     state                    log start, checkpoint (where recovery starts), and the caller's state
 //! <data>/strays/               partitions that were "set aside": the cluster's metadata does not know them
 //! <data>/scrub                 progress of the check of closed segments; can be deleted
@@ -37,6 +38,9 @@ mod index;
 pub mod journal;
 #[cfg(test)]
 mod log_tests;
+mod missing;
+#[cfg(test)]
+mod missing_tests;
 mod partition;
 mod preallocation;
 mod reading;
@@ -66,6 +70,7 @@ mod tests;
 use std::collections::HashMap;
 use std::io;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -78,8 +83,8 @@ use lockgate_common::tasks::run_essential;
 use lockgate_log::append_lock::AppendLock;
 use lockgate_log::descriptors::DescriptorPurpose;
 use lockgate_log::store::{
-    OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace, Store, StoreError,
-    rejected, unknown,
+    MissingOffsets, Offset, OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace,
+    Store, StoreError, rejected, unknown,
 };
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -88,8 +93,8 @@ use self::ballast::Ballast;
 use self::flush::Flusher;
 use self::flush_workers::FLUSH_WORKERS;
 use self::folders::{
-    PreparedFolder, StoredEpoch, create_partition_folder, is_unused, move_folder, open_partition, prepare_data_folder,
-    remove_folder,
+    PreparedFolder, StoredEpoch, create_partition_folder, fill_missing_offsets, is_unused, move_folder, open_partition,
+    prepare_data_folder, remove_folder,
 };
 use self::fs::{FileSystem, Volume};
 use self::partition::LocalPartition;
@@ -169,6 +174,8 @@ struct LastOpening {
     handle: Option<Arc<LocalPartition>>,
     /// The leader epoch of the last opening by this process. Epochs start at 1, so 0 means that there was no opening.
     leader_epoch: i32,
+    /// The offsets whose missing segments have made the opening fail.
+    missing: Vec<Range<Offset>>,
 }
 
 impl LastOpening {
@@ -545,6 +552,24 @@ impl Store for LocalStore {
             Some(scrubber) => scrubber.status(&self.table),
             None => ScrubStatus::default(),
         }
+    }
+
+    fn missing_offsets(&self) -> Vec<MissingOffsets> {
+        let entries = Vec::from_iter(self.table.lock().iter().map(|(id, entry)| (*id, entry.clone())));
+        let mut all_missing = Vec::new();
+        for (id, entry) in entries {
+            let missing = entry.opened.lock().missing.clone();
+            all_missing.extend(missing.into_iter().map(|offsets| MissingOffsets { id, offsets }));
+        }
+        all_missing.sort_unstable_by_key(|missing| (missing.id, missing.offsets.start));
+        all_missing
+    }
+
+    fn fill_missing_offsets(&self, id: PartitionId) -> BoxFuture<'_, Result<Vec<Range<Offset>>, StoreError>> {
+        let shared = self.shared.clone();
+        let entry = self.entry(id);
+        let folder = self.folder(id);
+        run_blocking(move || fill_missing_offsets(&shared, &entry, &folder)).boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, Result<(), StoreError>> {

@@ -19,7 +19,7 @@ use parking_lot::RwLockReadGuard;
 use super::fs::{DataFile, ReadMode};
 use super::index::OffsetEntry;
 use super::partition::{LocalPartition, LogView};
-use super::segment::{LocalSegment, SearchResult, SearchSpan, damage_error, locate};
+use super::segment::{LocalSegment, OpenSegment, SearchResult, SearchSpan, damage_error, locate};
 use super::{rejected, unknown};
 
 pub(super) fn read_error(error: io::Error) -> StoreError {
@@ -132,6 +132,18 @@ impl LocalPartition {
         self.search_closed(&segment, read, from, mode)
     }
 
+    /// Opens a closed segment. If another program has deleted it, the handle fails, so that the next opening reports it.
+    fn open_segment(&self, segment: &LocalSegment, mode: ReadMode) -> io::Result<Arc<OpenSegment>> {
+        let result = segment.open(&*self.shared.fs, &self.shared.segment_cache, mode);
+
+        // A trim moves the log start before it deletes files.
+        let is_not_found = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        if is_not_found && segment.end > self.view.read().log_start {
+            self.fail(&format!("segment {} is missing", segment.base));
+        }
+        result
+    }
+
     fn search_closed(
         &self,
         segment: &LocalSegment,
@@ -139,7 +151,7 @@ impl LocalPartition {
         from: Offset,
         mode: ReadMode,
     ) -> io::Result<SegmentSearch> {
-        let open_segment = segment.open(&*self.shared.fs, &self.shared.segment_cache, mode)?;
+        let open_segment = self.open_segment(segment, mode)?;
         let LocalSegment { base, len, end, .. } = *segment;
         // This `floor` returns the entry's byte position.
         let start = open_segment.floor(|entry| base + i64::from(entry.relative) <= from, mode)?;
@@ -168,7 +180,7 @@ impl LocalPartition {
         let offset = match segment {
             None => offset_in_active,
             Some(segment) => {
-                let open_segment = segment.open(&*self.shared.fs, &self.shared.segment_cache, ReadMode::Blocking)?;
+                let open_segment = self.open_segment(segment, ReadMode::Blocking)?;
                 Some(open_segment.time_floor(timestamp)?)
             }
         };

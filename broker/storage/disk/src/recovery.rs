@@ -24,15 +24,17 @@ use std::sync::Arc;
 
 use bytes::Buf;
 use lockgate_log::store::{Offset, StoreError};
+use lockgate_log::was_compacted;
 
 use super::batch::{BatchScanner, HeaderScanner};
 use super::checkpoint::{ACTIVE_INDEX_FILE, read_state, remove_segment};
 use super::fs::{DataFile, FileSystem, ReadMode, read_exact_at};
 use super::index::SegmentIndex;
+use super::missing::{gaps_after, read_cleaned, unexplained, write_cleaned};
 use super::partition::{ActiveSegment, CheckpointStatus, IndexedPart, RecoveredLog};
 use super::replace::{SWAP_FILE, finish_swap, remove_cleaned};
 use super::segment::{LOG_EXTENSION, LocalSegment, base_of, damage_error, extend_index, file_path};
-use super::state::{LogPosition, PartitionState, SegmentSwap, read_checksummed};
+use super::state::{CleanedOffsets, LogPosition, PartitionState, SegmentSwap, read_checksummed};
 use super::unknown;
 
 /// After an unclean stop, only this much of the log before the checkpoint is checked (bytes). Damage by a crash is near
@@ -106,23 +108,34 @@ struct PartialIndex {
     indexed_bytes: u64,
 }
 
-/// Recovers the partition in `folder`.
+/// The result of [`recover`].
+pub(super) struct Recovery {
+    pub(super) log: RecoveredLog,
+    pub(super) state: PartitionState,
+    /// The offsets whose segments are missing. If there are any, the log must not be used.
+    pub(super) missing: Vec<Range<Offset>>,
+}
+
+/// Recovers the partition in `folder`. `is_compacted` says whether its topic is compacted now.
 pub(super) fn recover(
     fs: &dyn FileSystem,
     folder: &Path,
     trust: FileTrust,
-) -> Result<(RecoveredLog, PartitionState), StoreError> {
+    is_compacted: bool,
+) -> Result<Recovery, StoreError> {
     complete_swap(fs, folder)?;
     let state = read_state(fs, folder)?;
-
-    let mut recovery = PartitionRecovery { fs, folder, trust, state, changed: false };
-    let recovered_log = recovery.run().map_err(|error| match error.kind() {
+    let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
             StoreError::Corrupt(format!("{}: {error}", folder.display()).into())
         }
         _ => unknown(format_args!("opening {}: {error}", folder.display())),
-    })?;
-    Ok((recovered_log, recovery.state))
+    };
+
+    let mut recovery = PartitionRecovery { fs, folder, trust, state, changed: false };
+    let log = recovery.run().map_err(failed)?;
+    let missing = recovery.find_missing(&log, is_compacted).map_err(failed)?;
+    Ok(Recovery { log, state: recovery.state, missing })
 }
 
 /// Compaction writes new segments beside the old ones, and commits them with a `swap` file. This puts them in place if
@@ -178,6 +191,36 @@ impl PartitionRecovery<'_> {
             self.continue_at_log_start(&mut log)?;
         }
         self.finish(log, indexed)
+    }
+
+    /// Returns the offsets whose segments are [missing](super::missing).
+    fn find_missing(&self, log: &RecoveredLog, is_compacted: bool) -> io::Result<Vec<Range<Offset>>> {
+        let mut missing = Vec::new();
+        let first_base = log.closed.first().map_or(log.active.base, |segment| segment.base);
+        if log.log_start < first_base {
+            missing.push(log.log_start..first_base);
+        }
+        if log.closed.is_empty() {
+            return Ok(missing);
+        }
+
+        let gaps = gaps_after(self.fs, log.closed.iter().map(Arc::as_ref))?;
+        let cleaned = match read_cleaned(self.fs, self.folder)? {
+            Some(cleaned) => cleaned,
+            None => self.begin_cleaned_list(&gaps, is_compacted),
+        };
+        missing.extend(unexplained(&gaps, &cleaned, log.log_start));
+        Ok(missing)
+    }
+
+    /// Stores the list of cleaned offsets for a partition that an earlier release has written.
+    fn begin_cleaned_list(&self, gaps: &[Range<Offset>], is_compacted: bool) -> CleanedOffsets {
+        let may_have_cleaned_offsets = is_compacted || was_compacted(&self.state.entries);
+        let cleaned = CleanedOffsets(if may_have_cleaned_offsets { gaps.to_vec() } else { Vec::new() });
+
+        // An error is ignored, so that a partition opens on a full volume. The next opening tries again.
+        _ = write_cleaned(self.fs, self.folder, &cleaned);
+        cleaned
     }
 
     /// Adds segments to `log` for as long as each begins where the log ends. The others are *set aside* as `.cut` files.

@@ -11,17 +11,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lockgate_log::descriptors::retry_while_exhausted;
 use lockgate_log::store::{Offset, StoreError};
 
 use super::batch::{StoredBatchHeader, crc_matches};
 use super::checkpoint::remove_if_exists;
 use super::fs::{DataFile, FileSystem};
 use super::index::{EncodedIndex, SegmentIndex};
+use super::missing::{gaps_after, read_cleaned, write_cleaned};
 use super::partition::{LocalPartition, write_error};
 use super::segment::{
     INDEX_EXTENSION, LOG_EXTENSION, LocalSegment, MAX_SEGMENT_BYTES, TIME_INDEX_EXTENSION, file_path,
 };
-use super::state::{SegmentSwap, write_checksummed};
+use super::state::{CleanedOffsets, SegmentSwap, write_checksummed};
 use super::{rejected, unknown};
 
 pub(super) const SWAP_FILE: &str = "swap";
@@ -54,7 +56,7 @@ impl LocalPartition {
         };
         // Reads must not open segment files until `view`, their list of segments, matches the files again.
         let _files = self.segment_files.write();
-        if let Err(error) = self.commit_swap(&swap) {
+        if let Err(error) = commit_swap(&*self.shared.fs, self.folder(), &swap) {
             // The `swap` file may or may not be durable. So the partition refuses changes until it is reopened and recovered.
             let text = format!("replacing segments in {}: {error}", self.folder().display());
             self.fail(&text);
@@ -86,60 +88,94 @@ impl LocalPartition {
         Ok(old_segments)
     }
 
-    /// Commits a replacement by writing the `swap` file, and then carries it out.
-    fn commit_swap(&self, swap: &SegmentSwap) -> io::Result<()> {
-        let fs = &*self.shared.fs;
-        // The names of the new segments have to be durable before the `swap` file refers to them.
-        self.sync_folder()?;
-        write_checksummed(fs, &self.folder().join(SWAP_FILE), &swap.encode())?;
-        self.sync_folder()?;
-        finish_swap(fs, self.folder(), swap)
-    }
-
-    /// Writes the new segments beside the old ones, durably.
+    /// Writes the new segments beside the old ones, durably, and lists the offsets that they leave empty at their ends.
     fn write_replacement(&self, offsets: &Range<Offset>, batches: Batches) -> Result<Vec<LocalSegment>, StoreError> {
         let max_segment_bytes = self.writer.lock().options.segment_bytes.min(MAX_SEGMENT_BYTES);
-        let fs = &*self.shared.fs;
-        let io_error = |error: io::Error| write_error("writing replaced segments", self.folder(), &error);
+        let written = write_segments(&*self.shared.fs, self.folder(), offsets, batches, max_segment_bytes)?;
 
-        let mut replacements = Vec::new();
-        let mut current = ReplacementSegment::start(fs, self.folder(), offsets.start).map_err(io_error)?;
-        let mut next_offset = offsets.start;
-        for batch in batches {
-            let batch = batch?;
-            let Some(header) = valid_header(&batch, next_offset..offsets.end) else {
-                return Err(rejected(format_args!(
-                    "a batch for {offsets:?} is damaged or out of order, after {next_offset}"
-                )));
-            };
-            next_offset = header.last_offset + 1;
-
-            if !current.has_room_for(&header, max_segment_bytes) {
-                replacements.push(current);
-                current = ReplacementSegment::start(fs, self.folder(), header.base_offset).map_err(io_error)?;
-            }
-            current.append(&header, &batch).map_err(io_error)?;
-        }
-        replacements.push(current);
-        self.finish_segments(&replacements, offsets.end).map_err(io_error)
-    }
-
-    /// Makes the written segments durable, and returns them as closed segments.
-    fn finish_segments(&self, replacements: &[ReplacementSegment], range_end: Offset) -> io::Result<Vec<LocalSegment>> {
         let mut segments = Vec::new();
-        for (number, replacement) in replacements.iter().enumerate() {
-            replacement.finish(&*self.shared.fs, self.folder())?;
-
+        let mut emptied = Vec::new();
+        for (number, replacement) in written.iter().enumerate() {
             // Each segment ends at the base of the next, and the last one at the end of the replaced range.
-            let end = replacements.get(number + 1).map_or(range_end, |next| next.base);
+            let end = written.get(number + 1).map_or(offsets.end, |next| next.base);
+            if replacement.batches_end < end {
+                emptied.push(replacement.batches_end..end);
+            }
+
             let segment =
                 LocalSegment::closed(self.folder(), end, replacement.len, Arc::new(replacement.index.clone()));
-            // `finish` has written the index files, so the segment can drop its index from memory.
+            // The index files are written, so the segment can drop its index from memory.
             segment.index_is_written();
             segments.push(segment);
         }
+
+        if !emptied.is_empty() {
+            self.list_cleaned(emptied)
+                .map_err(|error| write_error("listing cleaned offsets", self.folder(), &error))?;
+        }
         Ok(segments)
     }
+
+    /// Adds offsets to the `cleaned` file. It keeps those of the present segments, because the replacement may still fail.
+    fn list_cleaned(&self, emptied: Vec<Range<Offset>>) -> io::Result<()> {
+        let fs = &*self.shared.fs;
+        let segments = self.view.read().closed.clone();
+        let mut ranges = match read_cleaned(fs, self.folder())? {
+            Some(cleaned) => cleaned.0,
+            None => gaps_after(fs, segments.iter().map(Arc::as_ref))?,
+        };
+        ranges.retain(|range| segments.binary_search_by_key(&range.end, |segment| segment.end).is_ok());
+
+        // Of the ranges with the same end, the longest includes the others.
+        ranges.extend(emptied);
+        ranges.sort_unstable_by_key(|range| (range.end, range.start));
+        ranges.dedup_by_key(|range| range.end);
+        write_cleaned(fs, self.folder(), &CleanedOffsets(ranges))
+    }
+}
+
+/// Commits a replacement by writing the `swap` file, and then carries it out.
+pub(super) fn commit_swap(fs: &dyn FileSystem, folder: &Path, swap: &SegmentSwap) -> io::Result<()> {
+    // The names of the new segments have to be durable before the `swap` file refers to them.
+    retry_while_exhausted(|| fs.sync_dir(folder))?;
+    write_checksummed(fs, &folder.join(SWAP_FILE), &swap.encode())?;
+    retry_while_exhausted(|| fs.sync_dir(folder))?;
+    finish_swap(fs, folder, swap)
+}
+
+/// Writes new segments for `offsets` durably, under the names that they have until a swap commits them.
+pub(super) fn write_segments(
+    fs: &dyn FileSystem,
+    folder: &Path,
+    offsets: &Range<Offset>,
+    batches: Batches,
+    max_segment_bytes: u64,
+) -> Result<Vec<ReplacementSegment>, StoreError> {
+    let io_error = |error: io::Error| write_error("writing replaced segments", folder, &error);
+
+    let mut replacements = Vec::new();
+    let mut current = ReplacementSegment::start(fs, folder, offsets.start).map_err(io_error)?;
+    for batch in batches {
+        let batch = batch?;
+        let next_offset = current.batches_end;
+        let Some(header) = valid_header(&batch, next_offset..offsets.end) else {
+            return Err(rejected(format_args!(
+                "a batch for {offsets:?} is damaged or out of order, after {next_offset}"
+            )));
+        };
+
+        if !current.has_room_for(&header, max_segment_bytes) {
+            replacements.push(current);
+            current = ReplacementSegment::start(fs, folder, header.base_offset).map_err(io_error)?;
+        }
+        current.append(&header, &batch).map_err(io_error)?;
+    }
+    replacements.push(current);
+
+    for replacement in &replacements {
+        replacement.finish(fs, folder).map_err(io_error)?;
+    }
+    Ok(replacements)
 }
 
 /// Parses a batch's header. Returns `None` if the batch is damaged, or has offsets outside of `allowed_offsets`.
@@ -151,8 +187,10 @@ fn valid_header(batch: &[u8], allowed_offsets: Range<Offset>) -> Option<StoredBa
 }
 
 /// A new segment that is being written.
-struct ReplacementSegment {
-    base: Offset,
+pub(super) struct ReplacementSegment {
+    pub(super) base: Offset,
+    /// The offset after the last batch.
+    batches_end: Offset,
     file: Arc<dyn DataFile>,
     len: u64,
     index: SegmentIndex,
@@ -161,7 +199,7 @@ struct ReplacementSegment {
 impl ReplacementSegment {
     fn start(fs: &dyn FileSystem, folder: &Path, base: Offset) -> io::Result<Self> {
         let file = fs.create(&file_path(folder, base, LOG_EXTENSION).with_added_extension(CLEANED_EXTENSION))?;
-        Ok(Self { base, file, len: 0, index: SegmentIndex::new(base) })
+        Ok(Self { base, batches_end: base, file, len: 0, index: SegmentIndex::new(base) })
     }
 
     /// Whether the batch still fits into this segment. An empty segment takes any batch.
@@ -176,6 +214,7 @@ impl ReplacementSegment {
         self.file.write_bytes_at(self.len, batch)?;
         self.index.add(header, self.len);
         self.len += header.size;
+        self.batches_end = header.last_offset + 1;
         Ok(())
     }
 
@@ -225,7 +264,7 @@ pub(super) fn finish_swap(fs: &dyn FileSystem, folder: &Path, swap: &SegmentSwap
 /// Removes the new segments of a replacement that was not committed.
 pub(super) fn remove_cleaned(fs: &dyn FileSystem, folder: &Path) {
     let names = fs.read_dir(folder).unwrap_or_default();
-    for name in names.iter().filter(|name| name.ends_with(CLEANED_EXTENSION)) {
+    for name in names.iter().filter(|name| Path::new(name).extension().is_some_and(|end| end == CLEANED_EXTENSION)) {
         // An error is ignored: the file only takes space, and the next opening tries again.
         _ = fs.remove_file(&folder.join(name));
     }

@@ -1,10 +1,12 @@
-//! Small files with a checksum, which are always replaced as a whole. This module also encodes three of them:
+//! Small files with a checksum, which are always replaced as a whole. This module also encodes four of them:
 //!
 //! - `state`: where a partition's log starts, and how far it is durable.
 //! - `swap`: which of a partition's segments compaction is replacing.
+//! - `cleaned`: the offsets that compaction has emptied at the ends of a partition's segments.
 //! - `scrub`: the progress of a *round*, one check of all closed segments for damage.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -49,6 +51,10 @@ pub(super) struct SegmentSwap {
     /// Base offsets of the new segments, which were written beside them.
     pub(super) put: Vec<Offset>,
 }
+
+/// Content of the `cleaned` file, which [`super::missing`] explains.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct CleanedOffsets(pub(super) Vec<Range<Offset>>);
 
 /// A segment, by its partition and base offset.
 pub(super) type SegmentId = (PartitionId, Offset);
@@ -222,6 +228,26 @@ impl SegmentSwap {
     }
 }
 
+impl CleanedOffsets {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for range in &self.0 {
+            out.extend_from_slice(&range.start.to_be_bytes());
+            out.extend_from_slice(&range.end.to_be_bytes());
+        }
+        out
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut fields = FieldReader(bytes);
+        let mut ranges = Vec::new();
+        while !fields.is_at_end() {
+            ranges.push(fields.i64()?..fields.i64()?);
+        }
+        Some(Self(ranges))
+    }
+}
+
 /// Replaces a file's content atomically. The caller syncs the folder to make that durable.
 pub(super) fn replace_file(fs: &dyn FileSystem, path: &Path, content: &[u8]) -> io::Result<()> {
     write_and_rename(fs, path, |file| file.write_bytes_at(0, content))
@@ -287,6 +313,9 @@ pub fn fuzz(bytes: &[u8]) {
     }
     if let Some(round) = ScrubRound::decode(bytes) {
         assert_eq!(round.encode(), bytes);
+    }
+    if let Some(cleaned) = CleanedOffsets::decode(bytes) {
+        assert_eq!(cleaned.encode(), bytes);
     }
     super::wal::fuzz(bytes);
     let middle = bytes.len() / 2;

@@ -41,6 +41,11 @@ const CLEANED_KEY: &[u8] = b"c";
 /// Number of handles that this process has opened.
 static OPENINGS: AtomicU64 = AtomicU64::new(0);
 
+/// Whether a partition's stored state says that it has ever been compacted.
+pub fn was_compacted(state: &[StateEntry]) -> bool {
+    state.iter().any(|entry| entry.key == CLEANED_KEY && entry.value.iter().any(|byte| *byte != 0))
+}
+
 /// One opening of a partition.
 pub(super) struct PartitionHandle {
     /// The store that holds the partition's batches.

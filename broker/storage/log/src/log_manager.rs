@@ -41,7 +41,7 @@ const MAX_REPLAY_BYTES_AT_START: u64 = 128 << 10;
 
 /// Kafka's `LogManager`: all partitions of this broker.
 pub struct LogManager {
-    store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn Store>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) partitions: RwLock<HashMap<PartitionId, Arc<Partition>>>,
     /// The lock for a partition's id is held while it is opened or deleted, so that it is never open twice.

@@ -284,6 +284,14 @@ impl Partition {
         self.finish_reopening(open_result)
     }
 
+    /// Lets maintenance or [`Self::reopen`] open an offline partition again, after its damage was repaired.
+    pub(super) fn allow_reopening(&self) {
+        let mut phase = self.phase.write();
+        if let PartitionPhase::Offline(reason) = &*phase {
+            *phase = PartitionPhase::OpenFailed(Arc::clone(reason));
+        }
+    }
+
     /// Sets the phase after an attempt to reopen. If the partition was closed or deleted during the attempt, its result
     /// is ignored, and this succeeds.
     fn finish_reopening(&self, open_result: Result<PartitionHandle, StoreError>) -> Result<(), LogError> {

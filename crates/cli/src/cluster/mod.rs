@@ -10,7 +10,7 @@ use lockgate_client::admin::ClusterStatus;
 use lockgate_client::rollout::{StartFailureReader, Target};
 use lockgate_client::{Admin, discovery};
 use lockgate_common::clock::{Clock, SystemClock};
-use lockgate_common::extensions::JournalLoss;
+use lockgate_common::extensions::{AcceptedGap, BrokerProblem, JournalLoss};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -40,6 +40,7 @@ pub enum ClusterCommand {
     /// Any broker reports the status of all. With --wait-balanced, use it between the steps of a rolling restart: the
     /// exit status is 0 when all brokers send heartbeats, every shard is served, and no shard is about to move.
     /// With --wait-version or --wait-revision, use it after an upgrade that a cloud or another tool carries out.
+    /// Without these flags and --json, the exit status is 1 if a single broker has a full disk or an offline partition.
     Status(StatusArgs),
     /// Move partitions so that zones and brokers have equal shares
     ///
@@ -59,6 +60,11 @@ pub enum ClusterCommand {
     /// restore the objects first: afterwards that no longer helps. Needs a super user, or --cluster and the brokers'
     /// rights on the bucket.
     Repair(damage::RepairArgs),
+    /// Accept the loss of a single broker's missing segments, so that their partitions come online again
+    ///
+    /// Lost offsets become gaps that consumers skip. lockgate cluster status names them. Try to restore the files first:
+    /// afterwards that no longer helps. Needs a super user.
+    AcceptGaps { topic: String },
     /// Allow the features that the setting hold_features holds back after an upgrade
     ///
     /// Afterwards the cluster may activate them at any time, and then the previous release can no longer join it. All
@@ -118,6 +124,12 @@ struct DismissedLosses {
 }
 
 #[derive(Serialize)]
+struct AcceptedGaps<'a> {
+    topic: &'a str,
+    gaps: Vec<AcceptedGap>,
+}
+
+#[derive(Serialize)]
 struct CaBundle<'a> {
     ca_pem: &'a str,
 }
@@ -144,6 +156,18 @@ async fn dismiss_loss(connection: &ConnectionArgs, output: Output) -> CliResult 
         lines.push("The cluster has stored no lost journal.".to_owned());
     }
     output.print_line(&DismissedLosses { journal_losses }, &lines.join("\n"))
+}
+
+async fn accept_gaps(topic: &str, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let gaps = connection.admin().await?.accept_gaps(topic).await?;
+    let mut lines = Vec::new();
+    for AcceptedGap { partition, first_offset, last_offset } in &gaps {
+        lines.push(format!("Gave up the offsets {first_offset}-{last_offset} of {topic}-{partition}."));
+    }
+    if lines.is_empty() {
+        lines.push(format!("No segment of {topic} is missing."));
+    }
+    output.print_line(&AcceptedGaps { topic, gaps }, &lines.join("\n"))
 }
 
 /// Prints the CA bundle. With a cluster's URL, only the CA file there has to be readable.
@@ -181,6 +205,7 @@ pub(super) async fn run(
         ClusterCommand::Rebalance(args) => rebalance::run(args, connection, output).await,
         ClusterCommand::Check(args) => damage::check(args, connection, bucket, output).await,
         ClusterCommand::Repair(args) => damage::repair(args, connection, bucket, output).await,
+        ClusterCommand::AcceptGaps { topic } => accept_gaps(&topic, connection, output).await,
         ClusterCommand::Finalize => finalize(connection, output).await,
         ClusterCommand::DismissLoss => dismiss_loss(connection, output).await,
         ClusterCommand::Ca => print_authorities(connection, output).await,
@@ -199,7 +224,8 @@ async fn print_status(args: StatusArgs, connection: &ConnectionArgs, output: Out
         ..Target::default()
     };
 
-    let status = if target.version.is_some() || target.revision.is_some() {
+    let waits_for_rollout = target.version.is_some() || target.revision.is_some();
+    let status = if waits_for_rollout {
         rollout::wait(connection, &target, timeout).await?
     } else if args.wait_balanced {
         let reason_to_wait = |status: &ClusterStatus| target.missing(status);
@@ -207,7 +233,15 @@ async fn print_status(args: StatusArgs, connection: &ConnectionArgs, output: Out
     } else {
         connection.admin().await?.cluster_status().await?
     };
-    output.print(&status, || status::text(&status, output.layout()))
+    output.print(&status, || status::text(&status, output.layout()))?;
+
+    // Tools that wait or read the JSON also have to restart and upgrade a broker whose disk is full.
+    let is_for_tool = waits_for_rollout || args.wait_balanced || output.is_json();
+    let mut problems = status.brokers.iter().flat_map(|broker| &broker.problems);
+    if !is_for_tool && problems.any(BrokerProblem::is_storage_failure) {
+        return Err(CliError::Text("The broker refuses records; see the lines with (!).".to_owned()));
+    }
+    Ok(())
 }
 
 /// Polls the cluster's status until `reason_to_wait` returns `None` for it. Transient errors are retried.

@@ -49,6 +49,14 @@ pub(super) fn text(status: &ClusterStatus, layout: Layout) -> String {
     for default in &status.remembered_defaults {
         let _ = writeln!(text, "\nRemembered topic default: {default}");
     }
+    if let Some(resumes_ms) = status.retention_resumes_ms {
+        let _ = writeln!(
+            text,
+            "\nThe cluster was restored, so retention and compaction are paused until {}. Raise retention.ms before then to \
+             keep older records.",
+            format_time(resumes_ms)
+        );
+    }
     if !status.held_features.is_empty() {
         let held = status.held_features.join(", ");
         let _ = writeln!(text, "\nFeatures that wait for `lockgate cluster finalize`: {held}");
@@ -218,6 +226,7 @@ mod tests {
             differing_settings: Vec::new(),
             held_features: Vec::new(),
             journal_losses: Vec::new(),
+            retention_resumes_ms: None,
             remembered_defaults: Vec::new(),
             cluster_id: "y5mPfUQvTAm0mMxkqzrmJg".to_owned(),
             controller: Some(1),

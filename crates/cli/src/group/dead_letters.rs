@@ -5,6 +5,7 @@
 //! [`Letters`] reads that topic, and [`Resend`] writes the copies back to the original topic.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Args;
 use krafka::consumer::{AutoOffsetReset, Consumer};
@@ -15,6 +16,7 @@ use lockgate_client::admin::{ConfigResource, Group, GroupKind, OffsetSpec, Topic
 use lockgate_client::time_argument::RecordTime;
 use serde::Serialize;
 
+use crate::append_times::AppendTimes;
 use crate::consume::{POLL_TIMEOUT, at_end};
 use crate::failure::{CliError, CliResult};
 use crate::input::confirm;
@@ -22,6 +24,7 @@ use crate::offsets::{ALL_PARTITIONS, offsets, partitions, time_ms};
 use crate::output::{Output, Table};
 use crate::produce::RECORD_BYTES;
 use crate::refused::explain_refusal;
+use crate::unacknowledged::DeliveryWatch;
 use crate::unreadable::ReadCheck;
 
 /// The group config that names the dead letter topic.
@@ -164,6 +167,7 @@ struct Letters<'a> {
     consumer: Consumer,
     /// Finds out whether polls are empty because the topic was deleted or may no longer be read.
     read_check: ReadCheck,
+    append_times: AppendTimes,
     /// Letters with an earlier timestamp (ms) are left out.
     since: Option<i64>,
     /// The end offsets at the time of opening.
@@ -186,7 +190,7 @@ impl<'a> Letters<'a> {
         for (TopicPartition { topic, partition }, start) in &starts {
             consumer.seek(topic, *partition, *start).await.map_err(failed)?;
         }
-        Ok(Self { admin, consumer, read_check, since, ends })
+        Ok(Self { admin, consumer, read_check, append_times: AppendTimes::new(admin.clone()), since, ends })
     }
 
     /// Polls once, which may return no letters. Returns `None` when all partitions are read up to their end offsets.
@@ -201,6 +205,9 @@ impl<'a> Letters<'a> {
             self.read_check.check_after_empty_poll(self.admin).await?;
         }
 
+        if self.since.is_some() {
+            self.append_times.correct(&mut letters).await?;
+        }
         letters.retain(|letter| self.is_in_range(letter));
         Ok(Some(letters))
     }
@@ -281,10 +288,11 @@ impl Resend<'_> {
 
     /// Returns the first failure, but awaits all deliveries before, so that every sent record is counted.
     async fn await_deliveries(&mut self, deliveries: Vec<Delivery<'_>>) -> CliResult {
+        let mut watch = DeliveryWatch::new(self.admin, Duration::ZERO);
         let mut first_failure = None;
         for Delivery { letter, enqueue_result } in deliveries {
             let delivery_result = match enqueue_result {
-                Ok(handle) => handle.await,
+                Ok(handle) => watch.wait(handle).await,
                 Err(error) => Err(error),
             };
             match delivery_result {

@@ -122,9 +122,10 @@ async fn read_offsets(admin: &Admin, group: &str, kind: GroupKind) -> CliResult<
 pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> CliResult {
     let group = args.group.as_str();
     let target = args.target.target();
-    let existing_kind = group_kind(admin, group, args.share).await?;
-    let kind = existing_kind.unwrap_or(requested_kind(args.share));
+    let kind = group_kind(admin, group, args.share).await?.unwrap_or(requested_kind(args.share));
     let current_offsets = read_offsets(admin, group, kind).await?;
+    // The first lookup fails while the coordinator is loading. Now it has answered.
+    let is_new = current_offsets.is_empty() && matches!(admin.group_kind(group).await, Ok(None));
 
     let chosen_partitions = if args.topics.is_empty() {
         current_offsets.keys().cloned().collect()
@@ -133,13 +134,17 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
         partitions(admin, &args.topics, &args.partitions).await?
     };
     if chosen_partitions.is_empty() {
-        return Err(CliError::Text(format!(
-            "The group {group} has committed no offsets; specify the topics with --topic."
-        )));
+        return Err(CliError::Text(if is_new {
+            format!(
+                "The group {group} does not exist; `lockgate group list` shows the groups. To create it, add --topic."
+            )
+        } else {
+            format!("The group {group} has committed no offsets; specify the topics with --topic.")
+        }));
     }
-    if existing_kind.is_none() && current_offsets.is_empty() {
-        let name = if args.share { "share" } else { "consumer" };
-        eprintln!("lockgate: warning: the group {group} does not exist yet; a reset creates it as a {name} group");
+    let kind_name = if args.share { "share" } else { "consumer" };
+    if is_new {
+        eprintln!("lockgate: warning: the group {group} does not exist yet; a reset creates it as a {kind_name} group");
     }
 
     // A move is a partition's offset before and after the reset. If one cannot be planned, nothing is changed.
@@ -155,7 +160,15 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
         let results = admin.set_group_offsets(group, kind, &new_offsets(&moves)).await?;
         ItemErrors::all(results)?;
     }
-    output.print(&moves, || moves_table(&moves))
+    output.print(&moves, || moves_table(&moves))?;
+
+    // A long table hides the warning, and looks as if an existing group had moved.
+    if is_new && !args.dry_run {
+        eprintln!(
+            "Created the {kind_name} group {group}. If the name is a typo, `lockgate group delete {group}` removes it."
+        );
+    }
+    Ok(())
 }
 
 pub(super) async fn delete(admin: &Admin, args: DeleteOffsetsArgs, output: Output) -> CliResult {

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::time::Duration;
 
-use lockgate_client::admin::{GroupKind, GroupListing, OffsetSpec, PartitionProgress};
+use lockgate_client::admin::{GroupKind, GroupListing, Lag, OffsetSpec, PartitionProgress};
 use lockgate_client::{Admin, Result};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -217,6 +217,8 @@ async fn add_lags(admin: &Admin, rows: &mut [PartitionProgress]) -> Result<()> {
     let starts = admin.list_offsets(&partitions, OffsetSpec::Earliest).await?;
     let ends = admin.list_offsets(&partitions, OffsetSpec::Latest).await?;
 
+    let mut known_rows = Vec::new();
+    let mut lags = Vec::new();
     for row in rows {
         if let Some(committed) = row.committed
             && let Some(Ok(start)) = starts.get(&row.partition)
@@ -224,8 +226,15 @@ async fn add_lags(admin: &Admin, rows: &mut [PartitionProgress]) -> Result<()> {
         {
             // Records before the log start offset are deleted, so they are no part of the lag.
             let next_offset = committed.max(*start);
-            row.lag = Some((end - next_offset).max(0));
+            let lag = Some((end - next_offset).max(0));
+            lags.push(Lag { partition: row.partition.clone(), committed, end: Some(*end), lag });
+            known_rows.push(row);
         }
+    }
+
+    admin.subtract_gaps(&mut lags).await?;
+    for (row, lag) in known_rows.into_iter().zip(lags) {
+        row.lag = lag.lag;
     }
     Ok(())
 }

@@ -267,6 +267,7 @@ impl Admin {
             let lag = end.map(|end| (end - next_to_read).max(0));
             lags.push(Lag { partition, committed, end, lag });
         }
+        self.subtract_gaps(&mut lags).await?;
         Ok(lags)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lockgate_common::extensions::{BacklogQuery, ReadPosition};
+use lockgate_common::extensions::{BacklogQuery, ReadPosition, SKIPPED_OFFSETS, lag_without_gaps};
 use serde::Serialize;
 
 use super::client::{Admin, Api};
@@ -24,7 +24,7 @@ pub struct PartitionProgress {
     pub lag: Option<i64>,
     /// The age of the oldest unread record.
     pub lag_seconds: Option<u64>,
-    /// How many offsets were deleted before the group read them: those from the committed offset to the log start offset.
+    /// How many offsets were deleted before the group read them: those from its next record to the log start offset.
     pub lost: Option<i64>,
 }
 
@@ -70,7 +70,7 @@ impl Admin {
         let mut start_offsets = self.list_offsets(partitions, OffsetSpec::Earliest).await?;
         let end_offsets = self.list_offsets(partitions, OffsetSpec::Latest).await?;
 
-        let mut progress = Vec::new();
+        let mut lags = Vec::new();
         for (partition, end_result) in end_offsets {
             let end = match end_result {
                 Ok(end) => Some(end),
@@ -81,19 +81,47 @@ impl Admin {
             let start = start_offsets.remove(&partition).and_then(Result::ok);
 
             let lag = start.zip(end).map(|(start, end)| end - start);
-            progress.push(PartitionProgress::without_commit(partition, end, lag));
+            lags.push(Lag { partition, committed: 0, end, lag });
         }
-        Ok(progress)
+
+        self.subtract_gaps(&mut lags).await?;
+        Ok(lags.into_iter().map(|lag| PartitionProgress::without_commit(lag.partition, lag.end, lag.lag)).collect())
+    }
+
+    /// Subtracts the offsets that partitions have skipped after a lost journal. It asks only about lags that are large enough.
+    pub async fn subtract_gaps(&self, lags: &mut [Lag]) -> Result<()> {
+        let mut large_lags = Vec::new();
+        for lag in lags {
+            if lag.lag.is_some_and(|count| count >= SKIPPED_OFFSETS) {
+                large_lags.push(lag);
+            }
+        }
+
+        for chunk in large_lags.chunks_mut(BacklogQuery::MAX_POSITIONS) {
+            let mut positions = Vec::new();
+            for lag in chunk.iter() {
+                positions.push(read_position(&lag.partition, lag.committed));
+            }
+            let backlogs = match self.command(BACKLOGS, &BacklogQuery { positions }).await {
+                Ok(backlogs) => backlogs,
+                Err(Error::Unsupported { .. }) => return Ok(()),
+                Err(error) => return Err(error),
+            };
+
+            for (lag, backlog) in chunk.iter_mut().zip(backlogs) {
+                if let (Some(backlog), Some(count), Some(end)) = (backlog, lag.lag, lag.end) {
+                    lag.lag = Some(lag_without_gaps(count, &(lag.committed..end), &backlog.gaps));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Fills in `lag_seconds` and `lost`. They stay `None` with Apache Kafka and with Lockgate releases that lack the request.
     pub async fn add_backlogs(&self, partitions: &mut [PartitionProgress]) -> Result<()> {
         for chunk in partitions.chunks_mut(BacklogQuery::MAX_POSITIONS) {
-            let positions = chunk.iter().map(|progress| ReadPosition {
-                topic: progress.partition.topic.clone(),
-                partition: progress.partition.partition,
-                offset: progress.committed.unwrap_or(0),
-            });
+            let positions =
+                chunk.iter().map(|progress| read_position(&progress.partition, progress.committed.unwrap_or(0)));
             let query = BacklogQuery { positions: positions.collect() };
             let backlogs = match self.command(BACKLOGS, &query).await {
                 Ok(backlogs) => backlogs,
@@ -106,13 +134,17 @@ impl Admin {
                 let Some(backlog) = backlog else { continue };
                 progress.lag_seconds = backlog.seconds;
                 progress.lost = match progress.committed {
-                    Some(offset) if offset >= 0 => Some((backlog.log_start - offset).max(0)),
+                    Some(offset) if offset >= 0 => backlog.lost.or(Some((backlog.log_start - offset).max(0))),
                     _ => None,
                 };
             }
         }
         Ok(())
     }
+}
+
+fn read_position(partition: &TopicPartition, offset: i64) -> ReadPosition {
+    ReadPosition { topic: partition.topic.clone(), partition: partition.partition, offset }
 }
 
 /// The partitions that are assigned to any member of the group.

@@ -92,6 +92,7 @@ impl Admin {
             let end = ends.remove(&partition).and_then(Result::ok);
             lags.push(Lag { partition, committed: start, end, lag });
         }
+        self.subtract_gaps(&mut lags).await?;
         Ok(lags)
     }
 

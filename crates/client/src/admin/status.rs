@@ -13,8 +13,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
 use lockgate_common::extensions::{
-    CONSOLE_TAG, ClusterStatus, Command, DismissLossRequest, FORGET_TAG, FinalizeRequest, JournalLoss, LOCKGATE_TAG,
-    REBALANCE_TAG, REGISTRY_TAG, RELAY_TAG, RebalancePlan, RebalanceRequest,
+    AcceptGapsRequest, AcceptedGap, CONSOLE_TAG, ClusterStatus, Command, DismissLossRequest, FORGET_TAG,
+    FinalizeRequest, JournalLoss, LOCKGATE_TAG, REBALANCE_TAG, REGISTRY_TAG, RELAY_TAG, RebalancePlan,
+    RebalanceRequest,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -58,6 +59,11 @@ impl Admin {
     /// Removes the lost journals from the cluster's status, and returns them.
     pub async fn dismiss_journal_losses(&self) -> Result<Vec<JournalLoss>> {
         self.command(Api::read("dismissing lost journals", 0, 1), &DismissLossRequest {}).await
+    }
+
+    /// Gives up the records of a topic's missing segments on a single broker, and returns their offsets.
+    pub async fn accept_gaps(&self, topic: &str) -> Result<Vec<AcceptedGap>> {
+        self.command(Api::write("accepting gaps", 0, 1), &AcceptGapsRequest { topic: topic.to_owned() }).await
     }
 
     /// Lets the cluster switch on the new features of the brokers' release. Returns the names of those that were held back.

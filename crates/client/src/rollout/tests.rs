@@ -36,6 +36,7 @@ fn cluster(revisions: &str) -> ClusterStatus {
         differing_settings: Vec::new(),
         held_features: Vec::new(),
         journal_losses: Vec::new(),
+        retention_resumes_ms: None,
         remembered_defaults: Vec::new(),
     }
 }

@@ -1,8 +1,14 @@
 //! The query for a consumer's *backlog*: the records of a partition that it has not read yet.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use super::{BACKLOG_TAG, Command, Guard};
+
+/// The width of the *gap* that a partition leaves after its journal was given up, so that no new record gets the offset
+/// of a lost one.
+pub const SKIPPED_OFFSETS: i64 = 1_000_000_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BacklogQuery {
@@ -32,7 +38,7 @@ pub struct ReadPosition {
 }
 
 /// The records from a position on.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Backlog {
     pub log_start: i64,
     /// The age of the first record. It is 0 without a record, and `None` if the record has no timestamp.
@@ -44,4 +50,24 @@ pub struct Backlog {
     /// Releases before 0.5.0 omit it.
     #[serde(default)]
     pub next_offset: Option<i64>,
+    /// The offsets between the position and the log start, without those that are known to have had no record.
+    /// Releases up to 0.5.0 omit it.
+    #[serde(default)]
+    pub lost: Option<i64>,
+    /// The runs of at least [`SKIPPED_OFFSETS`] offsets without a record, from the position on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<Range<i64>>,
+}
+
+/// Subtracts the parts of `gaps` that lie in `unread` from `lag`, which was counted from these offsets.
+pub fn lag_without_gaps(lag: i64, unread: &Range<i64>, gaps: &[Range<i64>]) -> i64 {
+    let mut records = lag;
+    for gap in gaps {
+        let width = gap.end.min(unread.end).saturating_sub(gap.start.max(unread.start));
+        // A share group's lag already lacks a gap that the group has passed.
+        if (0..=records).contains(&width) {
+            records -= width;
+        }
+    }
+    records
 }

@@ -84,17 +84,19 @@ impl Command for MirrorRequest {
         match self {
             // The response has only topics that the caller may describe, and nothing of a mirror's spec.
             Self::Origins => Guard::Authenticated,
+            // The handler requires that the caller is a mirror's own login.
+            Self::DeleteOwnLogin => Guard::Authenticated,
             Self::List | Self::Status { .. } => Guard::DescribeCluster,
             _ => Guard::AlterCluster,
         }
     }
 }
 
-/// Its handler requires TLS.
+/// Its handler requires TLS, and a super user or the own login of a mirror that copies users.
 impl Command for CredentialsQuery {
     const TAG: i32 = CREDENTIALS_TAG;
     const SUBJECT: &str = "credentials";
-    const GUARD: Guard = Guard::SuperUser;
+    const GUARD: Guard = Guard::Authenticated;
     type Response = Credentials;
 }
 
@@ -180,4 +182,11 @@ impl Command for DismissLossRequest {
     const SUBJECT: &str = "lost journals";
     const GUARD: Guard = Guard::AlterCluster;
     type Response = Vec<JournalLoss>;
+}
+
+impl Command for AcceptGapsRequest {
+    const TAG: i32 = ACCEPT_GAPS_TAG;
+    const SUBJECT: &str = "missing segments";
+    const GUARD: Guard = Guard::SuperUser;
+    type Response = Vec<AcceptedGap>;
 }

@@ -17,7 +17,7 @@ mod rotation;
 mod status;
 mod usage;
 
-pub use backlog::{Backlog, BacklogQuery, ReadPosition};
+pub use backlog::{Backlog, BacklogQuery, ReadPosition, SKIPPED_OFFSETS, lag_without_gaps};
 pub use backup::{
     BackupRequest, CopiedObjects, CopyOptions, CopyReport, RestoreOptions, RestorePointStatus, RestoreReport,
     RestoredTopic, TransferProgress,
@@ -42,8 +42,8 @@ pub use namespace::{
 };
 pub use rotation::{AuthorityProgress, AuthorityStage, AuthorityStep, Rotation};
 pub use status::{
-    ActiveVersions, BrokerProblem, BrokerStatus, ClusterStatus, DismissLossRequest, FinalizeRequest, JournalCopies,
-    JournalLoss, JournalMemberStatus, RememberedDefault, SettingValue, ShardStatus,
+    AcceptGapsRequest, AcceptedGap, ActiveVersions, BrokerProblem, BrokerStatus, ClusterStatus, DismissLossRequest,
+    FinalizeRequest, JournalCopies, JournalLoss, JournalMemberStatus, RememberedDefault, SettingValue, ShardStatus,
 };
 pub use usage::{FreeRequest, Freed, LimitUsage, NamespaceUsage, PrincipalUsage, Usage, UsageQuery};
 
@@ -114,6 +114,8 @@ tagged_fields! {
     CLIENTS_TAG = 10_030;
     /// In DescribeCluster: a [`DismissLossRequest`] as JSON.
     DISMISS_LOSS_TAG = 10_031;
+    /// In DescribeCluster: an [`AcceptGapsRequest`] as JSON.
+    ACCEPT_GAPS_TAG = 10_032;
 }
 
 #[cfg(test)]

@@ -41,6 +41,9 @@ pub struct ClusterStatus {
     /// The losses that have not been dismissed, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub journal_losses: Vec<JournalLoss>,
+    /// When retention resumes in a restored cluster (ms since 1970). `None` unless it is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_resumes_ms: Option<i64>,
 }
 
 /// A shard that was opened after `lockgate broker forget`, and may lack acknowledged records. The catalog stores it so.
@@ -72,6 +75,20 @@ impl fmt::Display for JournalLoss {
 /// Removes all [`ClusterStatus::journal_losses`]. The response has those that were removed.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct DismissLossRequest {}
+
+/// Gives up the records of a topic's missing segments on a single broker, so that its partitions come online again.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AcceptGapsRequest {
+    pub topic: String,
+}
+
+/// Offsets whose records were given up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcceptedGap {
+    pub partition: i32,
+    pub first_offset: i64,
+    pub last_offset: i64,
+}
 
 /// A topic default that still applies after its removal from the config file, because the built-in default would
 /// delete records.
@@ -154,6 +171,10 @@ pub struct BrokerProblem {
 
 impl BrokerProblem {
     pub const BUCKET: &str = "bucket";
+    /// A single broker refuses records, because its data volume is full.
+    pub const DISK: &str = "disk";
+    /// Partitions of a single broker are offline.
+    pub const PARTITION: &str = "partition";
     /// The prefix of the text that a broker sends to Lockgate's own client, in place of the first response, to explain
     /// why it closes the connection. Clients of earlier releases read the text as a wrong correlation id, and try the
     /// next server.
@@ -161,6 +182,11 @@ impl BrokerProblem {
 
     pub fn new(kind: &str, message: String) -> Self {
         Self { kind: kind.to_owned(), message }
+    }
+
+    /// Whether it is about a single broker's storage, and keeps clients from writing or reading records.
+    pub fn is_storage_failure(&self) -> bool {
+        self.kind == Self::DISK || self.kind == Self::PARTITION
     }
 }
 

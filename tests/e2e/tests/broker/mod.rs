@@ -2,6 +2,7 @@
 
 mod admin;
 mod compaction;
+mod disk_problems;
 mod durability;
 mod epochs;
 mod hanging_transactions;

@@ -49,6 +49,7 @@ const CHANGES: &[[&str; 3]] = &[
     ["FreeRequest", "lockgate limit free --prefix q --idle-minutes 0 --yes", "FreeUnused"],
     ["FinalizeRequest", "lockgate cluster finalize", "FinalizeUpgrade"],
     ["DismissLossRequest", "lockgate cluster dismiss-loss", "DismissJournalLoss"],
+    ["AcceptGapsRequest", "! lockgate cluster accept-gaps auto", "AcceptGaps"],
     ["BackupRequest", "lockgate backup create", "CreateRestorePoint"],
     ["DamageRequest", "lockgate cluster check", "CheckCluster"],
     ["MirrorRequest", "lockgate mirror create m --from self --topic 'none*' --topic-prefix m-", "Mirror:m"],

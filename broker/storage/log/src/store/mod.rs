@@ -255,6 +255,13 @@ pub struct ScrubStatus {
     pub damaged_segments: usize,
 }
 
+/// Offsets of a partition whose segments are missing. The partition cannot be opened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingOffsets {
+    pub id: PartitionId,
+    pub offsets: Range<Offset>,
+}
+
 /// The handle of an open partition, and its log.
 pub type OpenPartition = (Arc<dyn PartitionStore>, LoadedLog);
 
@@ -295,6 +302,17 @@ pub trait Store: Send + Sync + 'static {
     /// The status of the check for damaged segments. Object stores check their data themselves, so the default is empty.
     fn scrub_status(&self) -> ScrubStatus {
         ScrubStatus::default()
+    }
+
+    /// The offsets whose missing segments have made the last opening of their partition fail, in order. Only a disk has any.
+    fn missing_offsets(&self) -> Vec<MissingOffsets> {
+        Vec::new()
+    }
+
+    /// Stores batches without records in place of a partition's [missing offsets](Self::missing_offsets), so that it can be
+    /// opened. Returns these offsets.
+    fn fill_missing_offsets(&self, _id: PartitionId) -> BoxFuture<'_, Result<Vec<Range<Offset>>, StoreError>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
 
     /// Makes everything durable, and records that the stop was clean.

@@ -1,13 +1,18 @@
 //! Commands that take offsets and times: moving a group, reading a period, deleting records.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::batch::{Batch, now_ms};
 use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::operator::admin_login;
-use lockgate_harness::requests::produce;
-use lockgate_harness::streams;
+use lockgate_harness::requests::{
+    PRODUCE, add_to_transaction, end_transaction, init_transactions, produce, produce_request, produced,
+    transactional_id, when_loaded,
+};
 use lockgate_harness::wire::{Connection, check, tls_config};
+use lockgate_harness::{streams, until};
 use serde_json::{Value, json};
 
 use super::Fixture;
@@ -88,6 +93,9 @@ fn reset_moves_single_partitions_and_takes_times() -> Result<()> {
     reset("--to-time 1970-01-02T06:50", "read as UTC", json!([0, 0, 0]))?;
     reset("--to-time 9999-12-26T06:50:00Z", "", json!([3, 3, 3]))?;
     fixture.refuses("group reset-offsets billing -t orders -p 3 --to-earliest", "has no partition 3")?;
+    fixture.refuses("group reset-offsets bliling --to-latest", "The group bliling does not exist")?;
+    let (_, printed) = fixture.run("group reset-offsets biling -t orders --to-latest")?;
+    ensure!(printed.contains("Created the consumer group biling."), "{printed}");
     fixture.refuses("group delete-offsets bliling -t orders", "does not exist")?;
 
     fixture.run("group reset-offsets billing -t open-b --to-earliest")?;
@@ -96,6 +104,61 @@ fn reset_moves_single_partitions_and_takes_times() -> Result<()> {
     fixture.follow(&page.section("## Reset offsets")?)?;
     let topics = column(&fixture.json("group describe billing")?[0]["offsets"], "topic");
     ensure!(topics == json!(["open-b"]), "{topics}");
+    Ok(())
+}
+
+#[test]
+fn deleted_transaction_marker_is_no_lost_record() -> Result<()> {
+    const TRANSACTIONAL: i16 = 1 << 4;
+    let fixture = Fixture::start()?;
+    fixture.operator.topic("payments", 1, &[])?;
+    let mut connection = fixture.admin()?;
+    let (_, producer) = when_loaded(|| init_transactions(&mut connection, "pay"), |(code, _)| *code)?;
+    ensure!(add_to_transaction(&mut connection, "pay", producer, "payments")? == 0);
+    let (producer_id, producer_epoch) = producer;
+    let batch =
+        Batch { producer_id, producer_epoch, base_sequence: 0, attributes: TRANSACTIONAL, ..Batch::of(["a", "b"]) };
+    let request = produce_request("payments", 0, -1, batch.encode().freeze());
+    let response = connection.call(&request.with_transactional_id(Some(transactional_id("pay"))), PRODUCE)?;
+    ensure!(produced(&response)? == (0, 0));
+    ensure!(end_transaction(&mut connection, "pay", producer, true)? == 0);
+
+    // A group that has read both records stays at their marker.
+    fixture.run("group reset-offsets done -t payments --to-offset 2")?;
+    fixture.run("group reset-offsets behind -t payments --to-offset 0")?;
+    let offsets_of =
+        |group: &str| Some(fixture.json(&format!("group describe {group}")).ok()?[0]["offsets"][0].clone());
+    until(Duration::from_secs(60), "the marker is written", || offsets_of("done").filter(|row| row["end"] == 3))?;
+
+    fixture.run("topic delete-records payments --all --yes")?;
+    for (group, has_lost_records) in [("done", false), ("behind", true)] {
+        let lost = offsets_of(group).and_then(|row| row["lost"].as_i64());
+        ensure!(lost.map(|count| count > 0) == Some(has_lost_records), "{group} has lost {lost:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn consume_uses_the_time_of_the_broker_with_log_append_time() -> Result<()> {
+    let fixture = Fixture::start()?;
+    fixture.operator.topic("stamped", 1, &[("message.timestamp.type", "LogAppendTime")])?;
+    let began_ms = now_ms();
+    let mut connection = fixture.admin()?;
+    for values in [["a", "b"], ["c", "d"]] {
+        let batch = Batch { timestamp: began_ms - 150 * MINUTE_MS, ..Batch::of(values) };
+        produce(&mut connection, "stamped", 0, batch.encode().freeze())?;
+    }
+
+    fixture.prints("consume stamped --since 1h -e", "a b c d")?;
+    fixture.prints("consume stamped --until 1h", "")?;
+    for flags in ["-b -e", "-b -n 4 --group queue --share"] {
+        let (printed, _) = fixture.run(&format!("consume stamped {flags} -f %T\\n"))?;
+        let times = printed.lines().map(str::parse).collect::<Result<Vec<i64>, _>>()?;
+        ensure!(
+            times.len() == 4 && times.iter().all(|time| (began_ms..=now_ms()).contains(time)),
+            "{flags}: {times:?}"
+        );
+    }
     Ok(())
 }
 

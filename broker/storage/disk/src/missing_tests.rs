@@ -1,0 +1,127 @@
+//! Missing segments, on real files.
+
+use std::fs;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use lockgate_log::store::conformance::{options, read_all};
+use lockgate_log::store::{Offset, PartitionId, PartitionOptions, ReadRange, Store, StoreError};
+use tempfile::TempDir;
+
+use super::missing::CLEANED_FILE;
+use super::segment::{LOG_EXTENSION, file_path};
+use super::tests::{created, files, fill, open, settings, temp};
+use super::{LocalStore, folder_name};
+
+/// A stopped store with one partition, whose closed segments have the offsets 0..10, 10..20 and so on up to 50.
+struct Stopped {
+    folder: TempDir,
+    id: PartitionId,
+}
+
+impl Stopped {
+    /// With `compacts`, the segment 10 keeps only its first three records.
+    async fn new(compacts: bool) -> Self {
+        let folder = temp();
+        let store = open(settings(&folder));
+        let (id, (handle, _)) = created(&store, 1 << 20).await;
+        let mut batches = Vec::new();
+        for base in (0..50).step_by(10) {
+            batches.extend(fill(&*handle, base, base + 10).await);
+            handle.roll().expect("rolled");
+        }
+        if compacts {
+            let kept = Vec::from_iter(batches.drain(10..13).map(Ok));
+            handle.replace(10..20, Box::new(kept.into_iter())).await.expect("replaced");
+        }
+        store.close().await.expect("closed");
+        Self { folder, id }
+    }
+
+    fn place(&self) -> PathBuf {
+        self.folder.path().join("data/partitions").join(folder_name(self.id))
+    }
+
+    fn segment(&self, base: Offset) -> PathBuf {
+        file_path(&self.place(), base, LOG_EXTENSION)
+    }
+
+    /// Opens the store, and checks that exactly these offsets keep the partition closed.
+    async fn start(&self, may_be_compacted: bool, expected: &[(Offset, Offset)]) -> Arc<LocalStore> {
+        let store = open(settings(&self.folder));
+        let opened = store.open(self.id, PartitionOptions { may_be_compacted, ..options(1 << 20) }).await;
+        let missing = Vec::from_iter(store.missing_offsets().iter().map(|missing| bounds(&missing.offsets)));
+        assert_eq!(missing, expected);
+        assert_eq!(matches!(opened, Err(StoreError::Corrupt(_))), !expected.is_empty());
+        store
+    }
+}
+
+fn bounds(offsets: &Range<Offset>) -> (Offset, Offset) {
+    (offsets.start, offsets.end)
+}
+
+#[tokio::test]
+async fn missing_and_incomplete_segments_keep_the_partition_closed_until_they_are_filled() {
+    let stopped = Stopped::new(false).await;
+    let batch_len = fs::metadata(stopped.segment(40)).expect("metadata").len() / 10;
+    for base in [0, 20, 30] {
+        fs::remove_file(stopped.segment(base)).expect("removed");
+    }
+    fs::File::options()
+        .write(true)
+        .open(stopped.segment(40))
+        .and_then(|file| file.set_len(4 * batch_len))
+        .expect("cut");
+    let expected = [(0, 10), (20, 40), (44, 50)];
+    let store = stopped.start(false, &expected).await;
+
+    let filled = store.fill_missing_offsets(stopped.id).await.expect("filled");
+    assert_eq!(Vec::from_iter(filled.iter().map(bounds)), expected);
+    let (handle, loaded) = store.open(stopped.id, options(1 << 20)).await.expect("opened");
+    assert_eq!((loaded.log_start, loaded.end), (0, 50));
+    let empty_batches = 3 * super::batch::HEADER_LEN as u64;
+    assert_eq!(read_all(&*handle, 0, Offset::MAX, 1 << 20).await.len() as u64, 14 * batch_len + empty_batches);
+    assert_eq!(files(&stopped.place(), "index").len(), 5, "that of segment 30 is gone");
+    store.close().await.expect("closed");
+    stopped.start(false, &[]).await;
+}
+
+#[tokio::test]
+async fn segment_that_was_restored_meanwhile_is_not_replaced() {
+    let stopped = Stopped::new(false).await;
+    let records = fs::read(stopped.segment(20)).expect("read");
+    fs::remove_file(stopped.segment(20)).expect("removed");
+    let store = stopped.start(false, &[(20, 30)]).await;
+
+    fs::write(stopped.segment(20), &records).expect("restored");
+    assert_eq!(store.fill_missing_offsets(stopped.id).await.expect("nothing to fill"), []);
+    assert_eq!(fs::read(stopped.segment(20)).expect("read"), records);
+}
+
+#[tokio::test]
+async fn gap_of_compaction_is_told_from_the_missing_segment_after_it() {
+    for is_from_earlier_release in [false, true] {
+        let stopped = Stopped::new(true).await;
+        if is_from_earlier_release {
+            fs::remove_file(stopped.place().join(CLEANED_FILE)).expect("removed");
+        }
+        stopped.start(is_from_earlier_release, &[]).await.close().await.expect("closed");
+
+        fs::remove_file(stopped.segment(20)).expect("removed");
+        stopped.start(true, &[(20, 30)]).await;
+    }
+}
+
+#[tokio::test]
+async fn segment_that_is_deleted_while_the_store_runs_ends_the_handle() {
+    let stopped = Stopped::new(false).await;
+    let store = open(settings(&stopped.folder));
+    let (handle, _) = store.open(stopped.id, options(1 << 20)).await.expect("opened");
+
+    fs::remove_file(stopped.segment(20)).expect("removed");
+    let read = handle.read(ReadRange { from: 20, until: 50, max_bytes: 1 << 20, at_least_one: true }).await;
+    assert!(read.is_err() && handle.durable_end().borrow().failed.is_some());
+    assert!(matches!(store.open(stopped.id, options(1 << 20)).await, Err(StoreError::Corrupt(_))));
+}
