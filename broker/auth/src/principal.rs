@@ -5,6 +5,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use lockgate_common::names::FIRST_USERS;
+
 use super::Proof;
 
 /// Longest name from an external source (bytes), the same as for SASL user names.
@@ -53,6 +55,16 @@ impl Principal {
 
     pub fn anonymous() -> Self {
         Self::user("ANONYMOUS")
+    }
+
+    /// Whether this is one of the users that a cluster creates. Their names belong to their passwords.
+    pub fn is_first_user(&self) -> bool {
+        FIRST_USERS.contains(&self.name())
+    }
+
+    /// Whether a token or certificate must not log in with this name, given the setting `allowed_super_users`.
+    pub fn is_reserved(&self, allowed_super_users: &[String]) -> bool {
+        self.is_first_user() && !allowed_super_users.iter().any(|allowed| allowed == self.as_str())
     }
 
     pub fn with_proof(self, proof: Proof) -> Self {

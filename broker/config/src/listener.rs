@@ -70,6 +70,9 @@ pub struct ListenerSettings {
     /// Rules that map a certificate's subject to a principal, in the format of Kafka's `ssl.principal.mapping.rules`.
     /// Not used on listeners with SASL.
     pub principal_mapping_rules: Vec<String>,
+    /// Which of `User:admin` and `User:terraform` a client certificate may log in as. By default these names need their
+    /// passwords.
+    pub allowed_super_users: Vec<String>,
     /// Maximum number of new connections per second on this listener; others wait. 0 means no limit.
     pub connection_creation_rate: u32,
     /// PEM file with a certificate chain of your own PKI. By default the broker creates its own certificate.
@@ -91,6 +94,7 @@ impl Default for ListenerSettings {
             client_ca_file: None,
             client_crl_file: None,
             principal_mapping_rules: Vec::new(),
+            allowed_super_users: Vec::new(),
             connection_creation_rate: 0,
             certificate_file: None,
             key_file: None,

@@ -27,6 +27,8 @@ pub struct SchemaRegistrySettings {
     pub client_crl_file: Option<PathBuf>,
     /// As for a listener.
     pub principal_mapping_rules: Vec<String>,
+    /// As for a listener.
+    pub allowed_super_users: Vec<String>,
     /// As for a listener. The broker's own certificate has the hosts of all listeners.
     pub certificate_file: Option<PathBuf>,
     /// As for a listener.
@@ -44,6 +46,7 @@ impl Default for SchemaRegistrySettings {
             client_ca_file: None,
             client_crl_file: None,
             principal_mapping_rules: Vec::new(),
+            allowed_super_users: Vec::new(),
             certificate_file: None,
             key_file: None,
         }
@@ -66,6 +69,7 @@ impl SchemaRegistrySettings {
             client_ca_file: self.client_ca_file.clone(),
             client_crl_file: self.client_crl_file.clone(),
             principal_mapping_rules: self.principal_mapping_rules.clone(),
+            allowed_super_users: self.allowed_super_users.clone(),
             certificate_file: self.certificate_file.clone(),
             key_file: self.key_file.clone(),
             ..ListenerSettings::default()

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 
+use lockgate_auth::Principal;
 use lockgate_auth::mapping::MappingRules;
 use lockgate_bucket::ClusterUrl;
 use lockgate_catalog::group_config::Assignor;
@@ -187,12 +188,31 @@ fn check_certificates(section: &str, listener: &ListenerSettings, problems: &mut
         problems.report(&key("principal_mapping_rules"), format!("cannot be used: {error}"));
     }
 
+    check_allowed_first_users(section, &listener.allowed_super_users, problems);
+    let logs_in_by_certificate = has_ca_file && !listener.protocol.sasl();
+    problems.require(
+        logs_in_by_certificate || listener.allowed_super_users.is_empty(),
+        &key("allowed_super_users"),
+        "has no effect unless the protocol is SSL, with client certificates",
+    );
+
     let has_key_file = listener.key_file.is_some();
     if listener.certificate_file.is_some() {
         problems.require(has_key_file, &key("key_file"), "is missing; certificate_file needs its private key");
         problems.require(has_tls, &key("certificate_file"), "needs a protocol with TLS: SASL_SSL or SSL");
     } else if has_key_file {
         problems.report(&key("certificate_file"), "is missing; key_file needs its certificate");
+    }
+}
+
+/// Checks `allowed_super_users` of a section that refuses only the first users.
+pub(super) fn check_allowed_first_users(section: &str, allowed_users: &[String], problems: &mut ConfigProblems) {
+    for user in allowed_users {
+        problems.require(
+            user.starts_with("User:") && Principal::parse(user).is_first_user(),
+            &format!("{section}.allowed_super_users"),
+            format!("contains {user:?}; it takes only User:admin and User:terraform, since no other name is refused"),
+        );
     }
 }
 

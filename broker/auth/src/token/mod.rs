@@ -48,10 +48,11 @@ struct TokenRules {
     /// The token needs all of these scopes.
     scopes: Vec<String>,
     principal_claim: String,
+    allowed_super_users: Vec<String>,
     scope_claim: String,
     /// Allowed difference between the clocks of issuer and broker (milliseconds).
     skew_ms: i64,
-    /// `None` for `[oauthbearer]`, which is trusted with all names.
+    /// `None` for `[oauthbearer]`, which is trusted with all names but those of the first users.
     policy: Option<IssuerPolicy>,
 }
 
@@ -156,6 +157,7 @@ impl TokenRules {
             audience_claim: settings.audience_claim.clone(),
             scopes: settings.scopes.clone(),
             principal_claim: settings.principal_claim.clone(),
+            allowed_super_users: settings.allowed_super_users.clone(),
             scope_claim: settings.scope_claim.clone(),
             skew_ms: settings.clock_skew_seconds.saturating_mul(1000).min(i64::MAX as u64) as i64,
             policy,
@@ -210,11 +212,17 @@ impl TokenRules {
             let reason = "the token does not have the claim that names the principal";
             return Err(self.wrong_claim(claims, reason, &self.principal_claim, &format_args!("a string")));
         };
-        match &self.policy {
-            Some(policy) => policy.principal(name, claims).map_err(|reason| self.refusal(claims, reason)),
-            // Even without a policy, unprintable names and special ones such as `*` are refused.
-            None => Principal::from_external(name).map_err(|reason| self.refusal(claims, reason.into())),
+        if let Some(policy) = &self.policy {
+            return policy.principal(name, claims).map_err(|reason| self.refusal(claims, reason));
         }
+
+        // Even without a policy, unprintable names and special ones such as `*` are refused.
+        let principal = Principal::from_external(name).map_err(|reason| self.refusal(claims, reason.into()))?;
+        if principal.is_reserved(&self.allowed_super_users) {
+            let reason = format!("{principal} needs its password, unless it is in oauthbearer.allowed_super_users");
+            return Err(self.refusal(claims, reason.into()));
+        }
+        Ok(principal)
     }
 
     fn check_scopes(&self, claims: &Map<String, Value>) -> Result<(), TokenError> {

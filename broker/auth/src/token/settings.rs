@@ -22,6 +22,8 @@ pub struct OauthBearerSettings {
     pub scopes: Vec<String>,
     /// The claim whose value becomes the principal `User:<value>`.
     pub principal_claim: String,
+    /// Which of `User:admin` and `User:terraform` a token may log in as. By default these names need their passwords.
+    pub allowed_super_users: Vec<String>,
     /// Claim with the scopes, as a list or a string separated by spaces.
     pub scope_claim: String,
     /// Allowed difference between the clocks of the issuer and the broker (seconds).
@@ -48,6 +50,7 @@ impl Default for OauthBearerSettings {
             audience_claim: "aud".to_owned(),
             scopes: Vec::new(),
             principal_claim: "sub".to_owned(),
+            allowed_super_users: Vec::new(),
             scope_claim: "scope".to_owned(),
             clock_skew_seconds: 30,
             refresh_seconds: 3600,
@@ -119,7 +122,7 @@ impl Default for IssuerSettings {
             shared_prefix: false,
             principal_mapping_rules: Vec::new(),
             groups_claim: None,
-            allowed_super_users: Vec::new(),
+            allowed_super_users: common.allowed_super_users,
             jwks: common.jwks,
             ca_file: common.ca_file,
             bearer_token_file: None,
@@ -150,6 +153,7 @@ impl IssuerSettings {
             audience_claim: own.audience_claim,
             scopes: own.scopes,
             principal_claim: own.principal_claim,
+            allowed_super_users: own.allowed_super_users,
             scope_claim: own.scope_claim,
             clock_skew_seconds: own.clock_skew_seconds,
             refresh_seconds: own.refresh_seconds,

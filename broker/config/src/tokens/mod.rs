@@ -11,7 +11,7 @@ use lockgate_auth::mapping::MappingRules;
 use lockgate_auth::token::{self, RequiredClaims};
 use lockgate_common::limits;
 
-use super::validate::ConfigProblems;
+use super::validate::{ConfigProblems, check_allowed_first_users};
 use super::{Config, IssuerSettings, OauthBearerSettings, SaslMechanism};
 
 /// Issuers that give a token for any audience to everyone who has an account.
@@ -95,6 +95,7 @@ fn check_oauthbearer_section(config: &Config, problems: &mut ConfigProblems) {
         problems.report("oauthbearer.console_client_id", "needs a listener with OAUTHBEARER");
     }
     check_single_sign_on("oauthbearer", settings, problems);
+    check_allowed_first_users("oauthbearer", &settings.allowed_super_users, problems);
 }
 
 fn check_issuer_sections(config: &Config, problems: &mut ConfigProblems) {

@@ -97,3 +97,11 @@ fn oauthbearer_with_an_issuer_for_everyone_is_valid_with_a_warning() {
     }
     assert_eq!(warning("https://login.example.com"), None);
 }
+
+#[test]
+fn allowed_super_users_without_effect_are_refused() {
+    let oauthbearer = format!("{LISTENER}{OAUTHBEARER}issuer = 'https://a'\nallowed_super_users = ['admin']");
+    assert!(problem(&oauthbearer).contains("`oauthbearer.allowed_super_users` contains \"admin\"; it takes only"));
+    let with_sasl = "[[listeners]]\nallowed_super_users = ['User:admin']";
+    assert!(problem(with_sasl).contains("`listeners.0.allowed_super_users` has no effect"));
+}

@@ -78,12 +78,14 @@ impl ListenerTask {
         let Self { api, bound, rate_limiters, tls, forwarder, services, limiter, budget, stop, connections } = self;
         let BoundListener { name, advertised, socket, settings, .. } = bound;
         let proxies = settings.proxy_protocol_from;
+        let allowed_super_users = settings.allowed_super_users;
         let admission = Admission {
             api,
             name,
             advertised,
             proxies,
             mechanisms,
+            allowed_super_users,
             tls,
             forwarder,
             catalog,
@@ -116,6 +118,8 @@ struct Admission {
     proxies: Vec<Subnet>,
     /// `None` on a listener without SASL.
     mechanisms: Option<Arc<[SaslMechanism]>>,
+    /// The first users that a client certificate may log in as.
+    allowed_super_users: Vec<String>,
     tls: Option<Arc<ListenerTls>>,
     forwarder: Option<Forwarder>,
     catalog: CatalogWait,
@@ -402,6 +406,13 @@ impl Admission {
             match tls.principal(stream.peer_certificates()) {
                 Some(principal) => info.principal = principal,
                 None => return self.audit_failure(host, "no mapping rule matches the client certificate's subject"),
+            }
+            if info.principal.is_reserved(&self.allowed_super_users) {
+                let principal = &info.principal;
+                let reason =
+                    format!("{principal} needs its password, unless it is in the listener's allowed_super_users");
+                self.services.audit().log_authentication_failure(Some(principal.name()), host, &self.name, &reason);
+                return;
             }
         }
 

@@ -83,7 +83,7 @@ async fn refusal_names_the_required_claim_and_the_prefixed_user() {
 }
 
 #[tokio::test]
-async fn super_users_are_refused_unless_allowed_or_from_oauthbearer() {
+async fn super_users_are_refused_unless_allowed() {
     let a = TestIssuer::new("a", json!({"allowed_super_users": ["User:a:ops"]}));
     let mapped = TestIssuer::new("b", json!({"prefix": "", "principal_mapping_rules": ["RULE:(.*)@example/$1/L"]}));
     let trusted = TestIssuer::new("c", json!({}));
@@ -99,7 +99,8 @@ async fn super_users_are_refused_unless_allowed_or_from_oauthbearer() {
         (&mapped, "alice@other", "no rule in principal_mapping_rules matches the token's name"),
         (&mapped, "a:app@example", "the token's name begins with the prefix of another issuer"),
         (&mapped, "*@example", "the principal's name is one that has a meaning of its own"),
-        (&trusted, "admin", "User:admin"),
+        (&trusted, "admin", "User:admin needs its password, unless it is in oauthbearer.allowed_super_users"),
+        (&trusted, "a:root", "User:a:root"),
     ] {
         assert_eq!(issuer.log_in(&verifier, json!({"sub": name})).await, outcome, "{name}");
     }
